@@ -1,6 +1,7 @@
 /**
- * Serves 1 KiB, or 1 MiB at `/large`: `node machine.ts POOLED_PORT CLOSING_PORT`. The second port closes each
- * connection after one response. The status is 500 if a request has not used the path in its hostname.
+ * Serves 1 KiB, 1 MiB at `/large`, or an endless body at `/endless`: `node machine.ts POOLED_PORT CLOSING_PORT`.
+ * The second port closes each connection after one response. The status is 500 if a request has not used the
+ * path in its hostname.
  */
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -12,7 +13,8 @@ for (const [at, port] of process.argv.slice(2).entries()) {
     const mode = socket.remoteAddress === "127.0.0.1" ? "relayed" : "direct";
     if (headers.host?.startsWith(mode) !== true) response.statusCode = 500;
     if (at > 0) response.setHeader("connection", "close");
-    response.end(url === "/large" ? LARGE : SMALL);
+    if (url === "/endless") response.on("drain", () => response.write(LARGE)).write(LARGE);
+    else response.end(url === "/large" ? LARGE : SMALL);
   });
   await once(server.listen(Number(port), "0.0.0.0"), "listening");
 }

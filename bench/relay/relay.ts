@@ -1,8 +1,15 @@
-/** Compares requests through the relay with direct ones, on the same hosts of the network lab. */
+/**
+ * Compares requests through the relay with direct ones, on the same hosts of the network lab.
+ *
+ *     npm run bench -- relay [--parts pooled,connect,trips,neighbour,burst,download,loss]
+ */
 import { join } from "node:path";
 import { describeMissingRequirements } from "../../tests/network/lab/sandbox.ts";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
 import { startSandboxed } from "../support/sandboxed-script.ts";
+
+const PARTS = ["pooled", "connect", "trips", "neighbour", "burst", "download", "loss"] as const;
+export type Part = (typeof PARTS)[number];
 
 const FIGURES = {
   directMs: { name: "median latency, direct", unit: "ms" },
@@ -18,6 +25,11 @@ const FIGURES = {
   directConnectMs: { name: "edge's CPU per request on a new connection, direct", unit: "ms" },
   relayedConnectMs: { name: "edge's CPU per request on a new connection, relayed", unit: "ms" },
   agentConnectMs: { name: "agent's CPU per request on a new connection", unit: "ms" },
+  connectRatio: {
+    name: "edge's and agent's CPU for a new connection, divided by the edge's directly",
+    unit: "",
+    target: { atMost: 2.5 },
+  },
   trips1: { name: "round trips added to one new connection", unit: "", target: { atMost: 0 } },
   trips8: {
     name: "round trips added in repeated bursts of 8 new connections",
@@ -32,12 +44,34 @@ const FIGURES = {
   firstTrips64: {
     name: "round trips added in the first burst of 64, measured once",
     unit: "",
-    target: { atMost: 0 },
+    target: { atMost: 0.5 },
   },
   directNeighbourMs: { name: "another app's slowest request during a burst, direct", unit: "ms" },
   relayedNeighbourMs: { name: "another app's slowest request during a burst, relayed", unit: "ms" },
+  directFailures: { name: "failures in a burst of 2,000 connections, direct", unit: "" },
+  addedFailures: {
+    name: "failures in a burst of 2,000 connections, relayed minus direct",
+    unit: "",
+    target: { atMost: 0 },
+  },
+  directRate: { name: "a download's rate at 100 ms, direct", unit: "MB/s" },
+  rateRatio: {
+    name: "a download's rate at 100 ms, relayed divided by direct",
+    unit: "",
+    target: { atLeast: 0.7 },
+  },
+  directLossMs: { name: "p99 with packet loss beside another app's download, direct", unit: "ms" },
+  relayedLossMs: {
+    name: "p99 with packet loss beside another app's download, relayed",
+    unit: "ms",
+  },
+  lossRatio: {
+    name: "p99 with packet loss beside another app's download, relayed divided by direct",
+    unit: "",
+    target: { atMost: 1.5 },
+  },
 } as const;
-export type Results = Record<keyof typeof FIGURES, number>;
+export type Results = Partial<Record<keyof typeof FIGURES, number>>;
 
 export const bench: Bench = {
   about: "latency and CPU of the relay, compared with direct connections (needs root)",
@@ -47,14 +81,18 @@ export const bench: Bench = {
   run,
 };
 
-async function* run({ stack }: BenchContext): AsyncIterable<Sample> {
+async function* run({ stack, flags }: BenchContext): AsyncIterable<Sample> {
   const missing = describeMissingRequirements();
   if (missing !== null) throw new Error(missing);
-  const lab = stack.use(await startSandboxed("the lab", [join(import.meta.dirname, "run-lab.ts")]));
+  const parts = flags.get("parts")?.split(",") ?? PARTS;
+  if (parts.some((part) => !PARTS.includes(part as Part)))
+    throw new Error(`--parts accepts ${PARTS.join(", ")}`);
+  const script = [join(import.meta.dirname, "run-lab.ts"), ...parts];
+  const lab = stack.use(await startSandboxed("the lab", script));
   for (;;) {
     const results = (await lab.request(null)) as Results;
     yield Object.fromEntries(
-      Object.entries(FIGURES).map(([key, { name }]) => [name, results[key as keyof Results]]),
+      Object.entries(results).map(([key, value]) => [FIGURES[key as keyof Results].name, value]),
     );
   }
 }

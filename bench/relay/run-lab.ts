@@ -1,6 +1,6 @@
 /**
  * Runs an edge, a near worker host and a distant one inside the lab's sandbox. It prints a line when they are
- * warm, and then the `Results` of one run for each line of input.
+ * warm, and then the `Results` of one run for each line of input. Its arguments are the parts to measure.
  */
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -15,18 +15,46 @@ import { until } from "../../tests/support/request-fixture.ts";
 import { startCpuMeter, waitUntilQuiet } from "../proxy/process-tree.ts";
 import { percentile } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";
-import type { Results } from "./relay.ts";
+import type { Part, Results } from "./relay.ts";
 
 const MODES = ["direct", "relayed"] as const;
 type Mode = (typeof MODES)[number];
 const MACHINE_PORTS = { pooled: 3000, closing: 3001 };
 const ROUND_TRIP_MS = 100;
 const NEIGHBOUR_BURST = 300;
+const LARGE_BURST = 2_000;
+const DOWNLOAD_MS = 5_000;
+/** The loss in each direction, and the rate and number of the small requests that are timed under it. */
+const LOSS = { percent: 0.5, rate: 100, count: 1_500 };
 /** Requests per second and their number, for the windows that measure CPU time. */
 const LOADS = {
   pooled: { rate: 2_000, count: 4_000 },
   closing: { rate: 100, count: 150 },
   large: { rate: 20, count: 20 },
+};
+type Load = typeof LOADS.pooled;
+const PARTS: Record<Part, () => Promise<Results>> = {
+  pooled: measurePooled,
+  connect: measureConnects,
+  trips: async () => ({
+    firstTrips64,
+    trips1: await addedTrips(1),
+    trips8: await addedTrips(8),
+    trips64: await addedTrips(64),
+  }),
+  neighbour: async () => {
+    const { direct, relayed } = await inBothModes(measureNeighbour);
+    return { directNeighbourMs: direct, relayedNeighbourMs: relayed };
+  },
+  burst: async () => {
+    const { direct, relayed } = await inBothModes(countBurstFailures);
+    return { directFailures: direct, addedFailures: relayed - direct };
+  },
+  download: async () => {
+    const { direct, relayed } = await inBothModes((mode) => download(mode, sleep(DOWNLOAD_MS)));
+    return { directRate: direct, rateRatio: relayed / direct };
+  },
+  loss: measureLoss,
 };
 
 assertInSandbox();
@@ -44,7 +72,7 @@ const burstPool = new Pool(`http://${edge.managementIp}:${PORTS.http}`);
 await Promise.all([near, far].map(deploy));
 await waitUntilQuiet(edgePid);
 for (const mode of [...MODES, ...MODES]) await measureCpu(`${mode}-pooled-ams`, LOADS.pooled);
-// A burst leaves more spare connections, so only the first one finds the usual number.
+// A burst can leave more sessions open, so only the first one finds the usual number.
 const firstTrips64 = await addedTrips(64, 1);
 process.stdout.write("null\n");
 for await (const _ of createInterface({ input: process.stdin }))
@@ -52,27 +80,81 @@ for await (const _ of createInterface({ input: process.stdin }))
 process.exit(0);
 
 async function measure(): Promise<Results> {
+  const results: Results = {};
+  for (const part of process.argv.slice(2)) Object.assign(results, await PARTS[part as Part]());
+  return results;
+}
+
+async function measurePooled(): Promise<Results> {
   const cpu = await inBothModes((mode) => measureCpu(`${mode}-pooled-ams`, LOADS.pooled));
   const latency = await measureLatency("pooled-ams", { rounds: 1_000, burst: 1 });
-  const connect = await inBothModes((mode) => measureCpu(`${mode}-closing-ams`, LOADS.closing));
-  const download = await measureCpu("relayed-pooled-ams", LOADS.large, "/large");
+  const large = await measureCpu("relayed-pooled-ams", LOADS.large, "/large");
   return {
     directMs: latency.direct,
     addedMs: latency.relayed - latency.direct,
     directUs: cpu.direct.edgeMs * 1_000,
     cpuRatio: cpu.relayed.edgeMs / cpu.direct.edgeMs,
     agentUs: cpu.relayed.agentMs * 1_000,
-    agentMsPerMiB: download.agentMs,
-    directConnectMs: connect.direct.edgeMs,
-    relayedConnectMs: connect.relayed.edgeMs,
-    agentConnectMs: connect.relayed.agentMs,
-    firstTrips64,
-    trips1: await addedTrips(1),
-    trips8: await addedTrips(8),
-    trips64: await addedTrips(64),
-    directNeighbourMs: await measureNeighbour("direct"),
-    relayedNeighbourMs: await measureNeighbour("relayed"),
+    agentMsPerMiB: large.agentMs,
   };
+}
+
+async function measureConnects(): Promise<Results> {
+  const { direct, relayed } = await inBothModes((mode) =>
+    measureCpu(`${mode}-closing-ams`, LOADS.closing),
+  );
+  return {
+    directConnectMs: direct.edgeMs,
+    relayedConnectMs: relayed.edgeMs,
+    agentConnectMs: relayed.agentMs,
+    connectRatio: (relayed.edgeMs + relayed.agentMs) / direct.edgeMs,
+  };
+}
+
+async function measureLoss(): Promise<Results> {
+  await network.partition([edge], [far], { protocol: "tcp", percent: LOSS.percent });
+  const { direct, relayed } = await inBothModes(async (mode) => {
+    // The download leaves its slow start first.
+    const timesMs = sleep(1_000).then(() => requestAtRate(`${mode}-pooled-iad`, LOSS));
+    await download(mode, timesMs);
+    return percentile(await timesMs, 0.99);
+  });
+  await network.heal();
+  return { directLossMs: direct, relayedLossMs: relayed, lossRatio: relayed / direct };
+}
+
+/** Downloads from the distant host on a new connection until `end` resolves, and returns the rate in MB/s. */
+async function download(mode: Mode, end: Promise<unknown>): Promise<number> {
+  const startMs = performance.now();
+  const headers = { host: `${mode}-closing-iad.test` };
+  const { statusCode, body } = await burstPool.request({
+    method: "GET",
+    path: "/endless",
+    headers,
+  });
+  if (statusCode !== 200) throw new Error(`the download has the status ${statusCode}`);
+  let [bytes, endMs] = [0, 0];
+  const stop = (): void => void (endMs = performance.now());
+  void end.then(stop, stop);
+  for await (const chunk of body) {
+    if (endMs > 0) break;
+    bytes += (chunk as Buffer).length;
+  }
+  if (endMs === 0) throw new Error("the download has ended early");
+  // The packets in transit would delay the next measurement.
+  await sleep(1_000);
+  return bytes / 1_000 / (endMs - startMs);
+}
+
+async function countBurstFailures(mode: Mode): Promise<number> {
+  const client = new Pool(`http://${edge.managementIp}:${PORTS.http}`);
+  const burst = Array.from({ length: LARGE_BURST }, () =>
+    request(`${mode}-closing-ams`, "/", client),
+  );
+  const results = await Promise.allSettled(burst);
+  await client.destroy();
+  await waitUntilQuiet(edgePid);
+  return results.filter(({ status }) => status === "rejected").length;
 }
 
 /** Returns the slowest request of one app while another app on its host opens a burst of connections. */
@@ -109,15 +191,20 @@ async function measureLatency(apps: string, { rounds, burst }: { rounds: number;
 }
 
 /** Returns the CPU time per request of all of the edge's processes, and of the near agent's. */
-async function measureCpu(app: string, { rate, count }: typeof LOADS.pooled, path?: string) {
+async function measureCpu(app: string, load: Load, path?: string) {
   const [readEdge, readAgent] = [startCpuMeter(edgePid), startCpuMeter(agentPid)];
+  await requestAtRate(app, load, path);
+  return { edgeMs: readEdge() / load.count, agentMs: readAgent() / load.count };
+}
+
+/** Returns the duration of each request in milliseconds. */
+async function requestAtRate(app: string, { rate, count }: Load, path?: string): Promise<number[]> {
   const requests: Promise<number>[] = [];
   for (const startMs = performance.now(); requests.length < count; await sleep(1)) {
     const due = Math.min(count, ((performance.now() - startMs) * rate) / 1_000);
     while (requests.length < due) requests.push(request(app, path));
   }
-  await Promise.all(requests);
-  return { edgeMs: readEdge() / count, agentMs: readAgent() / count };
+  return await Promise.all(requests);
 }
 
 async function inBothModes<T>(task: (mode: Mode) => Promise<T>): Promise<Record<Mode, T>> {

@@ -170,7 +170,13 @@ export class DataPlane {
     if ((trust.ca_file ?? trust.server_name) !== undefined)
       this.#machineTls = watchMachineTls(trust, log);
     if (stateFolder)
-      this.#relays = new RelayDialer(config, stateFolder, log, () => options.beat.finishStep());
+      this.#relays = new RelayDialer({
+        config,
+        stateFolder,
+        log,
+        windows: this.#limits.windows,
+        onProgress: () => options.beat.finishStep(),
+      });
     this.#engine = this.#createEngine();
     this.#stale = metrics.gauge("patina_route_stale");
   }

@@ -4,7 +4,7 @@ import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 export const RELAY_METRICS: readonly MetricDeclaration[] = [
   {
     name: "patina_relay_connections",
-    help: "Open connections from edges to this host's relay, including spare ones.",
+    help: "Open connections from edges to this host's relay. Each session counts as one, and so does each of its streams.",
     type: "gauge",
   },
   {

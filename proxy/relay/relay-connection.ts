@@ -1,4 +1,7 @@
-/** An edge's connection to a host's relay, from the TCP connect until it carries a service's bytes. */
+/**
+ * An edge's connection to a host's relay, from the TCP connect until it carries a session. Without a session,
+ * it requests one service in the protocol of 0.5, which every host accepts.
+ */
 import type { Place } from "../../routing/types.ts";
 import { HandleSocket } from "../sockets/handle-socket.ts";
 import { KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";
@@ -12,6 +15,7 @@ import {
 } from "../upstream/dial.ts";
 import { encodeRequest, type NamedService, REPLY_BYTES, STATUSES } from "./protocol.ts";
 import type { RelayPeers } from "./relay-peers.ts";
+import type { SessionPeer } from "./relay-session.ts";
 
 export interface RelayRoute {
   readonly sockets: Sockets;
@@ -20,34 +24,39 @@ export interface RelayRoute {
   readonly name: string;
   readonly relay: Place;
   readonly oneWayMs: number;
-  /** The thread's shared read buffer. */
+  /** The buffer for reads that do not belong to one service. */
   readonly buffer: Uint8Array | undefined;
 }
 
+/** Takes the socket over for a session, and returns the receiver of its bytes. */
+type SessionStart = (peer: SessionPeer) => DialOptions["onread"];
+
 export class RelayConnection {
   readonly socket: UpstreamSocket;
-  /** Called when the host has accepted this edge. `instance` identifies one run of its relay. */
+  /** Duration of the TCP connect. */
+  connectMs = 0;
+  /** Called when the host has accepted this edge without a session. `instance` identifies one run of its relay. */
   onGreeting: (instance: string) => void = () => undefined;
-  /** Called if the connection closes before it carries a service. */
+  /** Called if the connection closes, unless it has been passed to the `onOpen` of `open`. */
   onFailure: (code: string) => void = () => undefined;
   #state: "connecting" | "handshaking" | "verified" | "greeted" = "connecting";
   #request: Buffer | null = null;
   #onOpen: ((rttMs: number) => DialOptions["onread"]) | null = null;
-  /** Receives all bytes once the service is connected. */
+  /** Receives all bytes once the session has started or the service is connected. */
   #reader: DialOptions["onread"] | null = null;
   readonly #reply: number[] = [];
   #sinceMs = performance.now();
-  #connectMs = 0;
   #code = "";
   #cause = "";
 
-  constructor(route: RelayRoute) {
+  /** Offers the host a session if `onSession` is set. */
+  constructor(route: RelayRoute, onSession?: SessionStart) {
     const { sockets, peers, relay, oneWayMs, buffer } = route;
     this.socket = dial({
       sockets,
       upstream: relay,
       tls: peers.tls.current,
-      offersHttp2: false,
+      offersHttp2: onSession !== undefined,
       oneWayMs,
       onread: {
         buffer: () => (this.#reader === null ? buffer : this.#reader.buffer()),
@@ -58,20 +67,26 @@ export class RelayConnection {
       onConnect: () => {
         peers.onProgress();
         this.#state = "handshaking";
-        this.#connectMs = performance.now() - this.#sinceMs;
+        this.connectMs = performance.now() - this.#sinceMs;
       },
-      onSecure: () => this.#verify(route),
+      onSecure: (isHttp2) => this.#verify(route, isHttp2 ? onSession : undefined),
     });
     this.socket.on("error", ({ code = "" }) => (this.#cause = code));
     this.socket.on("end", () => this.#reader ?? this.socket.destroy());
-    this.socket.on("close", () => this.#reader ?? this.onFailure(this.#failure()));
+    this.socket.on("close", () => {
+      if (this.#reader === null || this.#onOpen === null) this.onFailure(this.#failure());
+    });
+  }
+
+  get isConnecting(): boolean {
+    return this.#state === "connecting";
   }
 
   get isGreeted(): boolean {
     return this.#state === "greeted";
   }
 
-  /** Whether the host has closed this connection because its relay is draining. */
+  /** Whether the host has closed this connection because its relay is stopping. */
   get isDraining(): boolean {
     return this.#code === "RELAY_CLOSED";
   }
@@ -90,15 +105,16 @@ export class RelayConnection {
     this.socket.destroy();
   }
 
-  #verify({ peers, name, sockets }: RelayRoute): void {
+  #verify({ peers, name, sockets }: RelayRoute, onSession: SessionStart | undefined): void {
     const { socket } = this;
-    if (peers.admit(socket, certificateOf(socket))?.name !== name)
-      return this.#fail("RELAY_IDENTITY");
+    const peer = peers.admit(socket, certificateOf(socket));
+    if (peer?.name !== name) return this.#fail("RELAY_IDENTITY");
     this.#state = "verified";
     if (socket instanceof HandleSocket) socket.requireCloseNotify();
     const fd = descriptorOf(socket);
     if (fd !== undefined) sockets.tcp?.setKeepAlive(fd, KEEPALIVE_SECONDS);
-    if (this.#request !== null) socket.write(this.#request);
+    if (onSession !== undefined) this.#reader = onSession(peer);
+    else if (this.#request !== null) socket.write(this.#request);
   }
 
   #read(length: number, bytes: Uint8Array): boolean {
@@ -120,7 +136,7 @@ export class RelayConnection {
       this.onGreeting(instance.join());
     } else if (this.#onOpen === null || !this.isGreeted) this.#fail("RELAY_PROTOCOL");
     // Either time can include a delay that is not distance, such as a lost SYN or the handshake.
-    else this.#reader = this.#onOpen(Math.min(this.#connectMs, performance.now() - this.#sinceMs));
+    else this.#reader = this.#onOpen(Math.min(this.connectMs, performance.now() - this.#sinceMs));
   }
 
   #fail(code: string): void {

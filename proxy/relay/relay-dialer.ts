@@ -8,36 +8,50 @@ import type { Logger } from "#base/logger.ts";
 import { placeText } from "#base/rows/service-via.ts";
 import type { Place, Via } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
-import { dial, type DialOptions, secureInside } from "../upstream/dial.ts";
+import { type WindowLimit } from "../http2/window-lease.ts";
+import { STREAM_BYTES } from "../sockets/read-buffers.ts";
+import { dial, type DialOptions } from "../upstream/dial.ts";
 import type { HostDial, HostDialer } from "../upstream/host-dialer.ts";
 import type { Upstream } from "../upstream/types.ts";
 import { HOST_FAILURES } from "./failures.ts";
 import { HandshakePacer } from "./handshake-pacer.ts";
-import { HostConnections, type SpareBudget } from "./host-connections.ts";
 import { LocalTargets } from "./local-targets.ts";
 import type { RelayRoute } from "./relay-connection.ts";
 import { RelayPeers } from "./relay-peers.ts";
+import { SessionShare } from "./relay-session.ts";
+import { laneOf } from "./service-dial.ts";
+import { SessionPool } from "./session-pool.ts";
+
+type RelayHost = Pick<RelayRoute, "name" | "relay">;
+
+interface RelayDialerOptions {
+  readonly config: PatinaConfig;
+  readonly stateFolder: string;
+  readonly log: Logger;
+  /** The process's memory for larger receive windows. */
+  readonly windows: WindowLimit;
+  readonly onProgress: () => void;
+}
 
 export class RelayDialer implements HostDialer {
   readonly #ownName: string;
   readonly #log: Logger;
   readonly #targets: LocalTargets;
   readonly #peers: RelayPeers | null = null;
-  readonly #budget: SpareBudget;
-  readonly #hosts = new Map<string, HostConnections>();
+  readonly #windows: WindowLimit;
+  readonly #sessionsMin: number;
+  readonly #hosts = new Map<string, SessionPool>();
+  /** The memory of this thread's sessions, which is allocated on first use. */
+  #shared: { readonly share: SessionShare; readonly buffer: Buffer } | undefined;
   readonly #pacer = new HandshakePacer();
   readonly #timer = setInterval(() => this.#sweep(), SWEEP_MS).unref();
 
-  constructor(config: PatinaConfig, stateFolder: string, log: Logger, onProgress: () => void) {
+  constructor({ config, stateFolder, log, windows, onProgress }: RelayDialerOptions) {
     this.#ownName = config.replica.node;
     this.#log = log;
     this.#targets = new LocalTargets(config, stateFolder);
-    const shareOf = (total: number): number => Math.ceil(total / config.proxy.threads);
-    this.#budget = {
-      usual: shareOf(SPARES.usual),
-      burst: shareOf(SPARES.burst),
-      free: shareOf(SPARES.total),
-    };
+    this.#windows = windows;
+    this.#sessionsMin = 1 + Math.ceil(IDLE_SESSIONS / config.proxy.threads);
     try {
       if (config.renewal !== undefined)
         this.#peers = new RelayPeers(config, stateFolder, log, onProgress);
@@ -68,69 +82,35 @@ export class RelayDialer implements HostDialer {
       this.#report({ name, relay: hop }, "RELAY_NO_CERTIFICATE");
       return events.onFailure("RELAY_NO_CERTIFICATE");
     }
-    const { sockets, oneWayMs, onread } = options;
-    const route = { sockets, peers, name, relay: hop, oneWayMs, buffer: onread.buffer() };
-    const start = (): void => {
-      events.isWaiting = false;
-      events.onWaitEnded();
-      this.#open(route, { upstream, options, events }, REDIALS_MAX);
-    };
-    events.isWaiting = true;
-    events.cancel = () => this.#pacer.cancel(upstream.appId, start);
-    this.#pacer.schedule(upstream.appId, start);
+    const host = { name, relay: hop };
+    this.#poolOf(host, peers, options).open({
+      upstream,
+      options,
+      events,
+      lane: laneOf(upstream.appId, events.isTunnel),
+      report: (code) => this.#report(host, code),
+      redialsLeft: REDIALS_MAX,
+    });
   }
 
   close(): void {
     clearInterval(this.#timer);
-    for (const host of this.#hosts.values()) host.retire();
+    for (const pool of this.#hosts.values()) pool.close();
     this.#peers?.close();
   }
 
-  #open(
-    route: RelayRoute,
-    request: { upstream: Upstream; options: DialOptions; events: HostDial },
-    redialsLeft: number,
-  ): void {
-    const { upstream, options, events } = request;
-    const host = this.#connectionsTo(route);
-    const connection = host.acquire();
-    const startedAtMs = performance.now();
-    events.cancel = () => {
-      connection.close();
-      if (performance.now() - startedAtMs < UNRESPONSIVE_MS + 3 * upstream.rttMs) return;
-      // A NAT that has forgotten this connection has probably forgotten the spare ones too.
-      host.closeSpares();
-      if (!connection.isGreeted) this.#report(route, "RELAY_UNREACHABLE");
-    };
-    connection.onFailure = (code) => {
-      // The service has received nothing, and the relay's successor may already be listening.
-      if (code === "RELAY_CLOSED" && redialsLeft > 0) {
-        host.closeSpares();
-        return this.#open(route, request, redialsLeft - 1);
-      }
-      this.#report(route, code);
-      events.onFailure(code);
-    };
-    connection.open(upstream, (rttMs) => {
-      const { socket, onread } =
-        options.tls === null
-          ? { socket: connection.socket, onread: options.onread }
-          : secureInside(connection.socket, options.tls, options);
-      events.onSocket(socket);
-      events.onRelayed(rttMs);
-      host.addUser(connection, events);
-      this.#report(route, "OK");
-      return onread;
+  #poolOf(host: RelayHost, peers: RelayPeers, { sockets, oneWayMs }: DialOptions): SessionPool {
+    return this.#hosts.getOrInsertComputed(`${host.name}@${placeText(host.relay)}`, () => {
+      const { share, buffer } = (this.#shared ??= {
+        share: new SessionShare(sockets, this.#windows),
+        buffer: Buffer.allocUnsafeSlow(STREAM_BYTES),
+      });
+      const route = { ...host, sockets, peers, oneWayMs, buffer };
+      return new SessionPool({ route, share, pacer: this.#pacer, sessionsMin: this.#sessionsMin });
     });
   }
 
-  #connectionsTo(route: RelayRoute): HostConnections {
-    const key = `${route.name}@${placeText(route.relay)}`;
-    if (this.#hosts.get(key)?.isRetired === true) this.#hosts.delete(key);
-    return this.#hosts.getOrInsertComputed(key, () => new HostConnections(route, this.#budget));
-  }
-
-  #report({ name, relay }: Pick<RelayRoute, "name" | "relay">, code: string): void {
+  #report({ name, relay }: RelayHost, code: string): void {
     const text = HOST_FAILURES[code]?.[0];
     const message =
       text === undefined ? null : `the relay of ${name} at ${placeText(relay)} ${text}`;
@@ -138,15 +118,15 @@ export class RelayDialer implements HostDialer {
   }
 
   #sweep(): void {
-    for (const [key, host] of this.#hosts) {
-      host.sweep();
-      if (host.isRetired) this.#hosts.delete(key);
+    for (const [key, pool] of this.#hosts) {
+      if (pool.sweep(performance.now())) continue;
+      pool.close();
+      this.#hosts.delete(key);
     }
   }
 }
 
-/** Spare connections of one edge, which its threads divide: to each host, after a burst, and to all hosts. */
-const SPARES = { usual: 8, burst: 128, total: 2_048 };
-const SWEEP_MS = 60_000;
+/** Number of idle sessions from one edge to each host in use, for a burst. The edge's threads divide them. */
+const IDLE_SESSIONS = 4;
+const SWEEP_MS = 10_000;
 const REDIALS_MAX = 2;
-const UNRESPONSIVE_MS = 400;

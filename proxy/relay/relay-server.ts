@@ -1,10 +1,12 @@
-/** The host's end of relay connections. It authenticates edges, and connects each connection to one service. */
+/** The host's end of relay connections. It authenticates edges, and connects each of their requests to one service. */
 import { randomBytes } from "node:crypto";
 import { setCondition } from "#base/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
+import { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { Place } from "../../routing/types.ts";
+import { WINDOW_UNIT_BYTES } from "../http2/window-lease.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
 import { ConnectionGate } from "../sockets/core/connection-gate.ts";
 import { NO_BYTES, readFirstBytes } from "../sockets/first-bytes.ts";
@@ -20,7 +22,9 @@ import type {
 } from "../sockets/types.ts";
 import { readClientHello } from "../tls/core/client-hello.ts";
 import { HandshakePacer } from "./handshake-pacer.ts";
+import { HostSession, type ServiceRequest } from "./host-session.ts";
 import {
+  encodeRejection,
   type NamedService,
   readRequest,
   RELAY_SERVER_NAME,
@@ -30,6 +34,7 @@ import {
 } from "./protocol.ts";
 import { PublishedServices } from "./published-services.ts";
 import type { RelayPeers } from "./relay-peers.ts";
+import { type SessionPeer, SessionShare } from "./relay-session.ts";
 import { SocketPipe } from "./socket-pipe.ts";
 
 export interface RelayServerOptions {
@@ -37,13 +42,16 @@ export interface RelayServerOptions {
   readonly peers: RelayPeers;
   /** Returns the place to connect to for a published service, or null if a guard forbids it. */
   readonly resolve: (place: Place) => Place | null;
-  /** Maximum number of authenticated connections. */
+  /** Maximum number of authenticated connections and of their streams, together. */
   readonly connectionsMax: number;
   /** Receives each connection of another protocol, with the bytes that have been read from it. */
   readonly onOther: (socket: HandleSocket, first: Buffer) => void;
   readonly metrics: MetricWriter;
   readonly log: Logger;
 }
+
+/** Starts a connection's drain. */
+type Leave = (isStopping: boolean) => void;
 
 export class RelayServer {
   readonly services = new PublishedServices();
@@ -53,10 +61,9 @@ export class RelayServer {
   readonly #pacer = new HandshakePacer();
   /** The last address of each edge. It bypasses the gate, so that a flood cannot lock the edges out. */
   readonly #ipByEdge = new Map<string, string>();
-  /** The connections that carry no service, which a drain closes immediately. */
-  readonly #unused = new Set<HandleSocket>();
-  readonly #greeted = new WeakSet<HandleSocket>();
-  readonly #serving = new Set<HandleSocket>();
+  /** Every open connection and stream. */
+  readonly #leaveBySocket = new Map<HandleSocket, Leave>();
+  readonly #share: SessionShare;
   readonly #countByApp = new Map<string, number>();
   readonly #tlsByTrust = new WeakMap<TlsTrust, [TlsServer, TlsCertificate[]]>();
   readonly #rejections = new Repeats();
@@ -68,6 +75,8 @@ export class RelayServer {
     this.#options = options;
     const { shared } = new ReadBuffers();
     this.#onread = { buffer: () => shared, callback: () => true };
+    const windows = FairLimit.own(WINDOW_BYTES_MAX / WINDOW_UNIT_BYTES, 1 / 2);
+    this.#share = new SessionShare(options.sockets, windows);
   }
 
   accept(handle: SocketHandle): void {
@@ -75,11 +84,10 @@ export class RelayServer {
     const ip = clientAddress(socket.remoteAddress ?? "");
     const finishSetup = this.#beginSetup(socket, ip);
     if (finishSetup === null) return socket.destroy();
-    this.#unused.add(socket);
+    this.#track(socket, () => socket.destroy());
     socket.on("close", () => {
       this.#options.peers.onProgress();
       finishSetup();
-      this.#unused.delete(socket);
     });
     readFirstBytes(socket, {
       limitMs: SETUP_MS,
@@ -99,27 +107,35 @@ export class RelayServer {
   }
 
   /**
-   * Closes the spare connections, upon which each edge closes its other connections as soon as they are
-   * idle, and with `isStopping` also its WebSockets. Resolves when the current connections have closed.
+   * Drains the connections that are open now, and resolves when they have closed. Edges open no more streams on
+   * them and close their idle ones. All others continue, and are reset at the deadline. If `isStopping` is
+   * set, edges also end their WebSockets. Calls may overlap, and `accept` keeps working.
    */
-  async drain(deadlineMs: number, { isStopping = true } = {}): Promise<void> {
-    for (const socket of this.#unused) {
-      if (isStopping && this.#greeted.has(socket))
-        this.#send(socket, "RELAY_CLOSED", () => socket.destroy());
-      else socket.destroy();
-    }
-    const serving = [...this.#serving];
+  async drain(deadlineMs: number, { isStopping = false } = {}): Promise<void> {
+    const sockets = [...this.#leaveBySocket.keys()];
+    const closes = sockets.map((one) => new Promise<void>((done) => one.on("close", () => done())));
     const timer = setTimeout(() => {
-      const text =
-        "the relay has reset the connections that were still open at the end of its drain; proxy.drain_timeout_ms sets that limit";
-      const connectionsByApp = Object.fromEntries(this.#countByApp.entries().take(LOGGED_APPS_MAX));
-      this.#options.log.warn?.("relay-drain-timeout", text, { connectionsByApp });
-      for (const socket of serving) if (!socket.destroyed) socket.resetAndDestroy();
+      this.#reportDrainTimeout();
+      for (const socket of sockets) socket.resetAndDestroy();
     }, deadlineMs);
-    await Promise.all(
-      serving.map((socket) => new Promise<void>((resolve) => socket.on("close", () => resolve()))),
-    );
+    for (const leave of this.#leaveBySocket.values()) leave(isStopping);
+    await Promise.all(closes);
     clearTimeout(timer);
+  }
+
+  #reportDrainTimeout(): void {
+    if (this.#countByApp.size === 0) return;
+    const text =
+      "the relay has reset the connections that were still open at the end of its drain; proxy.drain_timeout_ms sets that limit";
+    const connectionsByApp = Object.fromEntries(this.#countByApp.entries().take(LOGGED_APPS_MAX));
+    this.#options.log.warn?.("relay-drain-timeout", text, { connectionsByApp });
+  }
+
+  /** Sets how a drain treats a socket. */
+  #track(socket: HandleSocket, leave: Leave): void {
+    if (!this.#leaveBySocket.has(socket))
+      socket.on("close", () => this.#leaveBySocket.delete(socket));
+    this.#leaveBySocket.set(socket, leave);
   }
 
   /** Counts an unauthenticated connection until the result is called. Returns null at a limit. */
@@ -163,8 +179,7 @@ export class RelayServer {
     return this.#tlsByTrust.getOrInsertComputed(peers.tls.current.trust as TlsTrust, (trust) => [
       sockets.createTlsServer({
         minVersion: "TLSv1.3",
-        speaksHttp2: false,
-        alpn: "none",
+        speaksHttp2: true,
         clientAuthorities: Buffer.from(trust.authorities),
       }),
       [trust.certificate as TlsCertificate],
@@ -172,64 +187,107 @@ export class RelayServer {
   }
 
   #authenticate(socket: HandleSocket, ip: string): boolean {
-    const { peers, log, metrics, connectionsMax } = this.#options;
+    const { peers, log, connectionsMax } = this.#options;
     const peer = peers.admit(socket, socket.peerCertificate()?.der);
     if (peer?.role !== "edge") {
       const times = this.#rejections.count(performance.now());
       const text = `the relay rejected ${ip}, whose certificate is not that of a current edge`;
       if (times > 0) log.warn?.("relay-rejected", text, { times });
-      return this.#reject(socket, "RELAY_REJECTED");
+      return this.#rejectConnection(socket, "RELAY_REJECTED");
     }
-    if (this.#authenticated >= connectionsMax) return this.#rejectAsFull(socket, "all apps");
+    if (this.#authenticated >= connectionsMax)
+      return this.#rejectConnection(socket, this.#reportFull("all apps"));
     if (this.#ipByEdge.size >= EDGES_MAX) this.#ipByEdge.clear();
     this.#ipByEdge.set(peer.name, ip);
-    const gauge = metrics.gauge("patina_relay_connections");
-    gauge.set((this.#authenticated += 1));
-    socket.on("close", () => gauge.set((this.#authenticated -= 1)));
+    this.#countAuthenticated(socket);
     socket.requireCloseNotify();
-    this.#greeted.add(socket);
+    if (socket.alpnProtocol === "h2") this.#serveSession(socket, peer);
+    else this.#serveOneRequest(socket, peer);
+    return true;
+  }
+
+  #serveSession(socket: HandleSocket, peer: SessionPeer): void {
+    const { peers, connectionsMax } = this.#options;
+    const session = new HostSession({
+      socket,
+      peer,
+      share: this.#share,
+      onread: this.#onread,
+      onRequest: (request) => {
+        peers.onProgress();
+        if (this.#authenticated >= connectionsMax)
+          return this.#reject(request, this.#reportFull("all apps"));
+        this.#countAuthenticated(request.socket);
+        this.#serve(request);
+      },
+    });
+    this.#track(socket, (isStopping) => session.leave(isStopping));
+  }
+
+  /** Serves an edge of version 0.5, or a probe. */
+  #serveOneRequest(socket: HandleSocket, { expiresAtMs }: SessionPeer): void {
     this.#send(socket, "OK");
+    // When an unused connection closes, the edge stops reusing its others. The status also ends its WebSockets.
+    this.#track(socket, (isStopping) =>
+      isStopping ? this.#send(socket, "RELAY_CLOSED", () => socket.destroy()) : socket.destroy(),
+    );
     readFirstBytes(socket, {
-      limitMs: Math.min(SPARE_MS, peer.expiresAtMs - Date.now()),
+      limitMs: Math.min(UNUSED_MS, expiresAtMs - Date.now()),
       read: readRequest,
       first: NO_BYTES,
       refused: () => undefined,
       done: ({ text }) => {
         socket.divertTo = () => socket.destroy();
         socket.on("end", () => socket.destroy());
-        this.services.find(text, (service) => socket.destroyed || this.#open(socket, service));
+        this.#serve({
+          socket,
+          isStream: false,
+          text,
+          accept: () => this.#send(socket, "OK"),
+          reject: (status) => {
+            this.#send(socket, status);
+            socket.end();
+          },
+        });
       },
     });
-    return true;
   }
 
-  #open(socket: HandleSocket, service: NamedService | undefined): boolean {
+  #serve(request: ServiceRequest): void {
+    this.#track(request.socket, () => undefined);
+    this.services.find(request.text, (service) => {
+      if (!request.socket.destroyed) this.#open(request, service);
+    });
+  }
+
+  #open(request: ServiceRequest, service: NamedService | undefined): void {
     const { sockets, resolve, connectionsMax, metrics } = this.#options;
-    if (service === undefined) return this.#reject(socket, "RELAY_NOT_PUBLISHED");
+    if (service === undefined) return this.#reject(request, "RELAY_NOT_PUBLISHED");
     const place = resolve(service);
-    if (place === null) return this.#reject(socket, "RELAY_FORBIDDEN");
+    if (place === null) return this.#reject(request, "RELAY_FORBIDDEN");
     const { appId } = service;
     // An app may have only as many connections as remain free, so it always leaves some for the others.
     if ((this.#countByApp.get(appId) ?? 0) > connectionsMax - this.#authenticated)
-      return this.#rejectAsFull(socket, `the app ${appId}`);
-    this.#unused.delete(socket);
-    this.#serving.add(socket);
+      return this.#reject(request, this.#reportFull(`the app ${appId}`));
     this.#count(appId, 1);
-    socket.on("close", () => {
-      this.#count(appId, -1);
-      this.#serving.delete(socket);
-    });
-    void new SocketPipe(socket, {
+    request.socket.on("close", () => this.#count(appId, -1));
+    void new SocketPipe(request.socket, {
       sockets,
       place,
+      copiesWrites: request.isStream,
       onConnect: () => {
         metrics.counter("patina_relay_opened_total").add();
-        this.#send(socket, "OK");
+        request.accept(appId);
       },
       onFailure: (code) =>
-        this.#reject(socket, STATUSES.find((one) => one === code) ?? "EHOSTUNREACH"),
+        this.#reject(request, STATUSES.find((one) => one === code) ?? "EHOSTUNREACH"),
     });
-    return true;
+  }
+
+  #countAuthenticated(socket: HandleSocket): void {
+    const gauge = this.#options.metrics.gauge("patina_relay_connections");
+    gauge.set((this.#authenticated += 1));
+    socket.on("close", () => gauge.set((this.#authenticated -= 1)));
   }
 
   #count(appId: string, change: number): void {
@@ -238,16 +296,23 @@ export class RelayServer {
     else this.#countByApp.set(appId, count);
   }
 
-  #rejectAsFull(socket: HandleSocket, subject: string): false {
+  #reportFull(subject: string): "RELAY_FULL" {
     const { log, connectionsMax } = this.#options;
     const text = `the relay rejects new connections for ${subject}; ${this.#authenticated} of ${connectionsMax} are in use`;
     setCondition(log, "relay-full", text);
-    return this.#reject(socket, "RELAY_FULL");
+    return "RELAY_FULL";
   }
 
-  #reject(socket: HandleSocket, status: Status): false {
+  #reject(request: ServiceRequest, status: Status): void {
     this.#options.metrics.counter("patina_relay_failures_total").add();
-    this.#send(socket, status);
+    request.reject(status);
+  }
+
+  /** Discards the peer's bytes until it closes the connection, or until the setup times out. */
+  #rejectConnection(socket: HandleSocket, status: "RELAY_REJECTED" | "RELAY_FULL"): false {
+    this.#options.metrics.counter("patina_relay_failures_total").add();
+    if (socket.alpnProtocol === "h2") socket.write(encodeRejection(status));
+    else this.#send(socket, status);
     socket.end();
     return false;
   }
@@ -263,5 +328,7 @@ const HANDSHAKES_MAX = 8_192;
 const EDGES_MAX = 1_024;
 const LOGGED_APPS_MAX = 20;
 const SETUP_MS = 5_000;
-/** Lifetime of an unused connection. Its end makes the edge replace its pool, which verifies both ends again. */
-const SPARE_MS = 3_600_000;
+/** Lifetime of an unused connection of 0.5. Its end makes the edge replace its pool, which verifies both ends again. */
+const UNUSED_MS = 3_600_000;
+/** Memory for the receive windows of uploads, beyond their initial size. */
+const WINDOW_BYTES_MAX = 256 * 2 ** 20;

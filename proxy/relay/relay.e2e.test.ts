@@ -1,11 +1,7 @@
 /** Connects the edge's dialer to a relay in one thread, with certificates from a real signer. */
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
-import { type AddressInfo, createServer, type Server, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
-import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
@@ -15,17 +11,11 @@ import { storeRemovals } from "../removals/removal-store.ts";
 import { signRemoval } from "../removals/removal.ts";
 import type { HandleSocket } from "../sockets/handle-socket.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
-import { ReadBuffers } from "../sockets/read-buffers.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
-import { upstreamTlsOfApp } from "../tls/upstream-tls.ts";
-import type { Upstream } from "../upstream/types.ts";
-import { UpstreamConnection } from "../upstream/upstream-connection.ts";
-import { RELAY_METRICS } from "./metrics.ts";
-import { RelayDialer } from "./relay-dialer.ts";
+import { type RelaySetup, setUpRelay } from "./relay-fixture.ts";
 import { RelayPeers } from "./relay-peers.ts";
-import { RelayServer } from "./relay-server.ts";
 
 let platform: Platform;
 beforeAll(async () => {
@@ -65,7 +55,9 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     const link = await open({ isTls: true });
     link.connection.write(Buffer.alloc(3_000_000));
     await untilTrue(() => Buffer.concat(link.received).length === 3_000_000);
-    expect((await open({ isTls: true }, "wrong.test")).result).toBe("ERR_TLS_CERT_ALTNAME_INVALID");
+    expect((await open({ isTls: true, serverName: "wrong.test" })).result).toBe(
+      "ERR_TLS_CERT_ALTNAME_INVALID",
+    );
   });
 
   test.each([
@@ -81,12 +73,10 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect(conditions.codes()).toEqual(["relay-unreachable"]);
   });
 
-  test("one app's burst of connections does not make another app wait for all of them", async () => {
-    const { open, relay, service, counts } = await setUp(sockets);
-    relay.services.apply({
-      isComplete: false,
-      byMachine: new Map([["b", [{ ...service, appId: "blog" }]]]),
-    });
+  test("without sessions, one app's burst of connections does not make another app wait for all of them", async () => {
+    disableSessions(sockets);
+    const { open, publish, counts } = await setUp(sockets);
+    publish("b", "blog");
     const burst = Array.from({ length: 100 }, () => open());
     expect((await open({ appId: "blog" })).result).toBe("connected");
     expect(counts.relay).toBeLessThan(50);
@@ -106,20 +96,22 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect((await open()).result).toBe("RELAY_UNREACHABLE");
   });
 
-  test("a drain notifies the owner of a connection that has outlived its first sentinel", async () => {
+  test("without sessions, a stop notifies the owner of a connection that has outlived its first sentinel", async () => {
+    disableSessions(sockets);
     const greet = vi.spyOn(RelayPeers.prototype, "admit");
     onTestFinished(() => greet.mockRestore());
     const { open, relay, peers } = await setUp(sockets);
     const accepted = () =>
       greet.mock.calls.filter((_call, at) => greet.mock.contexts[at] === peers);
-    const { connection, relayDraining } = await open();
+    const { connection, relayDraining, exchange } = await open();
+    const [sentinel] = accepted()[0]!;
+    (sentinel as HandleSocket).end();
     await untilTrue(() => accepted().length === 3);
-    for (const [unused] of accepted().slice(1)) (unused as HandleSocket).end();
-    await untilTrue(() => accepted().length === 4);
+    expect(await exchange("hi")).toBe("hi");
     expect(connection.isRetired).toBe(true);
     expect(relayDraining).not.toHaveBeenCalled();
     relayDraining.mockImplementation(() => connection.destroy());
-    await relay.drain(600_000);
+    await relay.drain(600_000, { isStopping: true });
     expect(relayDraining).toHaveBeenCalledOnce();
   });
 });
@@ -146,9 +138,8 @@ test("a drain that times out logs a warning", async () => {
 });
 
 test("a further connection to a host in use needs no new TCP connection", async () => {
-  const { open, counts, stop } = await setUp(TEST_SOCKETS);
+  const { open, stop } = await setUp(TEST_SOCKETS);
   await open();
-  await untilTrue(() => counts.relay >= 3);
   stop();
   expect((await open()).result).toBe("connected");
 });
@@ -185,151 +176,51 @@ test("the edge rejects a host whose certificate has expired", async () => {
 });
 
 test("an app that has used up its share leaves connections for another app", async () => {
-  const { open, relay, service, conditions } = await setUp(TEST_SOCKETS, { connectionsMax: 40 });
+  const { open, publish, conditions } = await setUp(TEST_SOCKETS, { connectionsMax: 40 });
   const results: string[] = [];
   while (results.length < 40) results.push((await open()).result);
   expect(results.at(-1)).toBe("RELAY_FULL");
   expect(conditions.codes()).toContain("relay-full");
-  relay.services.apply({
-    isComplete: false,
-    byMachine: new Map([["b", [{ ...service, appId: "blog" }]]]),
-  });
+  publish("b", "blog");
   expect((await open({ appId: "blog" })).result).toBe("connected");
 });
 
 test.runIf(TEST_SOCKETS.name === "native")(
-  "an app's reset reaches the edge as a reset",
+  "without sessions, an app's reset reaches the edge as a reset",
   async () => {
+    disableSessions(TEST_SOCKETS);
     const { open } = await setUp(TEST_SOCKETS, {
       app: (socket) => socket.on("data", () => socket.resetAndDestroy()),
     });
-    const link = await open();
-    link.connection.write(Buffer.from("request"));
-    expect(await link.ending).toBe("ECONNRESET");
+    expect(await (await open()).exchange("request")).toBe("ECONNRESET");
   },
 );
 
+test("a relay without free connections rejects a session", async () => {
+  const { open } = await setUp(TEST_SOCKETS, { connectionsMax: 0 });
+  expect((await open()).result).toBe("RELAY_FULL");
+});
+
 test("both ends report both steps of every handshake in a burst to the watchdog", async () => {
+  disableSessions(TEST_SOCKETS);
   const { open, counts } = await setUp(TEST_SOCKETS);
   await Promise.all(Array.from({ length: 20 }, () => open()));
   expect(counts.edgeProgress).toBeGreaterThanOrEqual(40);
   expect(counts.hostProgress).toBeGreaterThanOrEqual(40);
 });
 
-interface Setup {
-  readonly host?: string;
-  /** The host that the edge expects. */
-  readonly name?: string;
-  readonly edge?: string;
-  readonly app?: (socket: Socket) => unknown;
-  readonly connectionsMax?: number;
+function setUp(sockets: Sockets, setup?: RelaySetup) {
+  return setUpRelay(platform, sockets, setup);
 }
 
-async function setUp(sockets: Sockets, setup: Setup = {}) {
-  const { host = "worker", name = host, edge = "first", connectionsMax = 1_000 } = setup;
-  const { app = (socket: Socket) => socket.pipe(socket) } = setup;
-  const conditions = new ConditionsFixture();
-  const { log } = conditions;
-  const counts = { app: 0, relay: 0, edgeProgress: 0, hostProgress: 0 };
-  const stateFolder = platform.path(host, randomBytes(4).toString("hex"));
-  const machine = createServer({ allowHalfOpen: true }, (socket) => {
-    counts.app += 1;
-    app(socket.on("error", () => socket.destroy()));
-  });
-  const service = { ...(await listen(machine)), machineId: "m", appId: "shop", serviceName: "web" };
-  const peers = new RelayPeers(
-    platform.config(host),
-    stateFolder,
-    log,
-    () => (counts.hostProgress += 1),
-  );
-  const metrics = MetricSlots.allocate(RELAY_METRICS, 1).writer(0);
-  const relay = new RelayServer({
-    sockets,
-    peers,
-    connectionsMax,
-    metrics,
-    log,
-    resolve: (place) => place,
-    onOther: (socket) => socket.destroy(),
-  });
-  relay.services.apply({ isComplete: true, byMachine: new Map([["m", [service]]]) });
-  const server = createServer();
-  const via = { name, relay: await listen(server) };
-  const stop = sockets.accept(server, {
-    onConnection: (handle) => {
-      counts.relay += 1;
-      relay.accept(handle);
-    },
-    onAcceptError: (errno) => expect.fail(`accept failed with ${errno}`),
-  });
-  const config = platform.config(edge);
-  const hosts = new RelayDialer(
-    { ...config, proxy: { ...config.proxy, threads: 64 } },
-    stateFolder,
-    log,
-    () => (counts.edgeProgress += 1),
-  );
-  onTestFinished(async () => {
-    stop();
-    hosts.close();
-    await relay.drain(0);
-    peers.close();
-    machine.close();
-  });
-  const open = (change: Partial<Upstream> = {}, serverName = "127.0.0.1") =>
-    connect({ sockets, hosts, upstream: { ...UPSTREAM, ...service, via, ...change } }, serverName);
-  return { open, relay, peers, stop, counts, conditions, service, stateFolder };
-}
-
-async function connect(
-  options: { sockets: Sockets; hosts: RelayDialer; upstream: Upstream },
-  server_name: string,
-) {
-  const connection = new UpstreamConnection({
-    ...options,
-    buffers: BUFFERS,
-    delay: null,
-    tls: () => upstreamTlsOfApp({ ca: platform.read("first", "tls/ca.pem"), server_name }),
-    isHttp2: false,
-    isSelf: () => false,
-    onIdleBroken: () => undefined,
-    onGone: () => undefined,
-  });
-  const [opening, ending] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()];
-  const received: Buffer[] = [];
-  const relayDraining = vi.fn<() => void>();
-  connection.owner = {
-    relayDraining,
-    appId: "shop",
-    isAwaitingResponse: false,
-    upstreamConnected: () => opening.resolve("connected"),
-    upstreamBytes: (bytes, start, end) =>
-      void received.push(Buffer.from(bytes.subarray(start, end))),
-    upstreamEnded: () => ending.resolve("end"),
-    upstreamClosed: ending.resolve,
-    upstreamDrained: () => undefined,
-  };
-  const result = await Promise.race([opening.promise, ending.promise]);
-  return { connection, result, received, relayDraining, ending: ending.promise };
-}
-
-async function listen(server: Server) {
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  return { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
+/** Makes the relay ignore ALPN, as version 0.5 does. */
+function disableSessions(sockets: Sockets): void {
+  const create = sockets.createTlsServer.bind(sockets);
+  const spy = vi.spyOn(sockets, "createTlsServer");
+  spy.mockImplementation((settings) => create({ ...settings, speaksHttp2: false, alpn: "none" }));
+  onTestFinished(() => spy.mockRestore());
 }
 
 function keyOf(host: string): string {
   return pinOf(platform.certificate(host, "tls/client.pem").publicKey);
 }
-
-const BUFFERS = new ReadBuffers();
-const UPSTREAM = {
-  key: "",
-  nodeId: "",
-  region: "",
-  rttMs: 0,
-  isTls: false,
-  isHttp2: false,
-  isGateway: false,
-};

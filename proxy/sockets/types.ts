@@ -52,6 +52,8 @@ export interface TcpState {
   setKeepAlive(fd: number, idleSeconds: number): void;
   /** Makes closing the connection drop unsent data, instead of delivering it when the network recovers. */
   discardOnClose(fd: number): void;
+  /** Makes writes wait while the kernel holds this many bytes that it has not sent yet. */
+  limitUnsent(fd: number, bytes: number): void;
 }
 
 export interface AcceptOptions {

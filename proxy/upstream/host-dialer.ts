@@ -11,17 +11,33 @@ export interface HostDialer {
 }
 
 export interface HostDial {
+  /** The connection is for a WebSocket or a TCP service. */
+  readonly isTunnel: boolean;
   /** Set by the dialer. Abandons an attempt that has no socket yet. */
   cancel?: () => void;
-  /** Set by the dialer while the attempt waits behind other handshakes. It then calls `onWaitEnded`. */
+  /** Set by the dialer while the attempt waits behind other handshakes with a host of 0.5. It then calls `onWaitEnded`. */
   isWaiting?: boolean;
   readonly onWaitEnded: () => void;
-  readonly onSocket: (socket: UpstreamSocket) => void;
+  /** `path` is set if the socket is a stream of a session. */
+  readonly onSocket: (socket: UpstreamSocket, path?: SharedPath) => void;
   /** Replaces `DialOptions.onConnect` if a relay has connected to the service. */
   readonly onRelayed: (rttMs: number) => void;
   /** Called when the connection must get no further request. */
   readonly onRetired: () => void;
-  /** Called after `onRetired` if the relay is draining, and is waiting for the connection to close. */
+  /** Called when a connection without traffic holds window memory, which only closing it releases. */
+  readonly onWindowIdle: () => void;
+  /** Called after `onRetired` if the relay is stopping, and is waiting for the connection to close. */
   readonly onDraining: () => void;
   readonly onFailure: (code: string) => void;
+}
+
+/** One stream's access to the TCP connection that it shares with others. */
+export interface SharedPath {
+  descriptor(): number | undefined;
+  /** Requests a keepalive interval. The shortest one of all streams applies. */
+  setKeepAlive(seconds: number): void;
+  /** Makes new streams use another connection, because this one is unresponsive. */
+  suspect(): void;
+  /** Prevents the stream's unsent request from arriving later, which also fails the other streams. */
+  abort(cause: string): void;
 }

@@ -24,13 +24,15 @@ import type { Sockets, TcpState } from "../sockets/types.ts";
 import type { DelayEmulation, Router, Upstream } from "./types.ts";
 import { PathProbes } from "./core/path-probes.ts";
 import { SuspectHosts } from "./core/suspect-hosts.ts";
-import type { HostDialer } from "./host-dialer.ts";
+import type { HostDialer, SharedPath } from "./host-dialer.ts";
 
 /** The properties of a connection that the monitor uses. */
 export interface MonitoredConnection {
   readonly upstream: Upstream;
   /** Undefined if the socket has no file descriptor. */
   readonly fd: number | undefined;
+  /** Set if other connections use the same descriptor, whose options must then not be changed directly. */
+  readonly sharedPath?: SharedPath | undefined;
   readonly isAwaitingResponse: boolean;
   /** Notifies the owner that the connection is unresponsive and a probe has failed. */
   reportUnreachable(): void;
@@ -211,15 +213,16 @@ export class ConnectionWatch implements DeadlineEntry {
 
   #setKeepAlive(seconds: number): void {
     if (seconds === this.#keepAliveSeconds) return;
-    const { fd } = this.#connection;
+    const { fd, sharedPath } = this.#connection;
     this.#keepAliveSeconds = seconds;
-    if (fd !== undefined) this.#monitor.tcp?.setKeepAlive(fd, seconds);
+    if (sharedPath !== undefined) sharedPath.setKeepAlive(seconds);
+    else if (fd !== undefined) this.#monitor.tcp?.setKeepAlive(fd, seconds);
   }
 
   #abort(isHostReachable: boolean): void {
-    const { fd } = this.#connection;
+    const { fd, sharedPath } = this.#connection;
     // The request is about to be retried or failed, so it must not reach the machine later.
-    if (fd !== undefined) this.#monitor.tcp?.discardOnClose(fd);
+    if (fd !== undefined && sharedPath === undefined) this.#monitor.tcp?.discardOnClose(fd);
     this.#connection.abort(isHostReachable);
   }
 

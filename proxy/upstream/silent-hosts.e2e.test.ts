@@ -25,6 +25,7 @@ const UNACKNOWLEDGED: Sockets = {
     unacknowledgedMs: () => 60_000,
     setKeepAlive: () => undefined,
     discardOnClose: () => undefined,
+    limitUnsent: () => undefined,
   },
 };
 

@@ -19,7 +19,7 @@ import {
 import { ConnectionWatch, type MonitoredConnection, type PathMonitor } from "./path-monitor.ts";
 import { CLOSE_CAUSE, type UpstreamLink, type UpstreamOwner } from "./upstream-link.ts";
 import { matchesFingerprint, type UpstreamTls, withServerName } from "../tls/upstream-tls.ts";
-import type { HostDial, HostDialer } from "./host-dialer.ts";
+import type { HostDial, HostDialer, SharedPath } from "./host-dialer.ts";
 
 interface UpstreamConnectionOptions {
   readonly sockets: Sockets;
@@ -30,6 +30,8 @@ interface UpstreamConnectionOptions {
   readonly tls: () => UpstreamTls;
   /** The connection will use HTTP/2. Over TLS, the machine must accept that through ALPN. */
   readonly isHttp2: boolean;
+  /** The connection is for a WebSocket or a TCP service. Default false. */
+  readonly isTunnel?: boolean;
   /**
    * Returns true if the connection has reached this edge itself. It then fails with `EDGE_ITSELF`.
    */
@@ -61,6 +63,8 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   allowsHalfOpen = false;
   /** The connection passes through a relay that is draining, so it must not be reused. */
   isRetired = false;
+  /** Set if the connection is a stream of a relay session. */
+  sharedPath: SharedPath | undefined = undefined;
   readonly readTarget: ReadTarget;
 
   #socket!: UpstreamSocket;
@@ -118,25 +122,29 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   #dialThroughHost(
     upstream: Upstream,
     how: DialOptions,
-    { hosts, onRetired }: UpstreamConnectionOptions,
+    { hosts, onRetired, isTunnel = false }: UpstreamConnectionOptions,
   ): void {
     // The placeholder carries no bytes. It reports a failure asynchronously, as a socket would.
     this.#attach(new PassThrough());
     if (hosts === undefined) return this.#fail("RELAY_FORBIDDEN");
+    const retire = (): void => {
+      this.isRetired = true;
+      onRetired?.(this.upstream);
+    };
     this.#hostDial = {
+      isTunnel,
       onWaitEnded: () => this.owner?.upstreamDialing?.(),
-      onSocket: (socket) => {
+      onSocket: (socket, path) => {
         this.#hostDial = null;
+        this.sharedPath = path;
         this.#attach(socket);
       },
       onRelayed: (rttMs) => {
         this.#connectMs = rttMs;
         if (!this.upstream.isTls) this.#onReady();
       },
-      onRetired: () => {
-        this.isRetired = true;
-        onRetired?.(this.upstream);
-      },
+      onRetired: retire,
+      onWindowIdle: () => void (this.owner === null && retire()),
       onDraining: () => this.owner?.relayDraining?.(),
       onFailure: (code) => {
         this.#hostDial = null;
@@ -183,7 +191,9 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   }
 
   get fd(): number | undefined {
-    return descriptorOf(this.#socket);
+    return this.sharedPath === undefined
+      ? descriptorOf(this.#socket)
+      : this.sharedPath.descriptor();
   }
 
   get isAwaitingResponse(): boolean {
@@ -199,15 +209,19 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   }
 
   reportUnreachable(): void {
+    this.sharedPath?.suspect();
     this.owner?.upstreamUnreachable?.();
   }
 
   reportForgotten(): void {
+    this.sharedPath?.suspect();
     this.owner?.upstreamForgotten?.();
   }
 
   abort(isHostReachable: boolean): void {
-    this.#fail(isHostReachable ? CLOSE_CAUSE.forgotten : CLOSE_CAUSE.silent);
+    const cause = isHostReachable ? CLOSE_CAUSE.forgotten : CLOSE_CAUSE.silent;
+    this.#fail(cause);
+    this.sharedPath?.abort(cause);
   }
 
   /** The underlying socket, for callers that batch their own writes. */

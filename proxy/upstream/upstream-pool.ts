@@ -187,6 +187,11 @@ export class UpstreamPool {
   ): UpstreamLink | null {
     const { shared } = this;
     if (upstream.isTls) this.#followTls(upstream);
+    if (isTunnel && upstream.via !== undefined) {
+      // A relay keeps tunnels on separate sessions, so a new stream replaces the idle one.
+      this.#idle.take(upstream.key)?.destroy();
+      return null;
+    }
     const isShared = shared !== null && upstream.isHttp2 && !isTunnel;
     const link = isShared ? shared.take(upstream) : this.#takeIdle(upstream, isRetriable, nowMs);
     if (link === null) return null;
@@ -210,14 +215,19 @@ export class UpstreamPool {
     const { shared } = this;
     if (upstream.isTls) this.#followTls(upstream);
     if (shared === null || !upstream.isHttp2 || isTunnel)
-      return this.#connect(upstream, false, appId);
+      return this.#connect(upstream, { isHttp2: false, isTunnel }, appId);
     const joined = shared.join(upstream);
-    if (joined === null) return shared.add(this.#connect(upstream, true, appId));
+    if (joined === null)
+      return shared.add(this.#connect(upstream, { isHttp2: true, isTunnel }, appId));
     this.unreserve();
     return joined;
   }
 
-  #connect(upstream: Upstream, isHttp2: boolean, appId: string): UpstreamConnection {
+  #connect(
+    upstream: Upstream,
+    use: { isHttp2: boolean; isTunnel: boolean },
+    appId: string,
+  ): UpstreamConnection {
     const isReserved = this.#reservedKey === upstream.key;
     const chargedApp = isReserved ? this.#reservedApp : appId;
     this.stats.dialled += 1;
@@ -241,7 +251,8 @@ export class UpstreamPool {
         return (gateways ?? this.#tls)?.current ?? (this.#defaultTls ??= upstreamTlsOf({}));
       },
       isSelf: this.#isSelf,
-      isHttp2,
+      isHttp2: use.isHttp2,
+      isTunnel: use.isTunnel,
       onIdleBroken: this.#forget,
       paths: this.#paths,
       hosts: this.#hosts,

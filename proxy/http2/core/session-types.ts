@@ -32,8 +32,8 @@ export interface SessionOwner {
   closed(stream: Stream): void;
   /** Called when the peer tries to exceed its stream limit. */
   refusedStream?(): void;
-  /** Called when the peer sends GOAWAY. */
-  goAwayReceived(): void;
+  /** Called with the error code when the peer sends GOAWAY. */
+  goAwayReceived(code: number): void;
   /**
    * Called when the peer has acknowledged the GOAWAY sent by `goAway`, so no new stream is in
    * transit.

@@ -83,6 +83,8 @@ export class Session implements FrameHandler {
   /** Bytes of the current DATA frame that have been delivered. */
   #dataBytes = 0;
   #isOutputNotified = false;
+  /** Bytes that may still have been in transit on the streams that a client has reset. */
+  #lateBytes = 0;
 
   constructor(options: SessionOptions) {
     const { role, limits, owner, buffers } = options;
@@ -223,6 +225,8 @@ export class Session implements FrameHandler {
     if (!this.#streams.has(stream.id)) return;
     this.output.words({ type: FRAME.resetStream, flags: 0, streamId: stream.id }, code);
     this.#remove(stream, { isGivenUp: true });
+    if (!this.#isServer)
+      this.#lateBytes = Math.min(this.#lateBytes + stream.receiveWindow.size, LATE_BYTES.total);
     this.#notifyOutput();
   }
 
@@ -393,7 +397,7 @@ export class Session implements FrameHandler {
       if (this.#isIdle(streamId)) return this.#fail(HTTP2_ERROR.protocol);
       // Frames that were in transit when this side reset the stream are ignored (RFC 9113 section 5.1).
       const isExpected = !this.#isServer || this.#closed.isGivenUp(streamId);
-      if (!this.#spend("HTTP2_FRAMES")) return false;
+      if (!this.#spendLate()) return false;
       return isExpected || this.#refuse(streamId, HTTP2_ERROR.streamClosed);
     }
     if (stream.hasReceivedAll) return this.#failStream(stream, HTTP2_ERROR.streamClosed);
@@ -456,7 +460,7 @@ export class Session implements FrameHandler {
    */
   #handleUnknownStream(streamId: number, isLast: boolean): boolean {
     if (!this.#isIdle(streamId)) {
-      if (!this.#isServer || this.#closed.isGivenUp(streamId)) return this.#spend("HTTP2_FRAMES");
+      if (!this.#isServer || this.#closed.isGivenUp(streamId)) return this.#spendLate();
       const hasEnded = this.#closed.hasEnded(streamId);
       return this.#fail(hasEnded ? HTTP2_ERROR.streamClosed : HTTP2_ERROR.protocol);
     }
@@ -481,9 +485,7 @@ export class Session implements FrameHandler {
   #handleReset(streamId: number, code: number): boolean {
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
-      return this.#isIdle(streamId)
-        ? this.#fail(HTTP2_ERROR.protocol)
-        : this.#spend("HTTP2_FRAMES");
+      return this.#isIdle(streamId) ? this.#fail(HTTP2_ERROR.protocol) : this.#spendLate();
     }
     this.#remove(stream);
     this.countCancellation(stream);
@@ -526,7 +528,7 @@ export class Session implements FrameHandler {
     if (end - start < GO_AWAY_BYTES) return this.#fail(HTTP2_ERROR.frameSize);
     const lastId = uint32(bytes, start) & LAST_ID;
     this.goAwayId = lastId;
-    this.#owner.goAwayReceived();
+    this.#owner.goAwayReceived(uint32(bytes, start + 4));
     if (this.#isServer) return this.#spend("HTTP2_FRAMES");
     for (const stream of this.#streams.values()) {
       if (stream.id <= lastId) continue;
@@ -543,9 +545,7 @@ export class Session implements FrameHandler {
     } else {
       const stream = this.#streams.get(streamId);
       if (stream === undefined) {
-        return this.#isIdle(streamId)
-          ? this.#fail(HTTP2_ERROR.protocol)
-          : this.#spend("HTTP2_FRAMES");
+        return this.#isIdle(streamId) ? this.#fail(HTTP2_ERROR.protocol) : this.#spendLate();
       }
       if (bytes === 0) return this.#failStream(stream, HTTP2_ERROR.protocol);
       if (!this.#queue.widen(stream, bytes))
@@ -639,6 +639,14 @@ export class Session implements FrameHandler {
     return budget.spend(this.#nowMs) || this.#fail(HTTP2_ERROR.enhanceYourCalm, code);
   }
 
+  /** Accounts for a frame on a closed stream. Many cancelled downloads must not close the connection. */
+  #spendLate(): boolean {
+    const bytes = Math.max(this.#reader.length, LATE_BYTES.perFrameMin);
+    if (bytes > this.#lateBytes) return this.#spend("HTTP2_FRAMES");
+    this.#lateBytes -= bytes;
+    return true;
+  }
+
   /** Handles a connection error by sending GOAWAY and ending the session. */
   #fail(code: number, fault: SessionFault = "HTTP2_SYNTAX"): false {
     if (this.isClosed) return false;
@@ -662,6 +670,8 @@ const PING = { roundTrip: 1, leaving: 3, wake: 4 } as const;
  * receipt, so that streams whose receivers are stuck never block the others.
  */
 const CONNECTION_WINDOW_BYTES = 2 ** 30;
+/** Small frames count as larger ones, because their number determines the cost. */
+const LATE_BYTES = { total: CONNECTION_WINDOW_BYTES, perFrameMin: 1_024 };
 const LAST_ID = 0x7fff_ffff;
 const PRIORITY_BYTES = 5;
 const GO_AWAY_BYTES = 8;

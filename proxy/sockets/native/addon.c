@@ -2,7 +2,7 @@
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 12
+#define BINDING_VERSION 13
 
 NAPI_MODULE_INIT() {
   (void)exports;
@@ -14,6 +14,7 @@ NAPI_MODULE_INIT() {
       {"unacknowledgedMs", unacknowledged_ms},
       {"setKeepAlive", set_keepalive},
       {"discardOnClose", discard_on_close},
+      {"limitUnsent", limit_unsent},
       {"shrinkHeap", shrink_heap},
       {"trimAllocator", trim_allocator},
       {"setTimeSlice", set_time_slice},

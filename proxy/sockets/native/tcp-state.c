@@ -51,3 +51,10 @@ napi_value discard_on_close(napi_env env, napi_callback_info info) {
   if (call.is_ok) setsockopt(fd, SOL_SOCKET, SO_LINGER, &immediately, sizeof immediately);
   return NULL;
 }
+
+napi_value limit_unsent(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 2);
+  int fd = int_at(&call, 0), bytes = int_at(&call, 1);
+  if (call.is_ok) setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
+  return NULL;
+}

@@ -188,7 +188,7 @@ function dropRule(from: Side, to: Side, { protocol, percent }: PacketFilter): st
   return [
     `add rule ip lab faults ip saddr ${addresses(from)} ip daddr ${addresses(to)}`,
     protocol === undefined ? "" : `ip protocol ${protocol}`,
-    percent === undefined ? "" : `numgen random mod 100 < ${percent}`,
+    percent === undefined ? "" : `numgen random mod 1000 < ${Math.round(10 * percent)}`,
     "counter drop",
   ].join(" ");
 }

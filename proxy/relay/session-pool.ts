@@ -1,0 +1,142 @@
+/**
+ * One thread's sessions to one host.
+ *
+ * The streams of a session share a congestion window, and a lost packet delays all of them. Each lane therefore
+ * gets a dedicated session until `SESSIONS_MAX` are in use. One more session is kept ready, so that opening a
+ * service takes one round trip, like a TCP connect.
+ */
+import { EdgeSession, type EdgeSessionOwner } from "./edge-session.ts";
+import type { HandshakePacer } from "./handshake-pacer.ts";
+import { LegacyHost } from "./legacy-host.ts";
+import type { RelayConnection, RelayRoute } from "./relay-connection.ts";
+import type { SessionShare } from "./relay-session.ts";
+import { isSameKindOfLane, type ServiceDial } from "./service-dial.ts";
+
+interface SessionPoolOptions {
+  readonly route: RelayRoute;
+  readonly share: SessionShare;
+  readonly pacer: HandshakePacer;
+  /** Number of sessions to keep while the host is in use. */
+  readonly sessionsMin: number;
+}
+
+export class SessionPool implements EdgeSessionOwner {
+  readonly #options: SessionPoolOptions;
+  /** The sessions that accept new streams. */
+  readonly #sessions = new Set<EdgeSession>();
+  readonly #legacy: LegacyHost;
+  #usedAtMs = 0;
+  #lostAtMs = -Infinity;
+
+  constructor(options: SessionPoolOptions) {
+    this.#options = options;
+    this.#legacy = new LegacyHost({
+      ...options,
+      onDialEnded: (dial, code) => this.dialEnded(dial, code),
+      reconnect: () => void (this.#sessions.size === 0 && this.#connect()),
+    });
+  }
+
+  open(dial: ServiceDial): void {
+    this.#usedAtMs = performance.now();
+    if (this.#legacy.isActive) this.#legacy.open(dial, true);
+    else this.#choose(dial.lane).add(dial);
+  }
+
+  /** Moves the number of idle sessions towards the wanted one. Returns false if the host is no longer in use. */
+  sweep(nowMs: number): boolean {
+    for (const session of this.#sessions) if (session.checkUsable(nowMs)) session.sweep();
+    const unused = [...this.#sessions].filter(({ load }) => load === 0);
+    const isUsed = unused.length < this.#sessions.size;
+    if (isUsed || this.#legacy.hasUsers) this.#usedAtMs = nowMs;
+    if (this.#sessions.size > this.#countWanted()) unused.at(-1)?.retire();
+    else if (isUsed) this.#refill();
+    return nowMs - this.#usedAtMs < IDLE_MS;
+  }
+
+  /** Closes each connection as soon as it carries nothing. */
+  close(): void {
+    for (const session of this.#sessions) session.retire();
+    this.#legacy.close();
+  }
+
+  dialEnded(dial: ServiceDial, code: string): void {
+    // The service has received nothing, and the relay's successor may already be listening.
+    if (code === "RELAY_CLOSED" && dial.redialsLeft > 0) {
+      dial.redialsLeft -= 1;
+      return this.open(dial);
+    }
+    dial.report(code);
+    if (code === "OK") this.#refill();
+    else dial.events.onFailure(code);
+  }
+
+  sessionRetired(session: EdgeSession, isLost: boolean): void {
+    this.#sessions.delete(session);
+    if (!isLost) return;
+    this.#lostAtMs = performance.now();
+    // A reboot, or a NAT that has forgotten one connection, has probably broken the idle ones too.
+    if (!session.isReady) return;
+    for (const other of this.#sessions) if (other.load === 0) other.retire();
+  }
+
+  foundLegacyHost(connection: RelayConnection, instance: string, dials: ServiceDial[]): void {
+    this.#legacy.adopt(connection, instance);
+    for (const dial of dials) this.#legacy.open(dial, false);
+  }
+
+  #choose(lane: string): EdgeSession {
+    let own: EdgeSession | undefined;
+    let unused: EdgeSession | undefined;
+    let usedCount = 0;
+    for (const session of this.#sessions) {
+      if (!session.checkUsable(this.#usedAtMs)) continue;
+      if (session.load > 0) usedCount += 1;
+      else if (unused?.isReady !== true) unused = session;
+      const isOwn = session.lanes.size === 1 && session.lanes.has(lane);
+      if (isOwn && session.load < (own?.load ?? Infinity)) own = session;
+    }
+    const maySpread = unused?.isReady === true && usedCount < SESSIONS_MAX / 2;
+    if (own !== undefined && (own.load < SPREAD_STREAMS || !maySpread)) return own;
+    if (unused !== undefined) return unused;
+    return this.#sessions.size < SESSIONS_MAX ? this.#connect() : this.#chooseShared(lane);
+  }
+
+  /** Keeps a lane on one session, so that its downloads delay as few other lanes as possible. */
+  #chooseShared(lane: string): EdgeSession {
+    const costOf = ({ lanes }: EdgeSession): number => {
+      if (lanes.has(lane)) return 0;
+      const isMixed = lanes.keys().some((other) => !isSameKindOfLane(lane, other));
+      return lanes.size * (isMixed ? SESSIONS_MAX : 1);
+    };
+    return this.#sessions.values().reduce((best, one) => (costOf(one) < costOf(best) ? one : best));
+  }
+
+  /** Opens idle sessions, but only to a host that already has a session. */
+  #refill(): void {
+    if (this.#sessions.size === 0 || performance.now() - this.#lostAtMs < REFILL_PAUSE_MS) return;
+    for (let left = this.#countWanted() - this.#sessions.size; left > 0; left -= 1) this.#connect();
+  }
+
+  #countWanted(): number {
+    let usedCount = 0;
+    for (const { load } of this.#sessions) if (load > 0) usedCount += 1;
+    return Math.min(SESSIONS_MAX, Math.max(this.#options.sessionsMin, usedCount + 1));
+  }
+
+  #connect(): EdgeSession {
+    const session = new EdgeSession(this.#options.route, this.#options.share, this);
+    this.#sessions.add(session);
+    return session;
+  }
+}
+
+const SESSIONS_MAX = 16;
+/**
+ * Number of streams from which a lane also uses an idle session. TCP's initial congestion window holds
+ * about this many small responses, so a burst on one session would need further round trips.
+ */
+const SPREAD_STREAMS = 12;
+/** Time without new idle sessions after a failure, so that a full or stopped relay gets few handshakes. */
+const REFILL_PAUSE_MS = 1_000;
+const IDLE_MS = 300_000;

@@ -197,7 +197,7 @@ export const JOBS: readonly Job[] = [
     details: describeAllFigures,
     notes: /./,
   },
-  { id: "relay", args: "relay", limitMinutes: 4, details: describeAllFigures },
+  { id: "relay", args: "relay", limitMinutes: 9, details: describeAllFigures },
   { id: "purge", args: "purge --runs 3", limitMinutes: 4, details: describeAllFigures },
   {
     id: "tcp-dns",

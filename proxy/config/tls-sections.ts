@@ -30,7 +30,8 @@ export const tlsSection = z.strictObject({
       "Redirects HTTP requests to HTTPS, with 301 for GET and HEAD and 308 for other" +
         " methods. Requests from trusted proxies and requests for" +
         " `/.well-known/acme-challenge/` are not redirected. The value `public` also exempts IP" +
-        " addresses and names such as `localhost` or `app.internal`, which no public CA certifies.",
+        " addresses and names such as `localhost` or `app.internal`, which no public CA certifies." +
+        " With `[acme]`, a hostname that has no certificate yet gets 503 instead.",
     ),
   public_port: z
     .int()

@@ -30,7 +30,7 @@ function createCluster() {
     new X509Certificate(Buffer.from((await leafOf(hostname)) ?? "", "base64")).verify(
       new X509Certificate(root).publicKey,
     );
-  return { store, writes, edgeWith, publish, leafOf, isSignedBy };
+  return { store, database, writes, edgeWith, publish, leafOf, isSignedBy };
 }
 
 /** Returns the error with which OpenSSL rejects a certificate, or null. */
@@ -79,6 +79,15 @@ test.each(["bank.org", "nas", "*.lan", "10.0.0.1"])("%s gets no certificate", as
   publish(hostname);
   await edgeWith().maintain(hostname);
   expect(writes).toEqual([]);
+});
+
+test("a certificate stays while only its hostname's row is missing", async () => {
+  const { database, edgeWith, publish, leafOf } = createCluster();
+  publish("nas.lan");
+  await edgeWith().maintain("nas.lan");
+  database.exec("DELETE FROM hostnames");
+  await edgeWith().maintain("nas.lan");
+  expect(await leafOf("nas.lan")).toBeDefined();
 });
 
 test("a new zone extends the root, and keeps its key and its earlier zones", async () => {

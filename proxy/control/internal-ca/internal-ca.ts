@@ -53,9 +53,11 @@ export class InternalCa {
       const hasOwn = leaf?.ca?.startsWith(INTERNAL_CA_PREFIX) === true;
       const isInternal = hasOwn || tls?.mode === "internal";
       const plan = (action: Plan["action"]): Plan => ({ hostname, isInternal, action });
+      const app = values.get(`app ${hostname}`);
+      // The hostname's row may be late. Deleting a hostname also removes its `tls` record.
+      if (tls?.mode === "internal" && app === undefined) return plan(null);
       // A leftover certificate would hide a wildcard, or delay one from a public CA.
-      if (tls?.mode !== "internal" || tls.app !== values.get(`app ${hostname}`))
-        return plan(hasOwn ? "remove" : null);
+      if (tls?.mode !== "internal" || tls.app !== app) return plan(hasOwn ? "remove" : null);
       if (internalObstacleOf(hostname, zones) !== null) return plan(null);
       if (leaf === null || root === null || leaf.ca !== root.name) return plan("issue");
       const isDue = Date.now() >= (leaf.notBeforeMs + 2 * leaf.notAfterMs) / 3;

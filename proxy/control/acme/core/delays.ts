@@ -16,11 +16,11 @@ export function orderDelayMs(failingForMs: number, retryMs: number): number {
 
 /**
  * Returns the wait between DNS checks: 10 seconds at first, and a minute after 17 hours. It is longer if the
- * edge's waiting hostnames would otherwise need more than 100 checks per second.
+ * edge's waiting hostnames would otherwise need more than 50 checks per second.
  */
 export function dnsDelayMs(waitingForMs: number, waitingCount: number, retryMs: number): number {
   const usualMs = clamp(waitingForMs / 1_000, retryMs / 6, retryMs);
-  return Math.max(usualMs, (waitingCount * retryMs) / 6_000);
+  return Math.max(usualMs, (waitingCount * retryMs) / 3_000);
 }
 
 /** Returns the pause for a CA that is unavailable, from 10 seconds to 5 minutes. */

@@ -6,6 +6,7 @@
 import { Resolver } from "node:dns/promises";
 import type { Answer, DecodedPacket, RecordType } from "dns-packet";
 import { errorText } from "#base/errors.ts";
+import { LruCache } from "#base/lru-cache.ts";
 import { isWithin } from "#base/net/public-names.ts";
 import {
   type DnsServer,
@@ -24,6 +25,10 @@ type Responses = Map<string, DecodedPacket>;
 export class DnsLookup {
   readonly #resolvers: readonly DnsServer[];
   readonly #signal: AbortSignal;
+  /** Recent lookups of name servers and their addresses, which many hostnames share. */
+  readonly #recent = new LruCache<string, { values: Promise<string[]>; untilMs: number }>(
+    RECENT_MAX,
+  );
 
   /** `resolvers` are recursive servers. If there are none, the system's are used. */
   constructor(resolvers: readonly string[], signal: AbortSignal) {
@@ -110,9 +115,10 @@ export class DnsLookup {
     for (let at = 0; at < labels.length - 1; at += 1) {
       const zone = labels.slice(at).join(".");
       // Some forwarders reject NS queries. The caller's own query reports any other failure.
-      const packet = await this.#query(zone, "NS", "cached").catch(() => null);
-      if (packet === null) break;
-      const servers = valuesOf(packet.answers, zone, "NS");
+      const servers = await this.#memoize(`NS ${zone}`, async () =>
+        valuesOf((await this.#query(zone, "NS", "cached")).answers, zone, "NS"),
+      ).catch(() => null);
+      if (servers === null) break;
       if (servers.length > 0) return servers;
     }
     return [];
@@ -120,10 +126,18 @@ export class DnsLookup {
 
   /** Returns one IPv4 and one IPv6 address. A server that is also a configured resolver has that port. */
   async #locate(server: string): Promise<DnsServer[]> {
-    const addresses = await this.addresses(server, "cached");
+    const addresses = await this.#memoize(`A ${server}`, () => this.addresses(server, "cached"));
     return [false, true]
       .flatMap((isV6) => addresses.find((one) => one.includes(":") === isV6) ?? [])
       .map((host) => this.#resolvers.find((one) => one.host === host) ?? readDnsServer(host));
+  }
+
+  #memoize(key: string, lookUp: () => Promise<string[]>): Promise<string[]> {
+    const known = this.#recent.get(key);
+    if (known !== undefined && performance.now() < known.untilMs) return known.values;
+    const values = lookUp();
+    this.#recent.set(key, { values, untilMs: performance.now() + RECENT_MS });
+    return values;
   }
 
   /** Returns the first conclusive response of a list of servers. */
@@ -166,6 +180,9 @@ function valuesOf(records: readonly Answer[] = [], name: string, type: RecordTyp
 }
 
 const TIMEOUT_MS = 2_000;
+/** Shorter than the time between two checks of a hostname. */
+const RECENT_MS = 5_000;
+const RECENT_MAX = 1_000;
 const HOPS_MAX = 8;
 const REFERRALS_MAX = 3;
 /** The usual upper limit on the name servers of a zone. */

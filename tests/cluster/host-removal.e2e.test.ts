@@ -1,4 +1,5 @@
 /** Removes hosts from running clusters, and checks each way in which they could keep their influence. */
+import { createPrivateKey } from "node:crypto";
 import { once } from "node:events";
 import * as fs from "node:fs";
 import { createServer, get as httpGet, type IncomingMessage } from "node:http";
@@ -10,10 +11,12 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { CaDirectory } from "../../proxy/control/enrollment/ca-directory.ts";
 import { HostRegistry } from "../../proxy/control/enrollment/host-registry.ts";
 import { RemovalIssuer } from "../../proxy/control/enrollment/removal-issuer.ts";
+import { statementOf } from "../../proxy/removals/removal-fixture.ts";
 import { RemovalStore, storeRemovals } from "../../proxy/removals/removal-store.ts";
-import { blockedNamesOf } from "../../proxy/removals/removal.ts";
+import { blockedNamesOf, removalIdOf, signRemoval } from "../../proxy/removals/removal.ts";
 import type { TransportCertificates } from "../../replica/driver/certificates/certificate-check.ts";
 import { probeHandshake } from "../../replica/driver/certificates/certificate-probe.ts";
+import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { deliverRemovals } from "../../replica/driver/certificates/removal-delivery.ts";
 import { transportCertificates } from "../../replica/driver/certificates/transport-certificates.ts";
 import { HOST_REMOVED } from "../../replica/driver/quic/peer-identity.ts";
@@ -223,6 +226,28 @@ test("a host that was offline during its removal learns of it from a signer, and
   await fleet.start("gone", "agent");
   await fleet.untilRemoved("gone");
   expect((await fleet.readiness("first")).status).toBe(200);
+});
+
+test("a host reports a damaged removal file, and restores it from another member", async () => {
+  await using fleet = await Fleet.create();
+  const { platform } = fleet;
+  for (const host of ["w", "gone"]) await platform.addOnFreePorts(host);
+  await platform.stopSigner("first");
+  const statement = statementOf("gone", {
+    keys: [pinOf(platform.certificate("gone", "tls/client.pem").publicKey)],
+  });
+  const { pin, keyPem } = (await new CaDirectory(platform.path("first", "ca")).root()).current;
+  const removal = await signRemoval(statement, [{ pin, privateKey: createPrivateKey(keyPem) }]);
+  for (const host of ["first", "w"]) await storeRemovals(platform.path(host, "state"), [removal]);
+  fs.truncateSync(platform.path("w", `state/removals/${removalIdOf(removal)}.json`), 20);
+  const isReported = async () => /^UNREAD /m.test((await platform.run("w", "status")).stdout);
+
+  await fleet.start("w", "agent");
+  await until("w reports the file", isReported);
+  await fleet.start("first", "run");
+  await until("w has repaired the file", async () => !(await isReported()));
+  expect(fleet.removalsOf("w")).toContainEqual(removal);
+  expect(await fleet.probe("w", fleet.certificatesOf("gone"))).toContain(HOST_REMOVED);
 });
 
 /** The fixture's signer gives this ID to the hosts that join. */

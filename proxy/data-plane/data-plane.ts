@@ -216,6 +216,7 @@ export class DataPlane {
       metrics,
       log,
       onProgress: () => this.#options.beat.progress(),
+      onHandshakeStep: () => this.#options.beat.finishStep(),
     });
     const https = this.#prepared.find(({ tls, isGateway }) => tls && isGateway !== true)?.tls;
     if (https && this.#options.loop === "main") reports.serve(https);
@@ -380,6 +381,7 @@ export class DataPlane {
       turnStarted: (turn) => noteRequest(beat, turn),
       turnEnded: () => beat.done(),
       progressed: () => beat.progress(),
+      finishedHandshake: () => beat.finishStep(),
       accessLog: log === null ? undefined : (summary) => log.write(summary),
     });
     const delay = tcpDelays(fault);

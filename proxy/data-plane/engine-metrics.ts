@@ -22,6 +22,8 @@ interface EngineMetricsSinks {
   readonly turnEnded: () => void;
   /** Called when bytes were relayed, a connection opened or closed, or a request finished. */
   readonly progressed: () => void;
+  /** Called after a TLS handshake with an upstream. */
+  readonly finishedHandshake?: () => void;
   /** Called with the region of a finished request's last upstream, unless another edge has counted it. */
   readonly sentTo?: (region: string) => void;
   /** Undefined if the access log is disabled. */
@@ -114,6 +116,10 @@ export class EngineMetrics implements EngineObserver {
 
   parseRefused(side: "client" | "upstream", code: RefusalCode): void {
     this.#refusalsBySide[side].get(code)?.add();
+  }
+
+  upstreamSecured(): void {
+    this.#sinks.finishedHandshake?.();
   }
 
   connectionOpened(): void {

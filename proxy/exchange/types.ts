@@ -140,6 +140,8 @@ export interface EngineObserver {
   requestFinished(summary: RequestSummary): void;
   /** Called once per upstream attempt, before `requestFinished`. */
   upstreamAttempt(upstream: Upstream, result: AttemptResult): void;
+  /** Called when an attempt has connected to an upstream that uses TLS. */
+  upstreamSecured?(): void;
   /** Called when a client or an upstream sends invalid HTTP. */
   parseRefused(side: "client" | "upstream", code: RefusalCode): void;
   /** Called when a client connection is accepted. `connectionClosed` follows when it closes. */

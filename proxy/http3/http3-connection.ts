@@ -188,6 +188,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     const native = (handshake.native = acceptor.prepareQuic(found, handshake.requestedCas));
     if (native === null) return this.#close(QUIC_ERROR.internal, 1);
     calls.startTls(this.id, native.context, native.scope, native.credentials);
+    acceptor.observer.handshakeStep?.();
     flushSoon();
   }
 

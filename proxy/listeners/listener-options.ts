@@ -33,8 +33,10 @@ interface ListenerDependencies {
   readonly blockList: Pick<BlockList, "has">;
   readonly metrics: MetricWriter;
   readonly log: Logger;
-  /** Called when a connection is rejected or its handshake finishes. */
+  /** Called when a connection is rejected. */
   readonly onProgress: () => void;
+  /** Called after each costly step of a TLS handshake, so that the watchdog does not take a burst for a stall. */
+  readonly onHandshakeStep: () => void;
 }
 
 /**
@@ -104,7 +106,7 @@ export function listenerOptionsOf(
       speaksHttp2: proxy.http2,
       handshakeMs: proxy.head_timeout_ms,
       ...edgeKeyOptionsOf(config, dependencies),
-      observer: observerOf(metrics, onProgress),
+      observer: observerOf(metrics, dependencies.onHandshakeStep),
       log,
     } as const,
     addedLines:
@@ -151,7 +153,7 @@ function gatewayOptionsOf(
   global: GlobalConfig,
   of: { readonly proxy: PatinaConfig["proxy"]; readonly dependencies: ListenerDependencies },
 ): Omit<HttpListenerOptions, "engine"> {
-  const { metrics, log, onProgress } = of.dependencies;
+  const { metrics, log, onHandshakeStep } = of.dependencies;
   return {
     name: "gateway",
     isGateway: true,
@@ -163,7 +165,7 @@ function gatewayOptionsOf(
       handshakeMs: of.proxy.head_timeout_ms,
       // The certificate expiry gauge covers only the HTTPS listener. The global replica exports the
       // expiry of the gateway's certificates.
-      observer: { ...observerOf(metrics, onProgress), expiryKnown: () => undefined },
+      observer: { ...observerOf(metrics, onHandshakeStep), expiryKnown: () => undefined },
       log,
     },
   };
@@ -215,7 +217,7 @@ const HOST_LIMITS = {
   "open files": "the open file limit (ulimit -n, LimitNOFILE=)",
 } as const;
 
-function observerOf(metrics: MetricWriter, onProgress: () => void): TlsObserver {
+function observerOf(metrics: MetricWriter, onStep: () => void): TlsObserver {
   const full = metrics.counter("patina_tls_handshakes_total", { kind: "full" });
   const resumed = metrics.counter("patina_tls_handshakes_total", { kind: "resumed" });
   const failed = metrics.counter("patina_tls_handshakes_total", { kind: "failed" });
@@ -223,13 +225,14 @@ function observerOf(metrics: MetricWriter, onProgress: () => void): TlsObserver 
   const renewBy = metrics.gauge("patina_tls_certificate_renew_by_seconds");
   const expiry = metrics.gauge("patina_tls_certificate_expiry_seconds");
   return {
+    handshakeStep: onStep,
     handshakeDone: (isResumed) => {
       (isResumed ? resumed : full).add();
-      onProgress();
+      onStep();
     },
     handshakeFailed: () => {
       failed.add();
-      onProgress();
+      onStep();
     },
     reloadFailed: () => reloads.add(),
     expiryKnown: (expiresAtMs, alertAtMs) => {

@@ -55,13 +55,14 @@ export class NativeTls {
         credentials: this.#credentials.obtain(certificates, parse),
         scope: Buffer.from(resumptionScope),
       }),
-      secure: (tcp, first, { certificates, resumptionScope, isAcmeChallenge }) =>
+      secure: (tcp, first, { certificates, resumptionScope, isAcmeChallenge, onStep }) =>
         new TlsHandle(this.#buffers, tcp as NativeHandle, {
           context,
           first,
           credentials: this.#credentials.obtain(certificates, parse),
           scope: Buffer.from(resumptionScope),
           isAcmeChallenge,
+          onStep,
         }),
       setTicketKeys: (keys) => calls.setTicketKeys(context, keys),
     };

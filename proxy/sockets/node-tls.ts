@@ -35,6 +35,8 @@ export class NodeTlsServer implements TlsServer {
     this.#handleByStream.set(stream, handle as NodeHandle);
     if (first.length > 0) stream.unshift(first);
     server.emit("connection", stream);
+    // Node has just queued the processing of `first` in the same way.
+    if (handshake.onStep !== undefined) process.nextTick(handshake.onStep);
     return handle;
   }
 

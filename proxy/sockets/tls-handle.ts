@@ -57,6 +57,7 @@ interface ServerRole {
   readonly credentials: readonly TlsCredential[];
   readonly scope: Uint8Array;
   readonly isAcmeChallenge: boolean;
+  readonly onStep: (() => void) | undefined;
 }
 
 export class TlsHandle implements SocketHandle, HandleOwner {
@@ -69,6 +70,7 @@ export class TlsHandle implements SocketHandle, HandleOwner {
   readonly #peer: TlsPeer | undefined;
   #owner!: HandleOwner;
   #first: Buffer | null;
+  #onStep: (() => void) | undefined;
   #isSecure = false;
   #isPeerVerified = false;
   #hasPeerEnded = false;
@@ -260,8 +262,9 @@ export class TlsHandle implements SocketHandle, HandleOwner {
     throw new Error("nested TLS is not supported");
   }
 
-  #openAsServer({ credentials, scope, isAcmeChallenge }: ServerRole): void {
+  #openAsServer({ credentials, scope, isAcmeChallenge, onStep }: ServerRole): void {
     const { calls } = this.#tls;
+    this.#onStep = onStep;
     if (calls.openAsServer(this.#tcp.fd, this.#context, scope, isAcmeChallenge ? 1 : 0) === 0)
       return;
     this.#id = this.#tcp.fd;
@@ -281,6 +284,7 @@ export class TlsHandle implements SocketHandle, HandleOwner {
     const owner = this.#owner;
     const plainLength = calls.decrypt(this.#id, bytes, length, owner.readBuffer);
     const flags = state[TLS_STATE.flags] as number;
+    if (!this.#isSecure) this.#onStep?.();
     const isAnswered = state[TLS_STATE.outputLength] === 0 || this.#sendProtocolOutput();
     if ((flags & TLS_FLAG.failed) !== 0) return owner.handleFailed(BAD_PROTOCOL, this.#failure());
     if (!isAnswered) return owner.handleFailed(BAD_PROTOCOL);

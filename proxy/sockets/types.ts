@@ -135,6 +135,8 @@ export interface TlsHandshake {
   readonly resumptionScope: string;
   /** Whether to negotiate `acme-tls/1` (RFC 8737) instead of HTTP. */
   readonly isAcmeChallenge: boolean;
+  /** Called after the server has processed a ClientHello or another message of the handshake. */
+  readonly onStep?: (() => void) | undefined;
 }
 
 /** An opaque reference to an OpenSSL `SSL_CTX`. */

@@ -57,8 +57,10 @@ export type Diversion =
   | { readonly kind: "taken"; readonly take: () => void }
   | { readonly kind: "reject" };
 
-/** Receives TLS events for the metrics. */
+/** Receives TLS events for the metrics and the watchdog. */
 export interface TlsObserver {
+  /** Called after the server has processed a message of an unfinished handshake, which can need a signature. */
+  readonly handshakeStep?: () => void;
   handshakeDone(isResumed: boolean): void;
   handshakeFailed(): void;
   reloadFailed(): void;
@@ -145,7 +147,8 @@ export class TlsAcceptor {
       const resumptionScope = clientCas === null ? handshake.resumptionScope : "";
       try {
         const server = clientCas === null ? this.#serverFor(alpn) : this.#serverTrusting(clientCas);
-        socket.secure(server, { ...handshake, resumptionScope, first: read }, (isResumed) => {
+        const settings = { ...handshake, resumptionScope, onStep: observer.handshakeStep };
+        socket.secure(server, { ...settings, first: read }, (isResumed) => {
           isDone = true;
           observer.handshakeDone(isResumed);
           // A challenge carries no data. The timer still closes it if the CA does not.

@@ -155,6 +155,9 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
     "The request timed out waiting for a machine to start. Try again later.",
   ),
   ROUTE_UNHEALTHY: unavailable("Too few of the app's machines are healthy."),
+  ROUTE_HOST_DOWN: unavailable(
+    "A gateway declined the request, because the app's machines in its region are on hosts that are down.",
+  ),
   ROUTE_NOT_READY: unavailable("The edge has not loaded its routing table yet. Try again shortly."),
   UPSTREAM_CONNECT: upstream(502, "The edge could not connect to any of the app's machines."),
   UPSTREAM_CONNECT_TIMEOUT: upstream(504, "The edge timed out connecting to the app's machines."),

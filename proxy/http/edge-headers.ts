@@ -6,5 +6,7 @@ export const REPLAY_TARGET_HEADER = "patina-replay-to";
 export const ROUTE_HEADER = "patina-route";
 /** Marks a request to a gateway, or a gateway's error, when the request may not move to another machine. */
 export const RETRIED_HEADER = "x-forwarded-retried";
+/** Marks a request that a gateway may decline, because the first edge can try another region. */
+export const DECLINABLE_HEADER = "x-forwarded-declinable";
 /** A gateway names the machine that has asked for a replay in this header. */
 export const REPLAY_SOURCE_HEADER = "patina-replay-by";

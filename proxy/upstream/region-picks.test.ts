@@ -93,6 +93,46 @@ test.each(["ROUTE_NO_APP", "UPSTREAM_CONNECT_TIMEOUT"])(
   },
 );
 
+test("a request returns to a region that has declined it only after all others, and cannot be declined again", () => {
+  const { router, table } = edge([...FAR, has("nrt"), has("syd")]);
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 10);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 300);
+  const excluded: string[] = [];
+  const picks = ["ROUTE_HOST_DOWN", "ROUTE_HOST_DOWN", "UPSTREAM_CONNECT", ""].map((code) => {
+    const pick = router.pick(request({ excluded }));
+    if (pick.kind === "none") return pick.code;
+    excluded.push(...router.keysElsewhere(pick.upstream, "a.test", code));
+    return [pick.upstream.region, pick.hasAlternative];
+  });
+  expect(picks).toEqual([
+    ["nrt", true],
+    ["syd", true],
+    ["nrt", false],
+    ["syd", false],
+  ]);
+});
+
+test("the only region of an app may not decline a request", () => {
+  const { router } = edge([...FAR, has("nrt")]);
+  expect(router.pick(request({}))).toMatchObject({ hasAlternative: false });
+});
+
+test.each([
+  ["a request", NO_STEERING, "gateway/syd-1"],
+  ["a steered request", { ...NO_STEERING, preferredRegions: ["nrt"] }, "gateway/nrt-1"],
+])(
+  "after a region has declined %s, the next one goes to the expected region",
+  (_title, steering, next) => {
+    const { pick, router, table, clock } = edge([...FAR, has("nrt"), has("syd")]);
+    table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 10);
+    table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 300);
+    const excluded = router.keysElsewhere(upstreamOf(router, {}), "a.test", "ROUTE_HOST_DOWN");
+    expect([pick({ excluded, steering }), pick()]).toEqual(["gateway/syd-1", next]);
+    clock.nowMs = 10_000;
+    expect(pick()).toBe("gateway/nrt-1");
+  },
+);
+
 test("a stopped gateway, which is marked as stale (behind) and unreachable, is tried after every other gateway", () => {
   const behind = [gateway("nrt", 1, "behind"), gateway("syd", 1, "behind")];
   const { pick, router, table } = edge([...FAR, has("nrt"), has("syd"), ...behind]);
@@ -191,9 +231,10 @@ function edge(global: readonly RowChange[], own: readonly RowChange[] = []) {
   table.apply({ kind: "rows", rows: [hostname, ...own], watermark }, 0);
   const rows = global.flatMap((change) => tableRowsOf(change, "AMS"));
   table.apply({ kind: "rows", rows, watermark }, 1);
+  const clock = { nowMs: 0 };
   const router = new TableRouter({
     table: table.reader,
-    nowMs: () => 0,
+    nowMs: () => clock.nowMs,
     health: routerHealthOf(proxySection.parse({}), {
       metrics: MetricSlots.allocate(PROXY_METRICS, 1).writer(0),
       log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
@@ -214,7 +255,7 @@ function edge(global: readonly RowChange[], own: readonly RowChange[] = []) {
     const keys = router.keysElsewhere(upstream, "a.test", code);
     return [upstream.machineId, ...tryAll(code, [...excluded, ...keys])];
   };
-  return { pick, tryAll, router, table };
+  return { pick, tryAll, router, table, clock };
 }
 
 function upstreamOf(router: TableRouter, asked: Partial<PickRequest>): Upstream {

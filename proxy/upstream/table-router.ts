@@ -12,7 +12,7 @@ import { isAppRoute, type RouteParts } from "../../routing/table/app-routes.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../routing/regions/global-rows.ts";
 import { AttemptTracker, type TrackerOptions } from "../../routing/pick/attempt-tracker.ts";
 import type { AttemptFacts } from "../../routing/pick/attempt-facts.ts";
-import { SteeredPicker } from "../../routing/pick/steering.ts";
+import { NO_STEERING, SteeredPicker } from "../../routing/pick/steering.ts";
 import type { Candidate, NoPickReason, StoredSettings } from "../../routing/types.ts";
 import type { AttemptOutcome, NoPickCode, Pick, PickRequest, Router, Upstream } from "./types.ts";
 import { GatewayMisses } from "./core/gateway-misses.ts";
@@ -56,7 +56,15 @@ export class TableRouter implements Router {
   readonly #tracker: AttemptTracker | undefined;
   #pickedAtMs = 0;
   readonly #misses = new GatewayMisses();
-  readonly #picked = { kind: "upstream" as const, upstream: NO_CANDIDATE, reason: "", appId: "" };
+  /** The regions that have recently declined a request, by route. */
+  readonly #declines = new GatewayMisses();
+  readonly #picked = {
+    kind: "upstream" as const,
+    upstream: NO_CANDIDATE,
+    reason: "",
+    appId: "",
+    hasAlternative: false,
+  };
   /**
    * False until the routing table has loaded a snapshot. Until then, a missing app is reported as
    * "not ready".
@@ -90,6 +98,8 @@ export class TableRouter implements Router {
     if (candidate.isRegion && reason === "overflow")
       return this.#overflow(request, candidate, nowMs);
     if (candidate.isRegion) return this.#pickGateway(request, candidate, nowMs);
+    if (reason === "lastResort" && this.isHostDown(candidate) && request.mayDecline === true)
+      return HOST_DOWN;
     this.#picked.upstream = candidate;
     this.#picked.reason = reason;
     return this.#picked;
@@ -111,7 +121,10 @@ export class TableRouter implements Router {
   #overflow(request: PickRequest, region: Candidate, nowMs: number): Pick {
     const { excluded } = request;
     const isTried =
-      excluded.includes(region.nodeId) || excluded.includes(revisitKeyOf(region.region));
+      excluded.includes(region.nodeId) ||
+      excluded.includes(revisitKeyOf(region.region)) ||
+      excluded.includes(declinedKeyOf(region.region)) ||
+      this.#recentDeclines(request, nowMs).includes(region.region);
     const missed = this.#misses.keysOf(region.appId, nowMs);
     const gateway = isTried
       ? null
@@ -133,6 +146,7 @@ export class TableRouter implements Router {
     }
     this.#picked.upstream = gateway;
     this.#picked.reason = "overflow";
+    this.#picked.hasAlternative = true;
     return this.#picked;
   }
 
@@ -143,23 +157,32 @@ export class TableRouter implements Router {
   /**
    * Picks a gateway for a request that no healthy machine of this region can serve. The order is:
    * 1. the nearest healthy gateway of the nearest region that the request has not tried;
-   * 2. another healthy gateway of a region in which one gateway did not know the app;
+   * 2. another healthy gateway of a region in which one gateway did not know the app, or a healthy gateway
+   *    of a region that has recently declined another request;
    * 3. an unhealthy machine of this region;
    * 4. a healthy gateway whose routing table may be stale (`behind`);
-   * 5. an unreachable gateway of a region that the request has not tried.
+   * 5. a healthy gateway of a region that has declined this request, because its hosts are down;
+   * 6. an unreachable gateway of a region that the request has not tried.
    */
   #pickGateway(request: PickRequest, first: Candidate, nowMs: number): Pick {
     const tried = request.excluded;
     const missed = this.#misses.keysOf(first.appId, nowMs);
+    const recentDeclines = this.#recentDeclines(request, nowMs);
     const untried: Candidate[] = [];
     const revisited: Candidate[] = [];
+    const declined: Candidate[] = [];
     let excluded = tried;
     let next: Candidate | null = first;
+    this.#picked.hasAlternative = this.#table.countOtherRegions(request.route) > 1;
     while (next?.isRegion === true) {
       // A region's `nodeId` is the name of its group of gateways.
-      if (tried.length > 0 && tried.includes(revisitKeyOf(next.region))) {
-        if (!tried.includes(next.nodeId)) revisited.push(next);
-      } else if (!tried.includes(next.nodeId)) {
+      const isLeft = !tried.includes(next.nodeId);
+      if (tried.length > 0 && tried.includes(declinedKeyOf(next.region))) {
+        if (isLeft) declined.push(next);
+      } else if (tried.length > 0 && tried.includes(revisitKeyOf(next.region))) {
+        if (isLeft) revisited.push(next);
+      } else if (isLeft && recentDeclines.includes(next.region)) revisited.push(next);
+      else if (isLeft) {
         const gateway = this.#healthyGateway(next.nodeId, tried, missed, nowMs);
         if (gateway !== null) return this.#pickedGateway(gateway);
         untried.push(next);
@@ -179,7 +202,24 @@ export class TableRouter implements Router {
       next ??
       firstHealthy([...untried, ...revisited].map(({ region }) => gatewaysBehindOf(region)));
     if (fallback !== null) return this.#pickedGateway(fallback);
-    return this.#pickUnreachableGateway(untried, tried, nowMs);
+    this.#picked.hasAlternative = false;
+    const returned = firstHealthy(
+      declined.flatMap((one) => [one.nodeId, gatewaysBehindOf(one.region)]),
+    );
+    if (returned !== null) return this.#pickedGateway(returned);
+    const deferred = revisited.filter(({ region }) => recentDeclines.includes(region));
+    return this.#pickUnreachableGateway([...untried, ...deferred, ...declined], tried, nowMs);
+  }
+
+  /**
+   * Returns the regions that have recently declined the request's route, after adding those that have declined
+   * this request. A client can steer its request to a host that is down, so steered requests take no part.
+   */
+  #recentDeclines({ route, steering, excluded }: PickRequest, nowMs: number): readonly string[] {
+    if (steering !== NO_STEERING) return NO_REGIONS;
+    for (const key of excluded)
+      if (key.startsWith(DECLINED)) this.#declines.add(route, key.slice(DECLINED.length), nowMs);
+    return this.#declines.keysOf(route, nowMs);
   }
 
   /** Picks a healthy gateway from `group`, preferring those that are not in `missed`. */
@@ -219,6 +259,7 @@ export class TableRouter implements Router {
   }
 
   keysElsewhere({ key, region }: Upstream, route: string, code: string): readonly string[] {
+    if (code === "ROUTE_HOST_DOWN") return [declinedKeyOf(region)];
     const isUnknown = UNKNOWN_TO_GATEWAY.has(code);
     if (isUnknown || UNREACHABLE_FROM_GATEWAY.has(code)) {
       this.#misses.add(this.appOf(route), key, this.#nowMs());
@@ -310,7 +351,7 @@ export class TableRouter implements Router {
   }
 
   canOriginFailOver({ isLocal, route }: PickRequest): boolean {
-    return isLocal && this.#table.hasOtherRegions(route);
+    return isLocal && this.#table.countOtherRegions(route) > 0;
   }
 
   isGone(upstream: Upstream): boolean {
@@ -324,6 +365,11 @@ export class TableRouter implements Router {
  */
 function revisitKeyOf(region: string): string {
   return `revisit/${gatewaysOf(region)}`;
+}
+
+/** Returns the marker in a request's tried keys for a region that has declined it. */
+function declinedKeyOf(region: string): string {
+  return DECLINED + region;
 }
 
 function noPick(code: NoPickCode): Pick {
@@ -359,6 +405,9 @@ const NOT_HTTP: Pick = noPick("ROUTE_NOT_HTTP");
 const NO_GATEWAY: Pick = noPick("ROUTE_NO_GATEWAY");
 const UNKNOWN_REGION: Pick = noPick("ROUTE_REGION_UNKNOWN");
 const UNHEALTHY: Pick = noPick("ROUTE_UNHEALTHY");
+const HOST_DOWN: Pick = noPick("ROUTE_HOST_DOWN");
+const DECLINED = "declined/";
+const NO_REGIONS: readonly string[] = [];
 const NOT_READY: Pick = noPick("ROUTE_NOT_READY");
 /** Placeholder in the reused result object until the first pick. */
 const NO_CANDIDATE: Candidate = {

@@ -81,6 +81,8 @@ export interface PickRequest {
   readonly excluded: readonly string[];
   /** The request came from another region's edge, so it may only go to a machine in this region. */
   readonly isLocal: boolean;
+  /** At a gateway, whether a pick fails instead of using a host that is down. Reading it is slow. */
+  readonly mayDecline?: boolean;
   readonly steering: Steering;
   /** The request opens a WebSocket or a TCP connection. */
   readonly isTunnel?: boolean;
@@ -101,6 +103,7 @@ export type NoPickCode =
   | "ROUTE_ALL_FULL"
   | "ROUTE_WAKING"
   | "ROUTE_UNHEALTHY"
+  | "ROUTE_HOST_DOWN"
   | "ROUTE_NOT_READY";
 
 /**
@@ -132,6 +135,8 @@ export type Pick =
       readonly reason: string;
       /** For a gateway, the app that it was picked for. If absent, use `Router.appOf`. */
       readonly appId?: string;
+      /** For a gateway, whether the request could be served elsewhere if the gateway declined it. */
+      readonly hasAlternative?: boolean;
     }
   | { readonly kind: "none"; readonly code: NoPickCode };
 

@@ -448,12 +448,12 @@ export class TableReader implements PickContext {
     this.#epochs.advance(this.#reader);
   }
 
-  /** Returns whether another region runs the app that serves `host`. */
-  hasOtherRegions(host: string): boolean {
+  /** Returns the number of other regions that run the app that serves `host`. */
+  countOtherRegions(host: string): number {
     this.#begin();
     const count = this.#regionsOf(host).length;
     this.#epochs.advance(this.#reader);
-    return count > 0;
+    return count;
   }
 
   /** Returns the candidate that represents another region for `host`, or null if there is none. */

@@ -44,7 +44,7 @@ export class Attempts {
   #wasMoved = false;
   /** Number of the attempt that left an unresponsive upstream which might still have responded, or 0. */
   #leftEarlyAttempt = 0;
-  /** Number of times that an HTTP/2 connection was too full to accept the request. */
+  /** Number of times that an HTTP/2 connection was too full for the request, or a gateway declined it. */
   #bounces = 0;
   /**
    * Number of attempts made before the last reroute. They do not count towards the new route's
@@ -145,6 +145,11 @@ export class Attempts {
   #pickOrLastResort(): Pick {
     const record = this.#record;
     const pick = pickUpstream(this.#parts.settings, record, this.#parts.policies);
+    if (pick.kind === "none" && pick.code === "ROUTE_HOST_DOWN") {
+      // After any other error, the first edge would not return to this region.
+      this.lastCode = null;
+      return pick;
+    }
     if (pick.kind === "upstream" || this.#timedOutKey === null || this.#isLastResort) return pick;
     if (pick.code === "ROUTE_ALL_FULL" || pick.code === "ROUTE_WAKING") return pick;
     this.#isLastResort = true;
@@ -164,6 +169,7 @@ export class Attempts {
     record.upstreamApp = appOf(pick, router, record);
     this.#exchange.meter?.attribute(record.upstreamApp);
     record.pickReason = reason;
+    record.isDeclinable = upstream.isGateway && pick.hasAlternative === true;
     record.attempts += 1;
     // A request is lost on a dead pooled connection, whereas a failed connect can always be retried.
     const isSuspect = pool.suspectHosts.has(upstream);
@@ -204,12 +210,7 @@ export class Attempts {
       // A request that has left early must still outlast a pause of the whole network.
       isLast: this.#isLastResort || (this.#hasLeftEarly && this.#attemptsUsed >= sizes.attemptsMax),
       // The timeout includes a TLS handshake, which may be slow on a healthy host.
-      isSuspect:
-        isSuspect &&
-        !upstream.isTls &&
-        !upstream.via &&
-        record.attempts === 1 &&
-        sizes.attemptsMax > 1,
+      isSuspect: isSuspect && !upstream.isTls && record.attempts === 1 && sizes.attemptsMax > 1,
     };
     this.#exchange.client.setDeadline(this.#budget.start(this.#parts.deadlines.nowMs, attempt));
   }
@@ -271,7 +272,8 @@ export class Attempts {
     record.connectMs = record.elapsedMs();
     record.attemptLog.connected(record.connectMs);
     this.evidence.sent();
-    const { pool, router } = this.#parts.settings;
+    const { observer, pool, router } = this.#parts.settings;
+    if (record.upstream?.isTls === true) observer.upstreamSecured?.();
     router.connectRtt(record.upstream as Upstream, connectMs);
     pool.suspectHosts.refute(record.upstream as Upstream, this.#parts.deadlines.nowMs);
     this.#budget.stop(this.#parts.deadlines.advance(record.startedAtMs + record.connectMs));
@@ -369,6 +371,9 @@ export class Attempts {
     const record = this.#record;
     const upload = this.#upload;
     const { retryBudget, settings } = this.#parts;
+    const isDeclined = failedAt === "elsewhere" && this.lastCode === "ROUTE_HOST_DOWN";
+    // Each region declines at most once, and the request must keep an attempt with which to return.
+    if (isDeclined && record.isDeclinable) this.#bounces += 1;
     const isBounce = failedAt === "connection-full" && this.#bounces < BOUNCES_MAX;
     const stage = failedAt === "connection-full" && !isBounce ? "refused" : failedAt;
     const isSilent = stage === "silent" || stage === "forgotten";

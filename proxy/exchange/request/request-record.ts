@@ -16,6 +16,7 @@ import type { HeadQuote, RequestHead } from "../../http/core/request-head.ts";
 import { AttemptLog } from "../attempts/attempt-log.ts";
 import type { RequestTrace } from "./request-trace.ts";
 import { HostText } from "./host-text.ts";
+import { isMarkedAsDeclinable } from "./declinable-request.ts";
 
 /** The data of the current request. `RequestSummary` and `PickRequest` document the fields. */
 export class RequestRecord implements PickRequest, RequestSummary {
@@ -35,6 +36,8 @@ export class RequestRecord implements PickRequest, RequestSummary {
   /** The app that `upstream` was picked for. */
   upstreamApp = "";
   pickReason = "";
+  /** Whether the gateway of the current attempt may decline the request. */
+  isDeclinable = false;
   attempts = 0;
   retrySkipped = "";
   /** The key of an upstream that has received the request on this route and then failed, or "". */
@@ -124,6 +127,11 @@ export class RequestRecord implements PickRequest, RequestSummary {
 
   get requestId(): string {
     return this.head.toString("latin1", this.idStart, this.idEnd);
+  }
+
+  /** The first edge could not retry a request that a machine has already received. */
+  get mayDecline(): boolean {
+    return this.isLocal && this.lostByKey === "" && isMarkedAsDeclinable(this);
   }
 
   get isTunnel(): boolean {

@@ -8,6 +8,7 @@
 import { requestForGateway } from "./broad-route.ts";
 import { ChunkReframer } from "./chunk-reframer.ts";
 import { FIRST_BODY_BYTES_MAX } from "./compose-request.ts";
+import { markAsDeclinable } from "./declinable-request.ts";
 import { markIfLost } from "./lost-request.ts";
 import type { BodyBuffer } from "../core/body-buffer.ts";
 import { BodyRate } from "../core/body-rate.ts";
@@ -243,9 +244,12 @@ export class RequestUpload {
 
   /** `record.head` keeps the client's host, because another attempt may go to a gateway. */
   #sendHead(): void {
-    const { head, headLength, policy, upstream } = this.#context.record;
-    if (upstream?.isGateway === true)
-      return this.#send(markIfLost(requestForGateway(this.#context), this.#context.record));
+    const { record } = this.#context;
+    const { head, headLength, policy, upstream } = record;
+    if (upstream?.isGateway === true) {
+      const request = markIfLost(requestForGateway(this.#context), record);
+      return this.#send(record.isDeclinable ? markAsDeclinable(request, record) : request);
+    }
     const host = policy.upstreamHost;
     this.#send(host === "" ? head : Buffer.from(withHost(head, headLength, host).buffer));
   }

@@ -216,6 +216,7 @@ const FALLBACK_REASONS: Readonly<Record<string, string>> = {
   ROUTE_REGION_UNKNOWN: "no_candidate",
   ROUTE_REGION_LOOP: "no_candidate",
   ROUTE_UNHEALTHY: "no_candidate",
+  ROUTE_HOST_DOWN: "no_candidate",
   ROUTE_ALL_FULL: "no_candidate",
   ROUTE_WAKING: "no_candidate",
   ROUTE_WAKE_TIMEOUT: "timeout",

@@ -113,6 +113,7 @@ export const KNOWN_NAMES: readonly (readonly [string, number])[] = [
   ["x-forwarded-subrequest", NAME.replay],
   ["x-forwarded-session", NAME.replay],
   ["x-forwarded-sampled", NAME.replay],
+  ["x-forwarded-declinable", NAME.replay],
   ["client-cert", NAME.flyProxy],
   ["client-cert-chain", NAME.flyProxy],
   ["fly-client-ip", NAME.flyProxy],

@@ -17,6 +17,7 @@
  *   the same, after the first failed probe   if read-only: see `Attempts.claimEarlyRetry`
  *   only this connection is unresponsive     if idempotent and buffered: on a new connection
  *   another region's gateway has no machine  if buffered: in the next region
+ *   that gateway's hosts are down            if buffered; does not count as an attempt
  *   a machine in another region failed       as for a new connection, in the next region
  *   HTTP/2 stream refused unprocessed        if buffered
  *   HTTP/2 connection full or used up        if buffered; does not count as an attempt

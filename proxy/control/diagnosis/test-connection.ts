@@ -1,12 +1,12 @@
 /** Opens and closes one connection, without sending any application data. */
 import { once } from "node:events";
 import { connect } from "node:net";
-import { connect as connectTls } from "node:tls";
+import { connect as connectTls, type TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
 import { connectOptionsOf } from "#base/rows/service-via.ts";
 import { withinLimit } from "../../../watchdog/time-limit.ts";
 import { identityError } from "../../sockets/peer-identity.ts";
-import type { UpstreamTls } from "../../tls/upstream-tls.ts";
+import { matchesFingerprint, type UpstreamTls } from "../../tls/upstream-tls.ts";
 
 export interface ConnectionFailure {
   readonly kind: "refused" | "unreachable" | "tls";
@@ -42,6 +42,11 @@ export async function testConnection(
     kind = "tls";
     await once(socket, "secureConnect");
     clearTimeout(timer);
+    const certificate = (socket as TLSSocket).getPeerX509Certificate();
+    if (tls.fingerprints && !matchesFingerprint(tls.fingerprints, certificate?.raw)) {
+      const text = `the certificate's fingerprint ${certificate?.fingerprint256} is not in upstream_tls`;
+      return { kind, text };
+    }
     if (!tls.trust?.certificate) return null;
     // In TLS 1.3, a server rejects the client's certificate after the client has finished its handshake.
     const closed = await withinLimit(once(socket.resume(), "close"), REJECTION_MS, null);

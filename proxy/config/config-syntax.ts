@@ -62,6 +62,7 @@ export const CONFIG_SYNTAX = {
   routing: { socket_directories: plainName },
   sources: {
     host_address: sentText,
+    files: { env: unchecked },
     docker: { network: plainName },
     consul: { tag: plainName },
     kubernetes: { url: sentText, default_annotations: unchecked },

@@ -112,6 +112,7 @@ test.each([
     },
   ],
   ["paths: {/a: 81}", { routes: [expect.anything(), { respond: { status: 404 } }] }],
+  ["backends: 80, tls: internal", { redirect_https: true }],
   ["backends: 80, tls: off", { redirect_https: false }],
   ["backends: 80, redirect: b.test", { routes: [{ redirect: { status: 308, host: "b.test" } }] }],
   [

@@ -67,6 +67,8 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     ...(origin !== null && { rewrite_location: true }),
     ...(origin !== null && !hasPaths && { upstream_host: origin }),
     ...(tls === "off" && { redirect_https: false }),
+    // The edge's own redirect skips private names, because they normally have no certificate.
+    ...(tls === "internal" && { redirect_https: true }),
     ...own,
     ...(auth && { forward_auth: auth.setting }),
     ...(rules.length > 0 && { routes: rules.map(({ rule }) => rule) }),

@@ -31,7 +31,7 @@ const outliers = z.strictObject({
     .default(5)
     .describe(
       "Largest slowdown that counts against a machine. One that is this many times slower than its" +
-        " peers, or more, gets a request only when they have the square of this value times its load." +
+        " peers, or more, gets a request only when they have up to the square of this value times its load." +
         " 0 makes load balancing ignore latency, so that queues cause no overflow to other regions.",
     ),
   ejection_ms: milliseconds

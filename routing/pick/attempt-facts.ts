@@ -24,13 +24,18 @@ export interface AttemptFacts {
   isPinned: boolean;
   /** The machine or region that the attempt counts for. The router sets it. */
   subject: Candidate | null;
-  /** Number of other requests that awaited a response when the attempt began. The router sets it. */
+  /** Number of other requests and active streams when the attempt began. The router sets it. */
   load: number;
   /** For a retest, the time in which a healthy machine usually responds, and otherwise -1. The router sets it. */
   hedgeAfterMs: number;
   /** How the response continues after its head, once that has been reported. */
   open: "" | "stream" | "tunnel";
+  /** The periods in which a stream was last counted as active, and last received bytes. The router sets them. */
+  countedPeriod: number;
+  bytesPeriod: number;
   evidence: Evidence;
+  /** Whether the response has a 3xx status. */
+  isRedirect: boolean;
   /** Time from the end of the request to the first body byte or the abandonment. Negative if unknown. */
   latencyMs: number;
 }
@@ -44,7 +49,10 @@ export function createAttemptFacts(): AttemptFacts {
     load: 0,
     hedgeAfterMs: -1,
     open: "",
+    countedPeriod: 0,
+    bytesPeriod: 0,
     evidence: "none",
+    isRedirect: false,
     latencyMs: -1,
   };
 }

@@ -5,6 +5,7 @@
 import { AVERAGE, HEALTH, TIME } from "../table/cells/health-cells.ts";
 import type { TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
+import { activeStreams, countStream, noteStreamBytes, uncountStream } from "./active-streams.ts";
 import type { AttemptFacts } from "./attempt-facts.ts";
 import { OutlierDetector, type OutlierRules, type OutlierVerdict } from "./outlier-detector.ts";
 import { STALE_MS } from "./response-estimate.ts";
@@ -37,6 +38,7 @@ export class AttemptTracker {
       : upstream;
     facts.subject = subject;
     facts.open = "";
+    facts.isRedirect = false;
     facts.hedgeAfterMs = -1;
     const at = this.#recordOf(facts);
     if (subject === null || at === 0) return;
@@ -45,10 +47,13 @@ export class AttemptTracker {
       if (nowMs - health.time(at, TIME.sent) > STALE_MS) health.words[at + HEALTH.regionLoad] = 0;
       facts.load = Math.max(0, Atomics.add(health.words, at + HEALTH.regionLoad, 1));
     } else facts.load = Math.max(0, cells.awaiting(subject.cell) - 1);
+    const isAwaited = facts.load > 0;
+    if (subject.isRegion || cells.streams(subject.cell) > 0)
+      facts.load += activeStreams(health, at, nowMs);
     this.#recorder.recordStart(at, subject, nowMs);
     if (health.time(at, TIME.retested) === nowMs)
       facts.hedgeAfterMs = this.#recorder.patienceMs(at, facts, nowMs);
-    if (facts.load > 0 && !facts.isPinned) this.#recorder.recordSilence(at, facts, nowMs);
+    if (isAwaited && !facts.isPinned) this.#recorder.recordSilence(at, facts, nowMs);
   }
 
   /** Records a response head that a stream or a tunnel follows, as specified by `facts.open`. */
@@ -57,16 +62,19 @@ export class AttemptTracker {
     const at = this.#recordOf(facts);
     if (at === 0) return;
     this.#endWait(at, upstream, facts, nowMs);
+    if (facts.open === "stream") countStream(this.#table.health, at, facts, nowMs);
     if (facts.evidence !== "success") return;
     // A stream can still fail, whereas a tunnel's handshake is its result.
     if (facts.open === "tunnel") this.#recordResult(at, upstream, facts, nowMs);
     else this.#table.health.setTime(at, TIME.responded, nowMs);
   }
 
-  /** Records the latency of a stream whose head has arrived without any of its body. */
+  /** Records bytes of a stream. The first ones have a latency if the head arrived without them. */
   beginBody(facts: AttemptFacts, nowMs: number): void {
     const at = this.#recordOf(facts);
-    if (at !== 0) this.#recordLatency(at, facts, nowMs);
+    if (at === 0) return;
+    noteStreamBytes(this.#table.health, at, facts, nowMs);
+    this.#recordLatency(at, facts, nowMs);
   }
 
   end(upstream: Candidate, facts: AttemptFacts, nowMs: number): void {
@@ -74,6 +82,7 @@ export class AttemptTracker {
     const at = this.#recordOf(facts);
     if (at === 0) return;
     if (facts.open === "") this.#endWait(at, upstream, facts, nowMs);
+    else if (facts.open === "stream") uncountStream(this.#table.health, at, facts);
     this.#recordResult(at, upstream, facts, nowMs);
   }
 

@@ -1,11 +1,16 @@
 /**
  * Decides whether a request goes to a farther candidate although a near one is below its limits. It does if
- * the best near candidate is failing, would shed the request, or has a queue that costs more than the trip.
+ * the best near candidate is failing, would shed the request, or has a wait that costs more than the trip.
+ *
+ * A wait is known in two ways. The delay of recent responses proves a long queue, and the candidate's
+ * sensitivity to load predicts a short one.
  *
  * The decision depends on the current load of both candidates. It thus acts like a limit on concurrent
  * requests, which neither oscillates nor outlasts the spike.
  */
-import { AVERAGE, type HealthCells, TIME } from "../table/cells/health-cells.ts";
+import type { Prng } from "#base/prng.ts";
+import { AVERAGE, HEALTH, type HealthCells, TIME } from "../table/cells/health-cells.ts";
+import { isBusy, predictedWaitMs, trialShare, typicalLatencyMs } from "./load-sensitivity.ts";
 import {
   FAILURE_MARGIN,
   fractionOf,
@@ -17,12 +22,13 @@ import {
   provenLagMs,
   queueDelayMs,
   type RetestQuery,
+  SAMPLES_MIN,
   wouldShed,
 } from "./response-estimate.ts";
 import { Choice, Shortlist } from "./shortlist.ts";
 
 /** The reason to look for a farther candidate. */
-type Pressure = "none" | "failing" | "shedding" | "queued";
+type Pressure = "none" | "failing" | "shedding" | "queued" | "busy";
 
 /** The inputs of one decision. */
 interface OverflowQuery {
@@ -35,12 +41,14 @@ interface OverflowQuery {
 export class Overflow {
   readonly #health: HealthCells;
   readonly #accepted: Shortlist;
+  readonly #random: Prng;
   #near = new Choice();
   #pressure: Pressure = "none";
   #rampLoad = 0;
 
-  constructor(health: HealthCells) {
+  constructor(health: HealthCells, random: Prng) {
     this.#health = health;
+    this.#random = random;
     this.#accepted = new Shortlist(health);
   }
 
@@ -68,7 +76,10 @@ export class Overflow {
     )
       return "failing";
     if (wouldShed(health, record, load, nowMs)) return "shedding";
-    return latencyFactor > 0 && isQueued(health, record, nowMs) ? "queued" : "none";
+    if (latencyFactor === 0) return "none";
+    if (isQueued(health, record, nowMs)) return "queued";
+    if (!isBusy(health, record, load)) return "none";
+    return this.#random.next() < trialShare(health, record) ? "none" : "busy";
   }
 
   /** Picks one of the equally near candidates in `farther`, or returns null if none is better. */
@@ -88,17 +99,20 @@ export class Overflow {
     for (let index = 0; index < farther.length; index += 1) {
       const far = farther.choices[index] as Choice;
       if (far.record === 0) continue;
+      if (this.#pressure === "queued") this.#renewFloor(far.record, nowMs);
       const isBetter = this.#isBetter(far, far.record, nowMs);
-      // A retest is useful only if a candidate without history would be better.
-      if (!isBetter && !(isRetestDue(health, far.record, query) && this.#isBetter(far, 0, nowMs)))
-        continue;
+      if (!isBetter && !this.#needsRetest(far, query)) continue;
       isAnyBetter ||= isBetter;
-      Object.assign(accepted.add(far.id, far.record), far).isWorse = !isBetter;
+      const choice = Object.assign(accepted.add(far.id, far.record), far);
+      choice.isWorse = !isBetter;
+      choice.isAtypical = true;
     }
     if (accepted.length === 0) return null;
     near.isWorse ||= isAnyBetter;
-    if (this.#pressure !== "shedding" && isAnyBetter && isRetestDue(health, near.record, query))
-      return null;
+    // A near candidate that still has requests in flight needs no other to update its delay.
+    const isUntested =
+      this.#pressure === "failing" || (this.#pressure === "queued" && near.load < 1);
+    if (isUntested && isAnyBetter && isRetestDue(health, near.record, query)) return null;
     const far = accepted.best(latencyFactor, query);
     accepted.commit(far, nowMs);
     if (far.isWorse) return far;
@@ -108,6 +122,23 @@ export class Overflow {
     if (this.#pressure === "queued" && provenLagMs(health, near.record, timed) > 0)
       health.setTime(near.record, TIME.queuedUntil, nowMs + QUEUED_MS);
     return far;
+  }
+
+  /** A retest is useful only if a candidate without history would be better. */
+  #needsRetest(far: Choice, query: Readonly<RetestQuery>): boolean {
+    if (this.#pressure === "busy" || !isRetestDue(this.#health, far.record, query)) return false;
+    return this.#isBetter(far, 0, query.nowMs);
+  }
+
+  /** Measures the floor again when an overload begins, because a slower release may be its cause. */
+  #renewFloor(far: number, nowMs: number): void {
+    const health = this.#health;
+    const { words, floats } = health;
+    const punctualMs = health.time(this.#near.record, TIME.punctual);
+    if (punctualMs <= health.time(far, TIME.floorSince) + QUEUED_MS) return;
+    health.setTime(far, TIME.floorSince, nowMs);
+    words[far + HEALTH.samples] = Math.min(words[far + HEALTH.samples] as number, SAMPLES_MIN);
+    floats[far + AVERAGE.weight] = 0;
   }
 
   /** Compares `far` with the near candidate, assuming that it has the history in `record`. */
@@ -120,24 +151,49 @@ export class Overflow {
     if (this.#pressure === "failing") return lead > FAILURE_MARGIN;
     if (lead < -FAILURE_MARGIN || wouldShed(health, record, far.load, nowMs)) return false;
     const timed = isTimed(health, record, nowMs) ? record : 0;
-    if (far.load > 2 * health.average(timed, AVERAGE.load) + this.#rampLoad) return false;
+    if (!this.#hasHeadroom(far, timed)) return false;
+    if (this.#pressure === "shedding") return true;
     const floorMs = health.average(timed, AVERAGE.floorMs);
     const isFarDelayed = isDelayed(health, timed, nowMs);
     const farMs = isFarDelayed ? Math.max(floorMs, queueDelayMs(health, timed, far.load)) : 0;
-    const marginMs = NOTICEABLE_MS + (health.average(near.record, AVERAGE.usualMs) + floorMs) / 2;
-    // However long the near queue is, overflow builds no queue in a healthy region.
-    if (farMs > floorMs + marginMs) return false;
-    if (this.#pressure === "shedding") return true;
     const tripMs = Math.max(0, far.rttMs - near.rttMs);
+    const costMs =
+      tripMs + NOTICEABLE_MS + GAIN_MIN * (typicalLatencyMs(health, near.record) + floorMs);
+    const farWaitMs = Math.max(farMs, predictedWaitMs(health, record, far.load));
+    const nearWaitMs = predictedWaitMs(health, near.record, near.load);
+    if (far.load < near.load && nearWaitMs > farWaitMs + costMs) return true;
+    if (this.#pressure === "busy") return false;
     const isProven = nowMs < health.time(near.record, TIME.queuedUntil);
     if (!isProven && provenLagMs(health, near.record, timed) <= tripMs) return false;
-    return queueDelayMs(health, near.record, near.load) > farMs + tripMs + marginMs;
+    return queueDelayMs(health, near.record, near.load) > farMs + costMs;
+  }
+
+  /**
+   * Protects a farther region's own visitors, however long the near queue is. The allowed load is the recent
+   * load, scaled by the ratio of the tolerated latency to the current one.
+   */
+  #hasHeadroom(far: Choice, timed: number): boolean {
+    const health = this.#health;
+    const usualMs = health.average(timed || this.#near.record, AVERAGE.usualMs);
+    // A floor that exceeds a few database round trips is more likely the overflow of other edges.
+    const floorMs = Math.min(health.average(timed, AVERAGE.floorMs), usualMs + 4 * far.rttMs);
+    const delayMs = Math.max(floorMs, health.average(timed, AVERAGE.delayMs));
+    const toleratedMs = SLOWDOWN_MAX * (usualMs + floorMs) + NOTICEABLE_MS;
+    const ratio = Math.min(2, toleratedMs / (usualMs + delayMs));
+    // A request that stays would fail, so shedding starts less gently.
+    const rampLoad = this.#pressure === "shedding" ? 4 * this.#rampLoad : this.#rampLoad;
+    const scaledLoad = (health.average(timed, AVERAGE.load) + 1) * ratio;
+    return far.load + 1 <= scaledLoad + rampLoad * Math.max(0, ratio - 1);
   }
 }
 
 /** Overflow shortens a queue until it is barely measurable, so its proof remains valid for this long. */
 const QUEUED_MS = 2_000;
-/** A farther candidate gets twice the load that it has shown it can serve, plus this much. */
-const RAMP_LOAD = { machine: 8, region: 16 };
+/** Smallest expected gain that justifies overflow, as a fraction of the latency. */
+const GAIN_MIN = 1 / 8;
+/** Factor by which overflow may raise a farther candidate's latency. */
+const SLOWDOWN_MAX = 4 / 3;
+/** Scaled like the load, so that a candidate without history starts with about three requests per machine. */
+const RAMP_LOAD = { machine: 6, region: 12 };
 /** Clients can cause 4xx statuses, so only about 20 in a row are a reason to try another region. */
 const ALL_REJECTED = 0.93;

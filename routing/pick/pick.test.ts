@@ -3,6 +3,7 @@ import { expect, test, vi } from "vitest";
 import { hostnameRow, machineRows, rowsEvent } from "../rows-fixture.ts";
 import { endpointOf } from "../table/cells/endpoint-cells.ts";
 import { forgetReader } from "../table/shared-table.ts";
+import { activeStreams } from "./active-streams.ts";
 import { TestApp } from "./traffic-fixture.ts";
 
 test.each([4, 7, 30, 300])("%i equal machines get equal shares of sequential requests", (size) => {
@@ -12,14 +13,14 @@ test.each([4, 7, 30, 300])("%i equal machines get equal shares of sequential req
   for (const count of app.countById.values()) expect(Math.abs(count - 100)).toBeLessThan(20);
 });
 
-test("two apps that receive requests in turn each use both of their machines", () => {
+test("two apps that receive requests in turn start at different machines, and each use both", () => {
   const { table } = new TestApp(2);
   const rows = ["b0", "b1"].flatMap((id) => machineRows(id, { app: "b" }));
   table.apply(rowsEvent([hostnameRow("b"), ...rows]));
   const picks = ["a", "b", "a", "b"].map(
     (id) => table.pick(`${id}.test`, [], 0).candidate?.machineId,
   );
-  expect(picks).toEqual(["m0", "b0", "m1", "b1"]);
+  expect(picks).toEqual(["m0", "b1", "m1", "b0"]);
 });
 
 test("a pick among 3,000 machines inspects eight of them, or one for a known session", () => {
@@ -107,6 +108,96 @@ test("a new machine gets the new tunnels, but only its share of requests", () =>
   const tunnels = Array.from({ length: 30 }, () => app.start({ isTunnel: true }).id);
   expect(new Set(tunnels)).toEqual(new Set(["m2"]));
 });
+
+test.each([
+  { streams: "send every second", gapMs: 1_000, expected: 10 },
+  { streams: "only send a heartbeat every 15 s", gapMs: 15_000, expected: 5 },
+])("a machine whose ten streams $streams leaves $expected of ten requests to a new one", (row) => {
+  const app = new TestApp(1);
+  const streams = Array.from({ length: 10 }, () => app.start());
+  for (let atMs = 0; atMs <= 60_000; atMs += row.gapMs) {
+    app.nowMs = atMs;
+    for (const { stream } of streams) stream();
+  }
+  app.table.apply(rowsEvent(machineRows("m1")));
+  const requests = Array.from({ length: 10 }, () => app.start());
+  expect(requests.filter(({ id }) => id === "m1")).toHaveLength(row.expected);
+});
+
+test("streams that have ended are no load, also if they began in an earlier period", () => {
+  const app = new TestApp(1);
+  const [open, ...ended] = Array.from({ length: 10 }, () => app.start());
+  for (const { stream } of [open!, ...ended]) stream();
+  app.nowMs += 6_000;
+  const [idle, active] = [app.start(), app.start()];
+  for (const { stream } of [idle, active, ...ended.slice(0, 4)]) stream();
+  for (const { end } of [idle, ...ended]) end(20);
+  const { cell, generation } = app.table.pick("a.test", [], 0).candidate!;
+  const { health } = app.table.reader;
+  expect(activeStreams(health, health.find(cell, generation), app.nowMs)).toBe(2);
+});
+
+test.each([
+  { size: 2, result: "redirect", healthySeconds: 5 },
+  { size: 4, result: "redirect", healthySeconds: 0 },
+  { size: 2, result: 1, healthySeconds: 5 },
+  { size: 4, result: 1, healthySeconds: 5 },
+  { size: 4, result: 1, healthySeconds: 0 },
+] as const)("a machine that skips the work keeps its usual share: %j", (row) => {
+  const app = new TestApp(row.size);
+  app.run(row.healthySeconds, () => 100, 20);
+  expect(app.run(300, (id) => (id === "m0" ? row.result : 100), 8)).toBeCloseTo(1 / row.size, 1);
+});
+
+test("a cold machine gets enough requests to warm up", () => {
+  const app = new TestApp(1);
+  app.run(5, () => 20, 100);
+  app.table.apply(rowsEvent(machineRows("m1")));
+  const respond = (id: string, count: number) => (id === "m1" && count < 100 ? 200 : 20);
+  expect(app.run(5, respond, 100)).toBeGreaterThan(0.85);
+  app.run(15, respond, 100);
+  expect(app.run(1, respond, 100)).toBeCloseTo(0.5);
+});
+
+test.each([
+  { request: "a path that no machine serves", endpoint: 1 },
+  { request: "a working path at a load that the machine has just served", endpoint: 0 },
+])("a 503 for $request makes no other request overflow", ({ endpoint }) => {
+  const app = new TestApp(1);
+  app.table.apply(rowsEvent(machineRows("far", { region: "syd" })));
+  for (let round = 0; round < 20; round += 1) {
+    const requests = Array.from({ length: 8 }, () => app.start());
+    for (const { end } of requests.splice(0, 3)) end(20);
+    if (round > 2) app.start({ endpoint }).end("unavailable");
+    app.nowMs += 100;
+    for (const { end } of requests) end(20);
+  }
+  expect(app.countById.get("far")).toBeUndefined();
+});
+
+test.each(["failure", "unavailable"] as const)(
+  "reloading a page that always ends as %s moves no other request",
+  (result) => {
+    const app = new TestApp(1);
+    app.table.apply(rowsEvent(machineRows("far", { region: "syd" })));
+    for (let round = 0; round < 5; round += 1) {
+      expect(app.run(4, () => 20, 1)).toBe(1);
+      app.run(5, () => result, 4, { endpoint: 1 });
+    }
+  },
+);
+
+test.each([0, 5])(
+  "a region that fails for many different paths after %i s of service loses its requests",
+  (seconds) => {
+    const app = new TestApp(1);
+    app.table.apply(rowsEvent(machineRows("far", { region: "syd" })));
+    app.run(seconds, () => 20);
+    for (let endpoint = 1; endpoint <= 100; endpoint += 1)
+      app.run(0.01, (id) => (id === "far" ? 20 : "failure"), 100, { endpoint });
+    expect(app.countById.get("far")).toBeGreaterThan(90);
+  },
+);
 
 test("the tunnels of a thread that has exited are subtracted", () => {
   const app = new TestApp(1);

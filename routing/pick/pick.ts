@@ -25,6 +25,8 @@ import type { HostCells } from "../table/cells/host-cells.ts";
 import { blockEnd, CANDIDATE } from "../table/memory/layout.ts";
 import type { ServiceCells } from "../table/cells/service-cells.ts";
 import type { TableMemory } from "../table/memory/table-memory.ts";
+import { activeStreams } from "./active-streams.ts";
+import { isBusy } from "./load-sensitivity.ts";
 import { Overflow } from "./overflow.ts";
 import type { RegionCandidate } from "./region-candidates.ts";
 import type { RetestQuery } from "./response-estimate.ts";
@@ -105,8 +107,8 @@ export class Picker {
     this.#belowSoft = new Shortlist(context.health);
     this.#overSoft = new Shortlist(context.health);
     this.#farther = new Shortlist(context.health);
-    this.#overflow = new Overflow(context.health);
     this.#random = createPrng(seed);
+    this.#overflow = new Overflow(context.health, this.#random);
   }
 
   /** Picks from `block`, the offset of a route's candidates or 0, and writes the outcome to `result`. */
@@ -137,7 +139,7 @@ export class Picker {
 
   /** Ignores health if `result.isPanic` is set, and sets that flag if no healthy candidate is left. */
   #scan(block: number, result: PickResult): void {
-    const { memory, latencyFactor } = this.#context;
+    const { memory, health, latencyFactor } = this.#context;
     const { nowMs, isPinned } = this.#query;
     const belowSoft = this.#belowSoft;
     const overSoft = this.#overSoft;
@@ -168,7 +170,8 @@ export class Picker {
     if (list === overSoft) result.reason = "overSoft";
     else result.reason = hasSkippedNearer ? "spill" : "nearest";
     if (isPinned) return;
-    const isPressed = isCompared && this.#overflow.begin(near, list, latencyFactor, this.#query);
+    const mayWait = isCompared || (!result.isPanic && isBusy(health, near.record, near.load));
+    const isPressed = mayWait && this.#overflow.begin(near, list, latencyFactor, this.#query);
     if (isPressed && this.#overflows(from, end, result)) result.reason = "overflow";
     else list.commit(near, nowMs);
   }
@@ -256,12 +259,20 @@ export class Picker {
       if (!isBelowSoft && (++overSoft > SHORTLIST_MAX || !isNearestOverSoft)) continue;
       const record = health.find(cell, generation) || health.create(cell, generation);
       const choice = (isBelowSoft ? list : this.#overSoft).add(at, record);
-      // Streams may be idle, so together they weigh less than one request.
-      const streams = inFlight === 0 ? 0 : cells.streams(cell);
-      choice.load = isTunnel ? inFlight : cells.awaiting(cell) + streams / (streams + 1);
+      choice.load = isTunnel ? inFlight : cells.awaiting(cell);
+      if (!isTunnel && inFlight > 0 && cells.streams(cell) > 0) this.#addStreams(choice, cell);
       choice.rttMs = floats[at + CANDIDATE.rtt] as number;
       if (weight < 1 || record === 0) this.#drawTurn(choice, size);
     }
+  }
+
+  /** Adds a machine's streams to its load. The idle ones together weigh less than one request. */
+  #addStreams(choice: Choice, cell: number): void {
+    const { cells, health } = this.#context;
+    const streams = cells.streams(cell);
+    const active = Math.min(streams, activeStreams(health, choice.record, this.#query.nowMs));
+    const idle = streams - active;
+    choice.load += active + idle / (idle + 1);
   }
 
   /** Lists the next group of usable regions from index `from` on. Returns the index after the group. */
@@ -278,6 +289,7 @@ export class Picker {
       first ??= region;
       const choice = list.add(index, health.need(region));
       choice.load = Math.max(0, health.words[choice.record + HEALTH.regionLoad] as number);
+      choice.load += activeStreams(health, choice.record, this.#query.nowMs);
       choice.rttMs = region.rttMs;
     }
     return index;

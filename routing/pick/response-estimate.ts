@@ -11,6 +11,8 @@ import { AVERAGE, HEALTH, type HealthCells, TIME } from "../table/cells/health-c
 export const STALE_MS = 30_000;
 /** Number of timed responses from which a delay is known. */
 export const SAMPLES_MIN = 3;
+/** Number of timed responses after which a machine is no longer cold. */
+export const WARM_SAMPLES = 256;
 /** Visitors do not notice a smaller difference in latency, whatever the ratio. */
 export const NOTICEABLE_MS = 10;
 /** Smallest difference in the fraction of failures that counts. Five failures in a row exceed it. */
@@ -115,12 +117,26 @@ export function scheduleRetest(
   health.setTime(at, TIME.retest, nowMs + gapMs);
 }
 
+/**
+ * Returns whether a slow candidate may only be cold, and lacks the requests that would fill its caches. It is
+ * cold if it has served few requests and has never been much faster than now.
+ */
+export function needsWarmUp(health: HealthCells, at: number, peer: number, nowMs: number): boolean {
+  if ((health.words[at + HEALTH.samples] as number) >= WARM_SAMPLES) return false;
+  if (health.average(at, AVERAGE.floorMs) < health.average(at, AVERAGE.delayMs) / 2) return false;
+  return (
+    recentRequests(health, at, nowMs) + 1 < recentRequests(health, peer, nowMs) * WARM_UP_SHARE
+  );
+}
+
 /** Returns the approximate number of requests that the candidate has received in the last five seconds. */
 export function recentRequests(health: HealthCells, at: number, nowMs: number): number {
   const ageMs = Math.max(0, nowMs - health.time(at, TIME.sent));
   return ageMs > STALE_MS ? 0 : health.average(at, AVERAGE.requests) * Math.exp(-ageMs / RECENT_MS);
 }
 
+/** A cold machine's requests, relative to a healthy peer's. They are retests, so most can be hedged. */
+const WARM_UP_SHARE = 1 / 10;
 const RETEST_MIN_MS = 500;
 const RETEST_MAX_MS = 10_000;
 const RECENT_MS = 5_000;

@@ -10,6 +10,7 @@ import { hashText } from "../table/memory/texts.ts";
 import type { TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
 import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
+import { learnSensitivity } from "./load-sensitivity.ts";
 import {
   classify,
   isQueued,
@@ -17,6 +18,7 @@ import {
   recentRequests,
   SAMPLES_MIN,
   STALE_MS,
+  WARM_SAMPLES,
 } from "./response-estimate.ts";
 
 /** One thread's recorder. Its methods take the offset of a record in `HealthCells`. */
@@ -72,6 +74,7 @@ export class ResponseRecorder {
     const isKnown =
       (this.#endpoints.floats[entry + ENDPOINT.samples] as number) >= ENDPOINT_SAMPLES_MIN;
     this.#learn(at, entry, facts, isKnown, nowMs);
+    learnSensitivity(health, at, facts, this.#endpoints.floats, entry);
   }
 
   /**
@@ -100,7 +103,11 @@ export class ResponseRecorder {
   /** An app with a path for each article would take long to learn, so its endpoints start from the others'. */
   #seedEndpoint(at: number, entry: number, facts: Readonly<AttemptFacts>, nowMs: number): void {
     const { floats } = this.#endpoints;
-    const others = this.#entryOf(at, { endpoint: NEW_ENDPOINTS }, nowMs);
+    const others = this.#entryOf(
+      at,
+      { endpoint: NEW_ENDPOINTS, isRedirect: facts.isRedirect },
+      nowMs,
+    );
     if ((floats[others + ENDPOINT.samples] as number) >= MANY_ENDPOINTS) {
       floats.copyWithin(
         entry + ENDPOINT.usualMs,
@@ -125,14 +132,17 @@ export class ResponseRecorder {
     const samples = (floats[entry + ENDPOINT.samples] as number) + 1;
     const usualMs = floats[entry + ENDPOINT.usualMs] as number;
     const isLate = isQueued(health, at, nowMs);
+    if (!isLate) health.setTime(at, TIME.punctual, nowMs);
     const ownMs = facts.latencyMs - (isLate ? health.average(at, AVERAGE.delayMs) : 0);
     if (!isKnown) {
       floats[entry + ENDPOINT.usualMs] = Math.max(0, usualMs + (ownMs - usualMs) / samples);
     } else {
       this.#addDelay(at, entry, facts, nowMs);
-      // A queue must not become the usual latency, but a lasting change of the app must.
+      if (!this.#isRepresentative(at, isLate, nowMs)) return;
+      // A lasting change of the app must become the usual latency, but a long queue must not do so any sooner.
       const rate = isLate ? idleMs / LATE_LEARNING_MS : Math.max(1 / samples, idleMs / LEARNING_MS);
-      floats[entry + ENDPOINT.usualMs] = usualMs + Math.min(rate, 1 / 8) * this.#sampleMs;
+      const stepMs = isLate ? Math.min(this.#sampleMs, usualMs + NOTICEABLE_MS) : this.#sampleMs;
+      floats[entry + ENDPOINT.usualMs] = usualMs + Math.min(rate, 1 / 8) * stepMs;
     }
     if (samples > 1) {
       const spreadMs = floats[entry + ENDPOINT.spreadMs] as number;
@@ -142,6 +152,13 @@ export class ResponseRecorder {
     }
     floats[entry + ENDPOINT.lastMs] = ownMs;
     floats[entry + ENDPOINT.samples] = samples;
+  }
+
+  /** Overflow is measured against the usual latency, so neither of its two sides may change that. */
+  #isRepresentative(at: number, isLate: boolean, nowMs: number): boolean {
+    if (this.#health.words[at + HEALTH.isAtypical] === 1) return false;
+    const overflowedMs = isLate ? this.#health.time(at, TIME.overflowed) : 0;
+    return overflowedMs === 0 || nowMs - overflowedMs > STALE_MS;
   }
 
   /** Records how an attempt ended. Returns the evidence that it gives for an ejection. */
@@ -155,6 +172,10 @@ export class ResponseRecorder {
     if (evidence === "success" || evidence === "rejection")
       health.setTime(at, TIME.responded, nowMs);
     if (facts.isPinned) return evidence;
+    if (evidence === "success") {
+      const servedLoad = floats[at + AVERAGE.servedLoad] as number;
+      floats[at + AVERAGE.servedLoad] = Math.max(facts.load, servedLoad * SERVED_LOAD_DECAY);
+    } else if (evidence !== "rejection" && this.#isBrokenPage(at, facts, nowMs)) return evidence;
     if (evidence === "success" && health.words[at + HEALTH.isUnusual] === 0) {
       health.setTime(at, TIME.reported, nowMs);
       return evidence;
@@ -185,14 +206,15 @@ export class ResponseRecorder {
     const lastMs = samples === 0 ? 0 : (floats[at + AVERAGE.lastDelayMs] as number);
     const sentMs = nowMs - facts.latencyMs;
     // An endpoint that mixes fast and slow work, as GraphQL does, shows a queue only by its fast responses.
-    // Its slow ones keep arriving after a machine has lost its traffic, and must not prolong that.
+    // A response that a later request has overtaken was slow work, and has not waited any longer.
     const isMixed = spreadMs > MIXED_SPREAD * usualMs;
-    if (!isMixed || sentMs >= health.time(at, TIME.lastDelay)) {
+    const isOvertaken = isMixed && sentMs < health.time(at, TIME.lastDelay);
+    if (!isOvertaken) {
       floats[at + AVERAGE.lastDelayMs] = facts.latencyMs - usualMs;
       health.setTime(at, TIME.lastDelay, sentMs);
     }
     // A very late response counts in full only if the previous one was late too.
-    const limitMs = isMixed ? lastMs : Math.max(delayMs + 3 * spreadMs, lastMs);
+    const limitMs = isOvertaken ? lastMs : Math.max(delayMs + 3 * spreadMs, lastMs);
     const sampleMs = Math.min(facts.latencyMs - usualMs, limitMs);
     const hasChanged = Math.abs(sampleMs - delayMs) > 3 * spreadMs;
     // The first response may have met a cold machine, so the second replaces it.
@@ -208,9 +230,11 @@ export class ResponseRecorder {
     floats[at + AVERAGE.load] = (floats[at + AVERAGE.load] as number) * rest + facts.load * rate;
     floats[at + AVERAGE.variance] =
       (floats[at + AVERAGE.variance] as number) * rest * rest + spreadMs * spreadMs * rate * rate;
-    if (samples <= FLOOR_SAMPLES || nextMs < (floats[at + AVERAGE.floorMs] as number))
-      floats[at + AVERAGE.floorMs] = Math.max(0, nextMs);
-    words[at + HEALTH.samples] = Math.min(samples, FLOOR_SAMPLES) + 1;
+    const boundMs = nextMs + Math.sqrt(floats[at + AVERAGE.variance] as number);
+    if (samples < FLOOR_SAMPLES) floats[at + AVERAGE.floorMs] = Math.max(0, nextMs);
+    else if (boundMs < (floats[at + AVERAGE.floorMs] as number))
+      floats[at + AVERAGE.floorMs] = Math.max(0, boundMs);
+    words[at + HEALTH.samples] = Math.min(samples + 1, WARM_SAMPLES);
     health.setTime(at, TIME.timed, nowMs);
     if (delayMs > spreadMs && sampleMs < delayMs / 4) health.setTime(at, TIME.retest, 0);
     classify(health, at, nowMs);
@@ -230,13 +254,20 @@ export class ResponseRecorder {
     return hasResponded ? "none" : "abandoned";
   }
 
-  /** A machine is full, and not broken, if it has been serving requests at a lower load. */
+  /**
+   * A machine is full, and not broken, if it has been serving requests at a lower load. Its capacity is known
+   * only if load explains the response: the endpoint works, and either the load is higher than any that the
+   * machine has recently served, or such responses are frequent, as when other edges fill the machine.
+   */
   #weighUnavailable(at: number, facts: Readonly<AttemptFacts>, nowMs: number): Evidence {
     const health = this.#health;
     const silenceMs = nowMs - health.time(at, TIME.responded);
     const isServing = silenceMs < SHED_MS + 2 * health.average(at, AVERAGE.usualMs);
     if (!isServing || facts.load <= health.average(at, AVERAGE.load) / 2) return "failure";
     if (facts.isPinned) return "none";
+    if (!this.#isServed(at, facts, nowMs)) return "unavailable";
+    const isRare = health.average(at, AVERAGE.unsuccessful) < 2 * RESULT_RATE;
+    if (isRare && facts.load <= health.average(at, AVERAGE.servedLoad)) return "unavailable";
     const isKnown = nowMs < health.time(at, TIME.shedUntil);
     if (isKnown && facts.load >= health.average(at, AVERAGE.shedLoad)) return "unavailable";
     health.floats[at + AVERAGE.shedLoad] = facts.load;
@@ -244,9 +275,28 @@ export class ResponseRecorder {
     return "unavailable";
   }
 
-  #entryOf(at: number, { endpoint }: Pick<AttemptFacts, "endpoint">, nowMs: number): number {
+  /** Returns whether a working machine has failed the same endpoint again, and no machine serves that endpoint. */
+  #isBrokenPage(at: number, facts: Readonly<AttemptFacts>, nowMs: number): boolean {
+    const health = this.#health;
+    const isRepeated = health.words[at + HEALTH.failedEndpoint] === facts.endpoint;
+    health.words[at + HEALTH.failedEndpoint] = facts.endpoint;
+    const respondedMs = health.time(at, TIME.responded);
+    const isWorking = respondedMs > 0 && nowMs - respondedMs < STALE_MS;
+    return isRepeated && isWorking && !this.#isServed(at, facts, nowMs);
+  }
+
+  #isServed(at: number, { endpoint }: Readonly<AttemptFacts>, nowMs: number): boolean {
     const appHash = this.#health.words[at + HEALTH.appHash] as number;
-    return appHash === 0 ? 0 : this.#endpoints.use(appHash, endpoint, nowMs);
+    return this.#table.served.hasSucceeded(appHash, endpoint, nowMs - STALE_MS);
+  }
+
+  #entryOf(
+    at: number,
+    { endpoint, isRedirect }: Pick<AttemptFacts, "endpoint" | "isRedirect">,
+    nowMs: number,
+  ): number {
+    const appHash = this.#health.words[at + HEALTH.appHash] as number;
+    return appHash === 0 ? 0 : this.#endpoints.use(appHash, endpoint, isRedirect, nowMs);
   }
 }
 
@@ -266,8 +316,8 @@ function flushed(fraction: number): number {
 
 /** Number of responses from which an endpoint's usual latency is known. */
 const ENDPOINT_SAMPLES_MIN = 8;
-/** The fastest responses of a burst arrive first, so the lowest delay is tracked only after this many. */
-const FLOOR_SAMPLES = 12;
+/** Number of responses that set the floor. They are few, because overflow may delay the later ones. */
+const FLOOR_SAMPLES = 6;
 /** Ratio of spread to latency that one kind of work does not reach. Exponential times have a ratio of 1. */
 const MIXED_SPREAD = 1.5;
 const MANY_ENDPOINTS = 24;
@@ -280,6 +330,8 @@ const PRECISE_MS = 50;
 const RESULT_RATE = 1 / 8;
 /** Visitors often cancel a request sooner than this, for example by typing another letter. */
 const PATIENCE_MIN_MS = 200;
+/** The highest load that a machine has served is forgotten within about 64 responses. */
+const SERVED_LOAD_DECAY = 63 / 64;
 /** Time for which the load of a shed request is taken as the machine's capacity. */
 const SHED_MS = 3_000;
 const DECAY_STEP_MS = 100;

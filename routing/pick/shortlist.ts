@@ -3,11 +3,14 @@
  * if it is slower or less successful than the best of the others. Ties go to the least recently picked.
  */
 import { AVERAGE, HEALTH, type HealthCells, STANDING, TIME } from "../table/cells/health-cells.ts";
+import { measuredSlope } from "./load-sensitivity.ts";
 import {
   FAILURE_MARGIN,
   fractionOf,
+  isDelayed,
   isRetestDue,
   isTimed,
+  needsWarmUp,
   NOTICEABLE_MS,
   provenLagMs,
   queueDelayMs,
@@ -31,6 +34,8 @@ export class Choice {
   turn = 0.5;
   /** Whether the estimate is against the candidate, so that picking it is a retest. */
   isWorse = false;
+  /** Whether the candidate is in a farther region or implausibly fast, and thus no standard for the others. */
+  isAtypical = false;
 }
 
 export class Shortlist {
@@ -53,6 +58,7 @@ export class Shortlist {
     choice.record = record;
     choice.turn = this.#health.time(record, TIME.turn);
     choice.isWorse = false;
+    choice.isAtypical = false;
     return choice;
   }
 
@@ -61,16 +67,12 @@ export class Shortlist {
     const { nowMs } = query;
     const { choices, length } = this;
     const health = this.#health;
-    let fastest = -1;
+    const fastest = latencyFactor === 0 ? -1 : this.#findStandard(nowMs);
     let fewestUnsuccessful = 1;
     for (let index = 0; index < length; index += 1) {
       const { record } = choices[index] as Choice;
       const unsuccessful = fractionOf(health, record, AVERAGE.unsuccessful, nowMs);
       fewestUnsuccessful = Math.min(fewestUnsuccessful, unsuccessful);
-      if (latencyFactor === 0 || unsuccessful > FAILURE_MARGIN) continue;
-      if (!isTimed(health, record, nowMs)) continue;
-      const delayMs = health.average(record, AVERAGE.delayMs);
-      if (fastest < 0 || delayMs < health.average(fastest, AVERAGE.delayMs)) fastest = record;
     }
     let best = choices[0] as Choice;
     let bestCost = Infinity;
@@ -86,7 +88,8 @@ export class Shortlist {
         penalty = successRatio ** 4;
       } else if (fastest >= 0 && this.#isSlower(record, fastest, nowMs)) {
         standing = STANDING.slow;
-        penalty = Math.min(latencyFactor, this.#slowdown(choice, fastest)) ** 2;
+        penalty = this.#slownessPenalty(choice, fastest, latencyFactor);
+        if (needsWarmUp(health, record, fastest, nowMs)) health.setTime(record, TIME.retest, 0);
       }
       if (record !== 0 && length > 1) health.words[record + HEALTH.standing] = standing;
       choice.isWorse ||= standing !== STANDING.equal;
@@ -108,14 +111,15 @@ export class Shortlist {
       const one = this.choices[index] as Choice;
       if (one.load < best.load || (one.load === best.load && one.turn < best.turn)) best = one;
     }
-    return best;
+    return best.turn === 0 ? this.#firstChoice(best) : best;
   }
 
   /** Records that a candidate on the list was picked. */
-  commit({ record, isWorse, rttMs }: Choice, nowMs: number): void {
+  commit({ record, isWorse, isAtypical, rttMs }: Choice, nowMs: number): void {
     if (record === 0) return;
     const health = this.#health;
     health.floats[record + AVERAGE.rttMs] = rttMs;
+    health.words[record + HEALTH.isAtypical] = Number(isAtypical);
     let turn = nowMs;
     for (let index = 0; index < this.length; index += 1)
       turn = Math.max(turn, health.time((this.choices[index] as Choice).record, TIME.turn));
@@ -124,19 +128,74 @@ export class Shortlist {
     scheduleRetest(health, record, isWorse, nowMs);
   }
 
-  #isSlower(record: number, fastest: number, nowMs: number): boolean {
-    return isTimed(this.#health, record, nowMs) && provenLagMs(this.#health, record, fastest) > 0;
+  /** Rotates the first pick among new candidates. Apps often list the same hosts in the same order. */
+  #firstChoice(best: Choice): Choice {
+    for (let index = 0; index < this.length; index += 1) {
+      const { turn, load } = this.choices[index] as Choice;
+      if (turn !== 0 || load !== best.load) return best;
+    }
+    if (this.length === 1) return best;
+    return this.choices[this.#health.nextRotation() % this.length] as Choice;
   }
 
-  /** Returns the ratio of two candidates' latencies, without the delay of a queue that has since drained. */
-  #slowdown({ record, load }: Choice, fastest: number): number {
+  /**
+   * Returns the record of the fastest candidate, or -1. A single candidate that needs less than half of the
+   * usual time may be skipping the work. It is ignored, unless its only peer is later than usual.
+   */
+  #findStandard(nowMs: number): number {
+    const health = this.#health;
+    let first: Choice | null = null;
+    let second = -1;
+    let timed = 0;
+    for (let index = 0; index < this.length; index += 1) {
+      const choice = this.choices[index] as Choice;
+      const { record } = choice;
+      if (!isTimed(health, record, nowMs)) continue;
+      if (fractionOf(health, record, AVERAGE.unsuccessful, nowMs) > FAILURE_MARGIN) continue;
+      timed += 1;
+      if (first === null || isSooner(health, record, first.record)) {
+        second = first?.record ?? -1;
+        first = choice;
+      } else if (second < 0 || isSooner(health, record, second)) second = record;
+    }
+    if (first === null) return -1;
+    if (second < 0) return first.record;
+    const halfMs = health.average(second, AVERAGE.usualMs) / 2;
+    const isFast = latencyMs(health, first.record) < halfMs && latencyMs(health, second) >= halfMs;
+    if (!isFast || (timed === 2 && isDelayed(health, second, nowMs))) return first.record;
+    first.isAtypical = true;
+    return second;
+  }
+
+  /** A candidate at the usual latency is not slow, however fast its peers are. */
+  #isSlower(record: number, fastest: number, nowMs: number): boolean {
+    return isDelayed(this.#health, record, nowMs) && provenLagMs(this.#health, record, fastest) > 0;
+  }
+
+  /**
+   * Returns the ratio of loads at which two candidates respond equally soon. That is the ratio of their
+   * latencies if the faster one has a single worker. The more spare workers it has, the larger is the ratio,
+   * up to the square.
+   */
+  #slownessPenalty({ record, load }: Choice, fastest: number, latencyFactor: number): number {
     const health = this.#health;
     const usualMs = health.average(record, AVERAGE.usualMs);
     const delayMs = health.average(record, AVERAGE.delayMs);
+    // The delay of a queue that has since drained does not count.
     const ownMs = usualMs + Math.min(delayMs, queueDelayMs(health, record, load));
-    const bestMs = Math.max(NOTICEABLE_MS, usualMs + health.average(fastest, AVERAGE.delayMs));
-    return Math.max(1, ownMs / bestMs);
+    const bestMs = usualMs + Math.max(0, health.average(fastest, AVERAGE.delayMs));
+    const slowdown = Math.min(latencyFactor, ownMs / Math.max(NOTICEABLE_MS, bestMs));
+    const sensitivity = Math.min(1, Math.max(1 / 2, measuredSlope(health, fastest)));
+    return Math.max(1, slowdown) ** (1 / sensitivity);
   }
+}
+
+function isSooner(health: HealthCells, at: number, other: number): boolean {
+  return health.average(at, AVERAGE.delayMs) < health.average(other, AVERAGE.delayMs);
+}
+
+function latencyMs(health: HealthCells, at: number): number {
+  return health.average(at, AVERAGE.usualMs) + health.average(at, AVERAGE.delayMs);
 }
 
 /** Exceeds the ratio of any two machines' capacities, so that a machine with spare capacity wins. */

@@ -8,8 +8,8 @@ import type { OutlierRules } from "./outlier-detector.ts";
 import { createAttemptFacts, type Evidence } from "./attempt-facts.ts";
 import { NO_STEERING, SteeredPicker, tagOf } from "./steering.ts";
 
-/** The latency of a successful response, or any other result. */
-type Result = number | Evidence;
+/** The latency of a successful response, an immediate redirect, or any other result. */
+type Result = number | "redirect" | Evidence;
 
 interface TestRequest {
   readonly endpoint?: number;
@@ -67,12 +67,21 @@ export class TestApp {
       tracker.open(candidate, facts, this.nowMs);
     }
     const end = (result: Result): void => {
-      facts.evidence = typeof result === "number" ? "success" : result;
-      facts.latencyMs = typeof result === "number" ? result + candidate.rttMs : ABANDONED_MS;
+      facts.isRedirect = result === "redirect";
+      const outcome = result === "redirect" ? 1 : result;
+      facts.evidence = typeof outcome === "number" ? "success" : outcome;
+      facts.latencyMs = typeof outcome === "number" ? outcome + candidate.rttMs : ABANDONED_MS;
       tracker.end(candidate, facts, this.nowMs);
       reader.finished(candidate);
     };
-    return { id, end, hedgeAfterMs: facts.hedgeAfterMs };
+    /** Reports bytes of a streamed response. The first call also reports its head. */
+    const stream = (): void => {
+      if (facts.open === "stream") return tracker.beginBody(facts, this.nowMs);
+      facts.open = "stream";
+      facts.evidence = "success";
+      tracker.open(candidate, facts, this.nowMs);
+    };
+    return { id, end, stream, hedgeAfterMs: facts.hedgeAfterMs };
   }
 
   /** Sends one request after another for the given time, and returns the fraction that went to `m0`. */

@@ -71,9 +71,9 @@ export class AttemptEvidence {
 
   /** Notes that bytes of a stream have arrived. */
   receivedBody(): void {
-    if (!this.#awaitsBody) return;
+    if (this.#facts.open !== "stream") return;
+    this.#facts.latencyMs = this.#awaitsBody ? this.#record.elapsedMs() - this.#sentAtMs : -1;
     this.#awaitsBody = false;
-    this.#facts.latencyMs = this.#record.elapsedMs() - this.#sentAtMs;
     this.#router.recordBody(this.#facts);
   }
 
@@ -95,12 +95,14 @@ export class AttemptEvidence {
       facts.evidence = isFailure ? "failure" : "none";
     }
     this.#router.recordEnd(record.upstream as Upstream, facts);
+    facts.open = "";
   }
 
   #describeResponse(): void {
     const { status, grpcStatus, firstByteMs } = this.#record;
     const isTimed = status >= 200 && this.#body.isComplete;
     this.#facts.evidence = grpcStatus === 0 ? evidenceOf(status) : "rejection";
+    this.#facts.isRedirect = isRedirect(status);
     this.#facts.latencyMs = isTimed ? firstByteMs - this.#sentAtMs : -1;
     if (grpcStatus === GRPC_UNAVAILABLE) this.#facts.evidence = "unavailable";
   }
@@ -128,6 +130,10 @@ export function evidenceOf(status: number): Evidence {
   if (status < 400) return "success";
   if (status < 500 || status === 501 || status === 505) return "rejection";
   return status === 503 ? "unavailable" : "failure";
+}
+
+export function isRedirect(status: number): boolean {
+  return status >= 300 && status < 400;
 }
 
 const GRPC_UNAVAILABLE = 14;

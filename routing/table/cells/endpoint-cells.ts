@@ -4,6 +4,7 @@
  *
  * An app's methods and paths are hashed to a fixed number of endpoints, so visitors cannot fill the table.
  * Paths that collide form one endpoint with a wider spread, whose responses count for less.
+ * An endpoint's 3xx responses have a separate entry, because they usually skip its work.
  * Writes are not atomic, because a race loses only one sample of an average.
  */
 
@@ -34,13 +35,13 @@ export class EndpointCells {
 
   /** Allocates the table, which uses at most 6 MiB. */
   static allocate(): SharedArrayBuffer {
-    return new SharedArrayBuffer((ENTRIES + ENDPOINTS_PER_APP + 1) * WORDS * 4);
+    return new SharedArrayBuffer((ENTRIES + 2 * ENDPOINTS_PER_APP + 1) * WORDS * 4);
   }
 
   /** Returns the offset of an endpoint's entry, or 0 if active endpoints occupy all of its positions. */
-  use(appHash: number, endpoint: number, nowMs: number): number {
+  use(appHash: number, endpoint: number, isRedirect: boolean, nowMs: number): number {
     const words = this.#words;
-    const index = endpoint & (ENDPOINTS_PER_APP - 1);
+    const index = (endpoint & (ENDPOINTS_PER_APP - 1)) + (isRedirect ? ENDPOINTS_PER_APP : 0);
     const key = appHash ^ index;
     const now = nowMs | 0;
     let free = 0;

@@ -31,64 +31,101 @@ export const HEALTH = {
   standing: 9,
   /** 0 if nothing in the record could affect a pick, which then compares only the load. */
   isUnusual: 10,
+  /** 1 if the candidate's responses must not change the usual latencies, as of its latest pick. */
+  isAtypical: 11,
+  /** The load from which a request is predicted to wait, or 0 if there is no such load. */
+  busyLoad: 12,
+  /** The endpoint of the latest failure. */
+  failedEndpoint: 13,
 } as const;
 
 /** Offsets of a record's fractions, in `floats`. Most are moving averages. */
 export const AVERAGE = {
   /** Time by which responses are later than is usual for their endpoints. */
-  delayMs: 11,
+  delayMs: 14,
   /** Variance of `delayMs` that chance alone would cause. */
-  variance: 12,
+  variance: 15,
   /** Usual latency of the endpoints that `delayMs` is based on. */
-  usualMs: 13,
+  usualMs: 16,
   /** Load that the timed requests met. */
-  load: 14,
+  load: 17,
   /** Total weight of the samples in the four averages above. */
-  weight: 15,
-  lastDelayMs: 16,
-  /** Lowest `delayMs` since the estimate was last stale. Less load would not remove this part. */
-  floorMs: 17,
+  weight: 18,
+  lastDelayMs: 19,
+  /** The first `delayMs`, or a lower one since. Less load would not remove this part of the delay. */
+  floorMs: 20,
   /** Fraction of recent requests that did not succeed, for any reason. */
-  unsuccessful: 18,
+  unsuccessful: 21,
   /** Fraction of recent requests that failed for a reason other than the machine's load. */
-  failures: 19,
+  failures: 22,
   /** Like `failures`, but over many more requests. */
-  lastingFailures: 20,
+  lastingFailures: 23,
   /** Load at which the machine last shed a request. */
-  shedLoad: 21,
-  retestGapMs: 22,
+  shedLoad: 24,
+  retestGapMs: 25,
   /** Number of recent requests, as of `TIME.sent`. */
-  requests: 23,
+  requests: 26,
   /** The distance at the latest pick. A cached `Candidate` can have an older one. */
-  rttMs: 24,
+  rttMs: 27,
+  /** The highest load that a recent successful request has met. */
+  servedLoad: 28,
 } as const;
 
 /** Offsets of a record's timestamps, from half of the record's offset, in `times`. */
 export const TIME = {
   /** Orders the candidates by their latest pick. */
-  turn: 13,
-  sent: 14,
-  timed: 15,
-  reported: 16,
+  turn: 15,
+  sent: 16,
+  timed: 17,
+  reported: 18,
   /** The latest response that was not a failure, or 0. */
-  responded: 17,
-  failingSince: 18,
+  responded: 19,
+  failingSince: 20,
   /** The time at which an avoided candidate gets another request. */
-  retest: 19,
-  shedUntil: 20,
+  retest: 21,
+  shedUntil: 22,
   /** The time until which a machine's delay is attributed to a queue. */
-  queuedUntil: 21,
+  queuedUntil: 23,
   /** The latest request that overflowed from or to the candidate, or 0. */
-  overflowed: 22,
-  ejectedUntil: 23,
+  overflowed: 24,
+  ejectedUntil: 25,
   /** The start of the request that `AVERAGE.lastDelayMs` describes. */
-  lastDelay: 24,
+  lastDelay: 26,
   /** The time from which a request is overdue, if no attempt has ended since it began. Otherwise 0. */
-  overdue: 25,
+  overdue: 27,
   /** The latest pick that was a retest. */
-  retested: 26,
+  retested: 28,
   /** The time until which a retest waits for a request that can be hedged. */
-  deferredUntil: 27,
+  deferredUntil: 29,
+  /** The latest timed response while the candidate had no queue. */
+  punctual: 30,
+  /** The start of the latest overload for which a farther candidate's `floorMs` was measured. */
+  floorSince: 31,
+} as const;
+
+/** Offsets of the integers of `active-streams.ts`, in `words`. */
+export const STREAMS = {
+  /** The latest period in which a stream was active. */
+  period: 64,
+  /** Number of streams that were last active in that period. */
+  current: 65,
+  /** Number of streams that were last active in the period before. */
+  earlier: 66,
+} as const;
+
+/** Offsets of the fractions of `load-sensitivity.ts`, in `floats`. */
+export const FIT = {
+  /** Number of responses in the three means below. */
+  count: 67,
+  logLoad: 68,
+  /** Mean logarithm of the ratio of latency to usual latency. */
+  logRatio: 69,
+  logUsual: 70,
+  /** Sum of the squared deviations from `logLoad`. It measures the evidence for the slope. */
+  squares: 71,
+  /** Sum of the products of the deviations from `logLoad` and `logRatio`. */
+  products: 72,
+  slope: 73,
 } as const;
 
 /** How a candidate compares with its equally near peers. */
@@ -137,6 +174,11 @@ export class HealthCells {
     this.words[at + HEALTH.cell] = cell;
     Atomics.store(this.words, at + HEALTH.generation, generation);
     return at;
+  }
+
+  /** Returns 0, 1, 2 and so on, across all threads. The counter is in the unused first record. */
+  nextRotation(): number {
+    return Atomics.add(this.words, HEALTH.failedEndpoint, 1) >>> 0;
   }
 
   /** Returns whether any service may be ejected or in slow start. */
@@ -196,11 +238,11 @@ function placeOf(cell: number, generation: number): number {
   return (1 + index) * WORDS;
 }
 
-/** Number of records shared by region candidates. Must be a power of two. They use at most 14 MiB. */
+/** Number of records shared by region candidates. Must be a power of two. They use at most 19 MiB. */
 const REGION_RECORDS = 65_536;
 /** Services beyond this number share records, which limits the address space. Must be a power of two. */
 const SERVICE_RECORDS = 2 ** 20;
-const WORDS = 56;
+const WORDS = 74;
 /**
  * Minimum weight during slow start, so that a service gets enough requests to be evaluated from the
  * beginning.

@@ -1,0 +1,89 @@
+/** Runs the production picker on a sample of the generated scenarios, and on variations of one of them. */
+import { expect, test } from "vitest";
+import { roundsOf } from "../../../tests/support/rounds.ts";
+import { percentile } from "../../support/measure.ts";
+import { compareOnSeed, geometricMean } from "./random-bench.ts";
+import { type RandomResult, runRandom } from "./random-run.ts";
+import { drawScenario, type RandomScenario } from "./random-scenario.ts";
+import { patina } from "./virtual-edge.ts";
+import { leastConnections } from "./virtual-run.ts";
+
+const SEEDS = roundsOf("PATINA_BALANCE_RANDOM_SEEDS", { usual: 25, full: 200 });
+const LOCAL = leastConnections(({ region }) => region === "local");
+
+test("the picker keeps up with least-requests on generated scenarios", { timeout: 600_000 }, () => {
+  const ratios = Array.from({ length: SEEDS }, (_, at) => compareOnSeed(at + 1));
+  const overLocal = ratios.filter(({ toLocal }) => toLocal > 1.2);
+  const overBest = ratios.filter(({ toBest }) => toBest > 2);
+  expect(overLocal.length).toBeLessThanOrEqual(Math.ceil(0.01 * SEEDS));
+  expect(overBest.length).toBeLessThanOrEqual(Math.ceil(0.02 * SEEDS));
+  expect(geometricMean(ratios.map(({ toBest }) => toBest))).toBeLessThanOrEqual(1.07);
+});
+
+test("a seed always generates the same scenario", () => {
+  expect(drawScenario(7)).toEqual(drawScenario(7));
+  expect(drawScenario(7)).not.toEqual(drawScenario(8));
+});
+
+test.each(["constant", "exponential"] as const)(
+  "a lasting overflow less than doubles a healthy region's own latency, with %s service times",
+  (distribution) => {
+    const scenario: RandomScenario = {
+      ...twoRegions({ workers: 8, meanMs: 200, load: 0.4, ownLoad: 0.5 }),
+      distribution,
+      event: { kind: "spike", load: 2.25, durationMs: Infinity },
+      endMs: 300_000,
+    };
+    const { visitors, remoteVisitors } = runRandom(scenario, patina(), 1);
+    const usual = runRandom(scenario, LOCAL, 1).remoteVisitors;
+    expect(medianMs(remoteVisitors.slice(-1_000))).toBeLessThan(2 * medianMs(usual));
+    expect(remoteShare(visitors)).toBeGreaterThan(0.1);
+  },
+);
+
+test("a small machine's short queues overflow if the work takes much longer than the trip", () => {
+  const scenario = twoRegions({ workers: 1, meanMs: 500, load: 0.7, ownLoad: 0 });
+  const ours = runRandom(scenario, patina(), 1).visitors;
+  expect(medianMs(ours)).toBeLessThan(0.6 * medianMs(runRandom(scenario, LOCAL, 1).visitors));
+});
+
+test("long requests stay local if the machine has spare workers", () => {
+  const scenario = twoRegions({ workers: 32, meanMs: 1_000, load: 0.3, ownLoad: 0 });
+  expect(remoteShare(runRandom(scenario, patina(), 1).visitors)).toBeLessThan(0.03);
+});
+
+/** Describes an app with one machine in each of two regions, which are 30 ms apart. */
+function twoRegions(
+  app: Readonly<Record<"workers" | "meanMs" | "load" | "ownLoad", number>>,
+): RandomScenario {
+  const { workers, meanMs, load, ownLoad } = app;
+  return {
+    machines: [
+      { name: "near", region: "local", rttMs: 0.3, workers, ownLoad: 0 },
+      { name: "far", region: "remote", rttMs: 30, workers, ownLoad },
+    ],
+    edges: 1,
+    hasClusterPerRegion: false,
+    load,
+    meanMs,
+    distribution: "exponential",
+    paths: [{ kind: "plain", name: "page", share: 1, method: "GET", meanMs, shape: 1 }],
+    requestsPerSecond: (1_000 * load * workers) / meanMs,
+    burstMax: 1,
+    clientTimeoutMs: 15_000,
+    eventMs: 30_000,
+    endMs: 600_000,
+    event: { kind: "none" },
+  };
+}
+
+function medianMs(results: readonly RandomResult[]): number {
+  return percentile(
+    results.map(({ latencyMs }) => latencyMs),
+    0.5,
+  );
+}
+
+function remoteShare(results: readonly RandomResult[]): number {
+  return results.filter(({ machine }) => machine.region === "remote").length / results.length;
+}

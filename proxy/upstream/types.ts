@@ -171,7 +171,7 @@ export interface Router {
   recordStart(upstream: Upstream, facts: AttemptFacts): void;
   /** Records a response head that a stream or a tunnel follows. */
   recordOpen(upstream: Upstream, facts: AttemptFacts): void;
-  /** Records the first bytes of a stream whose head has arrived without any. */
+  /** Records bytes of a stream. `facts.latencyMs` is negative unless they are the first of its body. */
   recordBody(facts: AttemptFacts): void;
   recordEnd(upstream: Upstream, facts: AttemptFacts): void;
   /** Returns the ID of the app that a host belongs to, or `""` if there is none. */

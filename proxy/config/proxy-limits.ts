@@ -142,7 +142,8 @@ export const draining = {
     .describe(
       "How long to wait for requests in flight when the edge stops or is upgraded. Requests" +
         " that take longer are aborted. During an upgrade, idle HTTP/1.1 connections stay" +
-        " open for two thirds of this time.",
+        " open for two thirds of this time. A relay that an upgrade replaces gets an hour, unless" +
+        " this key is set.",
     ),
   drain_wait_ms: wholeNumber
     .max(86_400_000, "at most a day")

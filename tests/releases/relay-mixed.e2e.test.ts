@@ -1,0 +1,64 @@
+/** Runs the relay between this version and 0.5, which has no sessions, in both directions. */
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { parse, stringify } from "smol-toml";
+import { expect, onTestFinished, test } from "vitest";
+import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { runPatina } from "../support/process-fixture.ts";
+import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
+import { until } from "../support/request-fixture.ts";
+import { ROOT } from "../support/source-tree.ts";
+
+test(
+  "an edge of either version loses no request or download while a host of the other version is replaced",
+  { timeout: 300_000 },
+  async ({ skip }) => {
+    const earlier = await earlierTree(RELEASES["0.5"]);
+    if (!earlier.ok) return skip(earlier.error);
+    const hosts = await RelayHosts.create("worker");
+    onTestFinished(async () => {
+      await hosts.close();
+      rmSync(earlier.value, { recursive: true, force: true });
+    });
+    const cache = join(earlier.value, "compile-cache");
+    const old = { code: earlier.value, env: { NODE_COMPILE_CACHE: cache } };
+    const upgrade = async (host: string, build: { code: string }): Promise<void> => {
+      const download = await hosts.open("worker", "/download");
+      const outcome = await runPatina(["upgrade", "--config", hosts.configFile(host)], build);
+      expect(outcome, outcome.stderr).toMatchObject({ code: 0 });
+      expect(await download.finish()).toBe("start end");
+    };
+    const untilWorkerHas = (agents: number, relays: number): Promise<void> =>
+      until(
+        "the worker's old processes have exited",
+        () =>
+          hosts.pidsOf("worker", "edge-main").length === agents &&
+          hosts.pidsOf("worker", "relay-main").length === relays,
+        WAIT_MS,
+      );
+    await hosts.supervisor("first").end();
+    for (const host of ["first", "worker"]) removeNewKeys(hosts.configFile(host));
+    await Promise.all([hosts.start("first", old), hosts.start("worker")]);
+    await hosts.serve("worker");
+    const stopTraffic = hosts.startTraffic("worker");
+
+    const webSocket = await hosts.openWebSocket("worker");
+    await upgrade("worker", old);
+    expect(await webSocket.isEchoed()).toBe(true);
+    webSocket.close();
+    await untilWorkerHas(1, 0);
+
+    await upgrade("first", { code: ROOT });
+    await upgrade("worker", { code: ROOT });
+    await untilWorkerHas(1, 1);
+    expect(await stopTraffic()).toEqual(["ok"]);
+  },
+);
+
+/** Removes the sections of a new cluster's config that 0.5 rejects. */
+function removeNewKeys(file: string): void {
+  const config = parse(readFileSync(file, "utf8"));
+  for (const key of Object.keys(NEW_CLUSTER_KEYS)) delete config[key.split(".")[0]!];
+  writeFileSync(file, stringify(config));
+}

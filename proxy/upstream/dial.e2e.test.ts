@@ -75,7 +75,9 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
   test("a connection to ::1 fails if it has an IPv4 source address", async () => {
     const upstream = { host: "::1", port: 1, sourceIp: "127.64.0.1" };
     const socket = dial({ ...common, upstream, tls: null });
-    const { code } = await new Promise<{ code?: string }>((resolve) => socket.on("error", resolve));
+    const { code } = await new Promise<{ code?: string | undefined }>((resolve) =>
+      socket.on("error", resolve),
+    );
     // A host without IPv6 cannot even create the socket.
     expect(code).toMatch(/^(?:EINVAL|EAFNOSUPPORT)$/);
   });

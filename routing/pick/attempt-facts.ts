@@ -56,3 +56,8 @@ export function createAttemptFacts(): AttemptFacts {
     latencyMs: -1,
   };
 }
+
+/** Records the kind of response, because a redirect takes less work than the page itself. */
+export function setResponseKind(facts: AttemptFacts, status: number): void {
+  facts.isRedirect = status >= 300 && status < 400;
+}

@@ -1,9 +1,7 @@
 /** Runs the relay between this version and 0.5, which has no sessions, in both directions. */
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { parse, stringify } from "smol-toml";
 import { expect, onTestFinished, test } from "vitest";
-import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { runPatina } from "../support/process-fixture.ts";
 import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
@@ -38,7 +36,7 @@ test(
         WAIT_MS,
       );
     await hosts.supervisor("first").end();
-    for (const host of ["first", "worker"]) removeNewKeys(hosts.configFile(host));
+    for (const host of ["first", "worker"]) hosts.removeNewKeys(host);
     await Promise.all([hosts.start("first", old), hosts.start("worker")]);
     await hosts.serve("worker");
     const stopTraffic = hosts.startTraffic("worker");
@@ -55,10 +53,3 @@ test(
     expect(await stopTraffic()).toEqual(["ok"]);
   },
 );
-
-/** Removes the sections of a new cluster's config that 0.5 rejects. */
-function removeNewKeys(file: string): void {
-  const config = parse(readFileSync(file, "utf8"));
-  for (const key of Object.keys(NEW_CLUSTER_KEYS)) delete config[key.split(".")[0]!];
-  writeFileSync(file, stringify(config));
-}

@@ -39,6 +39,7 @@ test(
       );
     };
 
+    hosts.removeNewKeys("worker");
     await hosts.start("worker", old);
     await hosts.serve("worker");
     let stopTraffic = hosts.startTraffic("worker");

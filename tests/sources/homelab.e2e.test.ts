@@ -97,7 +97,7 @@ async function startEdge(): Promise<void> {
   await platform.stopSigner("first");
   const bind = await startBind({ "example.com": ["* A 127.0.0.1"] });
   stack.defer(() => bind.stop());
-  const httpPort = splitHostPort(String(platform.config("first").proxy.http)).port;
+  const httpPort = splitHostPort(platform.config("first").proxy.http).port;
   const pebble = await startPebble({ httpPort, tlsPort: httpsPort }, { dnsServer: bind.address });
   stack.defer(() => pebble.stop());
   publicRoot = pebble.root;

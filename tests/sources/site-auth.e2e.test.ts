@@ -132,7 +132,7 @@ function publishRecipe(
 
 /** `url` has no scheme. */
 function ask(url: string, headers: Record<string, string> = {}) {
-  const { port } = splitHostPort(String(platform.config("first").proxy.http));
+  const { port } = splitHostPort(platform.config("first").proxy.http);
   const pathAt = url.indexOf("/");
   return send(port, url.slice(pathAt), { headers: { host: url.slice(0, pathAt), ...headers } });
 }

@@ -6,9 +6,9 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { proxySection } from "../../../proxy/config/config.ts";
 import { routerHealthOf } from "../../../proxy/data-plane/health-reports.ts";
 import { PROXY_METRICS } from "../../../proxy/data-plane/metrics.ts";
-import { evidenceOf, isRedirect } from "../../../proxy/exchange/attempts/attempt-evidence.ts";
+import { evidenceOf } from "../../../proxy/exchange/attempts/attempt-evidence.ts";
 import { TableRouter } from "../../../proxy/upstream/table-router.ts";
-import { createAttemptFacts } from "../../../routing/pick/attempt-facts.ts";
+import { createAttemptFacts, setResponseKind } from "../../../routing/pick/attempt-facts.ts";
 import { NO_STEERING } from "../../../routing/pick/steering.ts";
 import { globalNodeOf, tableRowsOf } from "../../../routing/regions/global-rows.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
@@ -128,7 +128,7 @@ class VirtualEdge implements Balancer {
       },
       end: (status) => {
         forwarded?.end(status);
-        facts.isRedirect = typeof status === "number" && isRedirect(status);
+        if (typeof status === "number") setResponseKind(facts, status);
         if (typeof status === "number") facts.evidence = evidenceOf(status);
         else if (status === "grpc-unavailable") facts.evidence = "unavailable";
         else facts.evidence = facts.open === "" ? "abandoned" : "success";

@@ -1,5 +1,9 @@
 /** Reports to the router what each attempt reveals about its machine's speed and health. */
-import { createAttemptFacts, type Evidence } from "../../../routing/pick/attempt-facts.ts";
+import {
+  createAttemptFacts,
+  type Evidence,
+  setResponseKind,
+} from "../../../routing/pick/attempt-facts.ts";
 import { isPinned, NO_STEERING } from "../../../routing/pick/steering.ts";
 import { endpointOf } from "../../../routing/table/cells/endpoint-cells.ts";
 import type { AttemptOutcome, Router, Upstream } from "../../upstream/types.ts";
@@ -102,7 +106,7 @@ export class AttemptEvidence {
     const { status, grpcStatus, firstByteMs } = this.#record;
     const isTimed = status >= 200 && this.#body.isComplete;
     this.#facts.evidence = grpcStatus === 0 ? evidenceOf(status) : "rejection";
-    this.#facts.isRedirect = isRedirect(status);
+    setResponseKind(this.#facts, status);
     this.#facts.latencyMs = isTimed ? firstByteMs - this.#sentAtMs : -1;
     if (grpcStatus === GRPC_UNAVAILABLE) this.#facts.evidence = "unavailable";
   }
@@ -130,10 +134,6 @@ export function evidenceOf(status: number): Evidence {
   if (status < 400) return "success";
   if (status < 500 || status === 501 || status === 505) return "rejection";
   return status === 503 ? "unavailable" : "failure";
-}
-
-export function isRedirect(status: number): boolean {
-  return status >= 300 && status < 400;
 }
 
 const GRPC_UNAVAILABLE = 14;

@@ -40,5 +40,5 @@ export const PRIVATE_ZONES: readonly string[] = [
 
 const TOP_LEVEL_DOMAIN = /\.[a-z][a-z\d-]+$/;
 const PRIVATE_DOMAIN = new RegExp(
-  `(?:^|\\.)(?:arpa|${PRIVATE_ZONES.map(RegExp.escape).join("|")})$`,
+  `(?:^|\\.)(?:arpa|${PRIVATE_ZONES.map((zone) => RegExp.escape(zone)).join("|")})$`,
 );

@@ -1,6 +1,6 @@
 /** Tests the client against a server with the requests, envelopes and error codes of Cloudflare's API. */
 import { once } from "node:events";
-import { createServer, type ServerResponse } from "node:http";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { json } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
@@ -18,7 +18,7 @@ const ZONES = [
 
 async function startApi(intercept?: (method: string, response: ServerResponse) => unknown) {
   const records: Item[] = [];
-  const server = createServer(async (request, response) => {
+  const serve = async (request: IncomingMessage, response: ServerResponse) => {
     const { method = "", url = "", headers } = request;
     const { pathname, searchParams: query } = new URL(url, "http://api.test");
     const succeed = (result: unknown, more = {}) =>
@@ -49,7 +49,8 @@ async function startApi(intercept?: (method: string, response: ServerResponse) =
         fail(response, 400, 81_058, "An identical record already exists.");
       else succeed(records[records.push({ ...body, id: `r${records.length}` }) - 1]);
     }
-  });
+  };
+  const server = createServer((request, response) => void serve(request, response));
   await once(server.listen(0, "127.0.0.1"), "listening");
   onTestFinished(() => void server.close());
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

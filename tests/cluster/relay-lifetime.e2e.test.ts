@@ -90,16 +90,25 @@ test("a stalled relay is replaced, and the agent exports the metrics of its repl
   expect(hosts.pidsOf("worker", "edge-main")).toEqual([agent]);
 });
 
-test("a stopping host accepts requests while it waits for a download, and ends an event stream", async () => {
+test("a stopping host accepts requests while either relay has a download, and ends an event stream", async () => {
   await hosts.serve("worker");
+  const earlierDownload = await hosts.open("worker", "/download");
+  await hosts.platform.succeed("worker", "upgrade");
   const download = await hosts.open("worker", "/download");
   const events = await hosts.open("worker", "/events");
   const stopTraffic = hosts.startTraffic("worker");
   const supervisor = hosts.supervisor("worker");
   supervisor.child.kill("SIGTERM");
   expect(await events.ended).toBe("cut");
-  expect(await stopTraffic()).toEqual(["ok"]);
   expect(await download.finish()).toBe("start end");
+  await until(
+    "the agent has exited",
+    () => hosts.pidsOf("worker", "edge-main").length === 0,
+    WAIT_MS,
+  );
+  for (let count = 0; count < 100; count += 1) expect(await hosts.request("worker")).toBe("ok");
+  expect(await stopTraffic()).toEqual(["ok"]);
+  expect(await earlierDownload.finish()).toBe("start end");
   expect((await supervisor.ending).code).toBe(0);
   expect(hosts.count("worker", "relay-drain-timeout")).toBe(0);
 });

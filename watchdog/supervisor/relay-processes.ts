@@ -81,8 +81,14 @@ export class RelayProcesses {
   /** Call this when the edge process has exited permanently. Resolves when all relays have. */
   async close(): Promise<void> {
     if (!this.#isStopping) this.stop();
-    for (const relay of this.#all) relay.send({ kind: "exit" });
-    await Promise.all(Array.from(this.#all, ({ ended }) => ended));
+    // Only the active relay listens, so it must accept connections until the others have finished.
+    await this.#exit([...this.#all].filter((relay) => relay !== this.#active));
+    await this.#exit([...this.#all]);
+  }
+
+  async #exit(relays: readonly SupervisedRelay[]): Promise<void> {
+    for (const relay of relays) relay.send({ kind: "exit" });
+    await Promise.all(relays.map(({ ended }) => ended));
   }
 
   #create({ config, path }: EdgeConfig, { isCandidate = false } = {}): SupervisedRelay | null {

@@ -22,6 +22,8 @@ export interface AttemptFacts {
   endpoint: number;
   /** Whether the client could choose the machine, and could thus aim slow or failing requests at it. */
   isPinned: boolean;
+  /** The result of `variantOf` for a request that may be compared with a failed one, and otherwise 0. */
+  variant: number;
   /** The machine or region that the attempt counts for. The router sets it. */
   subject: Candidate | null;
   /** Number of other requests and active streams when the attempt began. The router sets it. */
@@ -45,6 +47,7 @@ export function createAttemptFacts(): AttemptFacts {
     host: "",
     endpoint: 0,
     isPinned: false,
+    variant: 0,
     subject: null,
     load: 0,
     hedgeAfterMs: -1,

@@ -127,11 +127,38 @@ test("a page that is broken on all machines does not eject the near one, althoug
   expect(app.ejections).toEqual([]);
 });
 
-test("a session that requests a page which has never worked does not move the other sessions", () => {
+test.each([{ endpoint: BROKEN }, { variant: 13 }])(
+  "a session that reloads a page which has never worked moves the others only after 30 seconds: %j",
+  (page) => {
+    const app = new TestApp(2);
+    app.run(1, () => 20, 2, { session: "m0", variant: 12 });
+    app.run(29, () => FAILS, 2, { session: "m0", ...page });
+    expect(app.ejections).toEqual([]);
+    app.run(2, () => FAILS, 2, { session: "m0", ...page });
+    expect(app.ejections).toMatchObject([{ id: "m0" }]);
+  },
+);
+
+test("a visitor who reloads one broken ID of a working path ejects nothing", () => {
   const app = new TestApp(2);
+  const prng = createPrng(1);
   app.run(1, () => 20);
-  app.run(120, () => FAILS, 2, { session: "m0", endpoint: BROKEN });
+  for (let request = 0; request < 300; request += 1) {
+    if (prng.next() < 0.2) app.run(1 / 6, () => 20, 6);
+    else app.run(1 / 6, () => FAILS, 6, { variant: 13 });
+  }
   expect(app.ejections).toEqual([]);
+});
+
+test.each([
+  ["a page that has worked", () => 12],
+  ["several new pages", (second: number) => 100 + second],
+])("sessions that fail on %s leave their machine after 10 seconds", (_, variantAt) => {
+  const app = new TestApp(2);
+  app.run(1, () => 20, 2, { session: "m0", variant: 12 });
+  for (let second = 0; second < 11; second += 1)
+    app.run(1, () => FAILS, 2, { session: "m0", variant: variantAt(second) });
+  expect(app.ejections).toMatchObject([{ id: "m0" }]);
 });
 
 test("no machine is ejected when all have occasional long polls and errors", () => {

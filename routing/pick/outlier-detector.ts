@@ -62,7 +62,7 @@ export class OutlierDetector {
     if (evidence === "none" || evidence === "unavailable") return null;
     const health = this.#health;
     const { words, floats } = health;
-    const { host, endpoint, isPinned, load } = facts;
+    const { host, endpoint, variant, isPinned, load } = facts;
     const appHash = words[at + HEALTH.appHash] as number;
     if (!isPinned) {
       const responses = Math.min((words[at + HEALTH.responses] as number) + 1, RATE_RESPONSES);
@@ -74,11 +74,14 @@ export class OutlierDetector {
     if (evidence === "success" || evidence === "rejection") {
       words[at + HEALTH.consecutiveFailures] = 0;
       this.#table.served.record(appHash, endpoint, nowMs);
+      if (variant !== 0) this.#table.served.record(appHash, endpoint ^ variant, nowMs);
       return null;
     }
     const failures = (words[at + HEALTH.consecutiveFailures] as number) + 1;
     words[at + HEALTH.consecutiveFailures] = Math.min(failures, this.#rules.consecutiveFailures);
     if (failures === 1) health.setTime(at, TIME.failingSince, nowMs);
+    const isSameTarget = failures === 1 || words[at + HEALTH.failedTarget] === (endpoint ^ variant);
+    words[at + HEALTH.failedTarget] = isSameTarget ? endpoint ^ variant : -1;
     if (failures === this.#rules.consecutiveFailures - 1 && !isPinned) this.#giveNextRequest(at);
     let cause: OutlierVerdict["cause"] | null = null;
     const pinnedRunMs = load > 0 ? POLLED_RUN_MS : PINNED_RUN_MS;
@@ -113,11 +116,18 @@ export class OutlierDetector {
   }
 
   /**
-   * Returns whether a peer has mostly succeeded since `own` began to fail, also on the failing endpoint.
-   *
-   * A session cannot try a peer, and would stay on a broken machine forever if the peers were idle. It
-   * therefore suffices that its endpoint has worked at some time, or that the machine never has.
+   * Returns whether the failures may be those of a visitor who reloads one page that has never worked. A session
+   * cannot try a peer, so it must not stay on a broken machine forever for lack of other evidence.
    */
+  #isReloading(at: number, nowMs: number): boolean {
+    const health = this.#health;
+    const target = health.words[at + HEALTH.failedTarget] as number;
+    if (target < 0 || health.time(at, TIME.responded) === 0) return false;
+    if (nowMs - health.time(at, TIME.failingSince) >= RELOADED_RUN_MS) return false;
+    return !this.#table.served.hasSucceeded(health.words[at + HEALTH.appHash] as number, target, 0);
+  }
+
+  /** Returns whether a peer has mostly succeeded since `own` began to fail, also on the failing endpoint. */
   #isAnyServing(
     peers: readonly number[],
     own: number,
@@ -127,8 +137,8 @@ export class OutlierDetector {
     const health = this.#health;
     const sinceMs = Math.max(health.time(own, TIME.failingSince), nowMs - STALE_MS, 1);
     const appHash = health.words[own + HEALTH.appHash] as number;
-    const isServed = this.#table.served.hasSucceeded(appHash, endpoint, isPinned ? 0 : sinceMs);
-    if (!isServed && !(isPinned && health.time(own, TIME.responded) === 0)) return false;
+    if (this.#isReloading(own, nowMs)) return false;
+    if (!isPinned && !this.#table.served.hasSucceeded(appHash, endpoint, sinceMs)) return false;
     const tried = peers.filter((at) => health.time(at, TIME.reported) >= sinceMs);
     const isServing = (at: number): boolean =>
       health.words[at + HEALTH.consecutiveFailures] === 0 &&
@@ -215,6 +225,8 @@ const RUN_MS = 1_000;
 const PINNED_RUN_MS = 10_000;
 /** The minimum if other requests are waiting too. They may be long polls, which Socket.IO holds for 25 s. */
 const POLLED_RUN_MS = 30_000;
+/** The minimum if all failures are of one page, which has never worked. */
+const RELOADED_RUN_MS = 30_000;
 const PEERS_MAX = 64;
 /** The count is a 32-bit word. This many doublings reach any `ejectionMaxMs`. */
 const EJECTIONS_COUNTED_MAX = 32;

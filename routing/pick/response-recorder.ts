@@ -10,6 +10,7 @@ import { hashText } from "../table/memory/texts.ts";
 import type { TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
 import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
+import { isBrokenPage } from "./broken-pages.ts";
 import { learnSensitivity } from "./load-sensitivity.ts";
 import {
   classify,
@@ -175,7 +176,8 @@ export class ResponseRecorder {
     if (evidence === "success") {
       const servedLoad = floats[at + AVERAGE.servedLoad] as number;
       floats[at + AVERAGE.servedLoad] = Math.max(facts.load, servedLoad * SERVED_LOAD_DECAY);
-    } else if (evidence !== "rejection" && this.#isBrokenPage(at, facts, nowMs)) return evidence;
+    } else if (evidence !== "rejection" && isBrokenPage(this.#table, at, facts, nowMs))
+      return evidence;
     if (evidence === "success" && health.words[at + HEALTH.isUnusual] === 0) {
       health.setTime(at, TIME.reported, nowMs);
       return evidence;
@@ -273,16 +275,6 @@ export class ResponseRecorder {
     health.floats[at + AVERAGE.shedLoad] = facts.load;
     health.setTime(at, TIME.shedUntil, nowMs + SHED_MS);
     return "unavailable";
-  }
-
-  /** Returns whether a working machine has failed the same endpoint again, and no machine serves that endpoint. */
-  #isBrokenPage(at: number, facts: Readonly<AttemptFacts>, nowMs: number): boolean {
-    const health = this.#health;
-    const isRepeated = health.words[at + HEALTH.failedEndpoint] === facts.endpoint;
-    health.words[at + HEALTH.failedEndpoint] = facts.endpoint;
-    const respondedMs = health.time(at, TIME.responded);
-    const isWorking = respondedMs > 0 && nowMs - respondedMs < STALE_MS;
-    return isRepeated && isWorking && !this.#isServed(at, facts, nowMs);
   }
 
   #isServed(at: number, { endpoint }: Readonly<AttemptFacts>, nowMs: number): boolean {

@@ -13,6 +13,7 @@ type Result = number | "redirect" | Evidence;
 
 interface TestRequest {
   readonly endpoint?: number;
+  readonly variant?: number;
   /** The machine that the request's sticky cookie names. */
   readonly session?: string;
   readonly isTunnel?: boolean;
@@ -49,7 +50,8 @@ export class TestApp {
   }
 
   /** Starts a request, which stays in flight until `end`. */
-  start({ endpoint = 0, session, isTunnel = false, defersRetest = false }: TestRequest = {}) {
+  start(options: TestRequest = {}) {
+    const { endpoint = 0, variant = 0, session, isTunnel = false, defersRetest = false } = options;
     const thread = this.threads[this.#sent++ % 2];
     assert(thread !== undefined, "there are two threads");
     const { reader, tracker, picker } = thread;
@@ -59,6 +61,7 @@ export class TestApp {
     assert(candidate !== null, "no machine was picked");
     const id = candidate.machineId;
     const facts = { ...createAttemptFacts(), host: "a.test", endpoint, isPinned: !!session };
+    facts.variant = variant;
     this.countById.set(id, (this.countById.get(id) ?? 0) + 1);
     reader.started(candidate);
     tracker.start(candidate, facts, this.nowMs);

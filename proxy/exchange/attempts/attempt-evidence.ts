@@ -5,7 +5,7 @@ import {
   setResponseKind,
 } from "../../../routing/pick/attempt-facts.ts";
 import { isPinned, NO_STEERING } from "../../../routing/pick/steering.ts";
-import { endpointOf } from "../../../routing/table/cells/endpoint-cells.ts";
+import { endpointOf, variantOf } from "../../../routing/table/cells/endpoint-cells.ts";
 import type { AttemptOutcome, Router, Upstream } from "../../upstream/types.ts";
 import type { RequestRecord } from "../request/request-record.ts";
 import type { AttemptResult } from "../types.ts";
@@ -28,7 +28,7 @@ export class AttemptEvidence {
   }
 
   start(upstream: Upstream, atMs: number): void {
-    const { route, head, methodEnd, steering, pickReason } = this.#record;
+    const { route, head, methodEnd, steering, pickReason, policy } = this.#record;
     const facts = this.#facts;
     facts.host = route;
     facts.endpoint = endpointOf(head, methodEnd);
@@ -37,6 +37,10 @@ export class AttemptEvidence {
     this.#isDiscarded = false;
     this.#record.grpcStatus = 0;
     this.#router.recordStart(upstream, facts);
+    // Other requests need the hash only if they fail. Apps with sessions are among those that cannot overflow.
+    const hasSessions = facts.isPinned || !policy.mayOverflow;
+    const isCompared = hasSessions || facts.hedgeAfterMs >= 0 || pickReason === "hedge";
+    facts.variant = isCompared ? variantOf(head, methodEnd) : 0;
   }
 
   /** If the attempt is a retest, the time after which it is late. Otherwise -1. */
@@ -107,6 +111,7 @@ export class AttemptEvidence {
     const isTimed = status >= 200 && this.#body.isComplete;
     this.#facts.evidence = grpcStatus === 0 ? evidenceOf(status) : "rejection";
     setResponseKind(this.#facts, status);
+    if (status >= 500) this.#facts.variant ||= variantOf(this.#record.head, this.#record.methodEnd);
     this.#facts.latencyMs = isTimed ? firstByteMs - this.#sentAtMs : -1;
     if (grpcStatus === GRPC_UNAVAILABLE) this.#facts.evidence = "unavailable";
   }

@@ -30,6 +30,7 @@ export class DetachedAttempt implements UpstreamOwner, ConnectionOfEngine {
   readonly isLingering = true;
   deadlineMs: number;
   slot = -1;
+  readonly #timeoutAtMs: number;
   readonly #parts: EngineParts;
   readonly #meter: ExchangeContext["meter"];
   readonly #link: UpstreamLink;
@@ -60,9 +61,10 @@ export class DetachedAttempt implements UpstreamOwner, ConnectionOfEngine {
     this.#evidence.takeOver(evidence);
     // A routing rule's shorter timeout must not count against the machine.
     const limitMs = Math.max(policy.responseHeadMs, policy.original?.responseHeadMs ?? 0);
-    this.deadlineMs = parts.deadlines.nowMs + limitMs;
+    this.deadlineMs = this.#timeoutAtMs = parts.deadlines.nowMs + limitMs;
     parts.deadlines.add(this);
     link.owner = this;
+    if (listener === null) this.#limitWait();
   }
 
   get isAwaitingResponse(): boolean {
@@ -84,6 +86,12 @@ export class DetachedAttempt implements UpstreamOwner, ConnectionOfEngine {
   dismiss(): void {
     this.#listener = null;
     if (this.#parts.isDraining) this.destroy();
+    else this.#limitWait();
+  }
+
+  /** An attempt that hangs counts as load, and would keep its machine from getting the next retest. */
+  #limitWait(): void {
+    this.deadlineMs = Math.min(this.deadlineMs, this.#parts.deadlines.nowMs + UNWANTED_MS_MAX);
   }
 
   upstreamBytes(bytes: Buffer, start: number, end: number): void {
@@ -123,8 +131,8 @@ export class DetachedAttempt implements UpstreamOwner, ConnectionOfEngine {
     // The request has no body.
   }
 
-  onDeadline(): void {
-    if (this.isAwaitingResponse) this.#end("failed", "timeout");
+  onDeadline(nowMs: number): void {
+    if (this.isAwaitingResponse && nowMs >= this.#timeoutAtMs) this.#end("failed", "timeout");
     else this.#end("aborted", "aborted");
   }
 
@@ -172,3 +180,5 @@ function copyAttempt(from: RequestRecord, to: RequestRecord): void {
 }
 
 const INTERIM_MAX = 16;
+/** The longest interval between two retests. */
+const UNWANTED_MS_MAX = 10_000;

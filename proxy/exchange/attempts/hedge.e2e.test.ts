@@ -50,7 +50,7 @@ async function startApp({ settings = {}, proxy, healthy = {} }: Options = {}) {
   health.setTime(at, TIME.retest, 0);
   const ask = (request?: TestRequest) => edge.ask("/", request);
   const isIdle = (): boolean => cells.inFlight(candidate.cell) === 0;
-  const awaitIdle = () => vi.waitUntil(isIdle, { timeout: 20_000 });
+  const awaitIdle = () => vi.waitUntil(isIdle, { timeout: 60_000 });
   return { edge, bad, badKey: candidate.key, good, ask, health, at, isIdle, awaitIdle };
 }
 
@@ -128,6 +128,16 @@ test("a retest that never responds ends at the response timeout, and counts as a
   expect(answererOf(await ask())).toBe("good");
   await awaitIdle();
   expect(health.words[at + HEALTH.consecutiveFailures]).toBe(1);
+});
+
+test("a retest that hangs is abandoned long before the response timeout", async () => {
+  const { good, ask, awaitIdle, isIdle } = await startApp({
+    settings: { response_timeout_ms: 3_600_000 },
+  });
+  good.isAutomatic = true;
+  expect(answererOf(await ask())).toBe("good");
+  await awaitIdle();
+  expect(isIdle()).toBe(true);
 });
 
 test("both attempts end after the visitor has disconnected", async () => {

@@ -90,6 +90,23 @@ export function endpointOf(bytes: Uint8Array, methodEnd: number): number {
   return ((mixed >>> 8) << 6) | ((mixed >>> 26) % NEW_ENDPOINTS);
 }
 
+/**
+ * Hashes a request's target if its endpoint may omit a part of it, such as an ID or a query. Otherwise
+ * returns 0. The hash has 30 bits.
+ */
+export function variantOf(bytes: Uint8Array, methodEnd: number): number {
+  let hash = 0;
+  let slashes = 0;
+  let hasDetail = false;
+  for (let at = methodEnd + 1; at < bytes.length && bytes[at] !== SPACE; at += 1) {
+    const byte = bytes[at] as number;
+    if (byte === SLASH) slashes += 1;
+    hasDetail ||= slashes > 3 || byte === QUESTION_MARK || (byte >= ZERO && byte <= NINE);
+    hash = Math.imul(hash ^ byte, 0x0100_0193);
+  }
+  return hasDetail ? Math.imul(hash, 0x9e37_79b1) >>> 2 : 0;
+}
+
 const ENDPOINTS_PER_APP = 64;
 const ENTRIES = 2 ** 18;
 const CHOICES = 4;

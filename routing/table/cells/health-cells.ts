@@ -35,8 +35,10 @@ export const HEALTH = {
   isAtypical: 11,
   /** The load from which a request is predicted to wait, or 0 if there is no such load. */
   busyLoad: 12,
-  /** The endpoint of the latest failure. */
-  failedEndpoint: 13,
+  /** The second in which the candidate last failed an endpoint that no machine serves, or 0. */
+  failedUnservedAt: 13,
+  /** The target of the consecutive failures, or -1 if they have several. */
+  failedTarget: 29,
 } as const;
 
 /** Offsets of a record's fractions, in `floats`. Most are moving averages. */
@@ -178,7 +180,7 @@ export class HealthCells {
 
   /** Returns 0, 1, 2 and so on, across all threads. The counter is in the unused first record. */
   nextRotation(): number {
-    return Atomics.add(this.words, HEALTH.failedEndpoint, 1) >>> 0;
+    return Atomics.add(this.words, HEALTH.failedTarget, 1) >>> 0;
   }
 
   /** Returns whether any service may be ejected or in slow start. */

@@ -1,0 +1,38 @@
+import { expect, test } from "vitest";
+import { machineRows, rowsEvent } from "../rows-fixture.ts";
+import { TestApp } from "./traffic-fixture.ts";
+
+test.each([1, 3])(
+  "a page that fails only on the %i near machines moves to the far one, although they serve a health check",
+  (machines) => {
+    const app = startApp(machines);
+    let failures = 0;
+    for (let second = 0; second < 40; second += 1) {
+      const respond = (id: string) => (id === "far" ? 20 : ((failures += 1), "failure" as const));
+      app.run(1, respond, 4, { endpoint: 1 });
+      if (second % 2 === 0) app.run(0.005, () => 20);
+    }
+    expect(failures / 160).toBeLessThan(0.5);
+  },
+);
+
+test.each([1, 2, 1_000])(
+  "a visitor who requests %i pages that fail on all machines does not move the others",
+  (pages) => {
+    const app = startApp(1);
+    let nearShares = 0;
+    for (let round = 0; round < 100; round += 1) {
+      for (let one = 0; one < 3; one += 1)
+        app.run(0.25, () => "failure", 4, { endpoint: 1 + ((round * 3 + one) % pages) });
+      nearShares += app.run(0.25, () => 20, 4);
+    }
+    expect(nearShares / 100).toBeGreaterThan(0.9);
+  },
+);
+
+function startApp(machines: number): TestApp {
+  const app = new TestApp(machines);
+  app.table.apply(rowsEvent(machineRows("far", { region: "syd" })));
+  app.run(5, () => 20, 4);
+  return app;
+}

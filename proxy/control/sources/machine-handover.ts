@@ -148,7 +148,10 @@ export class MachineHandover {
   }
 }
 
-function isServing({ state, cordonedAtMs, services, checks }: Stored, name: string): boolean {
+export function isServing(
+  { state, cordonedAtMs, services, checks }: Stored,
+  name: string,
+): boolean {
   const isUp = state === "started" && cordonedAtMs === undefined;
   const isFailing = checks.some(
     ({ service, status }) => status === "critical" && (service === name || service === ""),
@@ -159,7 +162,7 @@ function isServing({ state, cordonedAtMs, services, checks }: Stored, name: stri
 /** Time that a new machine is given to become healthy, which equals its period of frequent checks. */
 const STARTUP_MS = 60_000;
 /** Time for a new machine to reach the edges. A removal is urgent, and could otherwise arrive first. */
-const REPLICATION_MS = 1_000;
+export const REPLICATION_MS = 1_000;
 /**
  * A file does not show whether the old server still runs. A service that has left Consul is about to
  * stop, and its port may be reassigned, so it stays only briefly and as a last resort. A container's

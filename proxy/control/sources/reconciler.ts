@@ -88,7 +88,7 @@ export class Reconciler {
   readonly #handover: MachineHandover;
   readonly #policy: SourcePolicy;
   readonly #audit: ObjectAudit | null;
-  /** The time at which a replaced machine can be removed, which needs another pass. */
+  /** The time at which a delayed write or removal needs another pass. */
   #passDueMs = Infinity;
   #counts = { published: 0, removed: 0 };
   #running: Promise<void> | null = null;
@@ -244,11 +244,11 @@ export class Reconciler {
     },
     findObsolete: () => Origin[],
   ): Promise<{ obsolete: Origin[]; skippedApps: Wanted[] }> {
-    const { sites } = this.#options;
-    const { wanted, unread } = pass;
+    const [{ sites }, { wanted, unread }] = [this.#options, pass];
     if (sites === undefined) return { obsolete: findObsolete(), skippedApps: [] };
     const isRead = unread?.every(({ apps }) => apps !== null) === true;
-    const { skipped, problems } = await sites.review({ ...pass, isRead, obsolete: findObsolete() });
+    const { skipped, problems, dueMs } = await sites.review({ ...pass, isRead, findObsolete });
+    this.#passDueMs = dueMs;
     this.#delays = this.#delays.concat(problems);
     // The review has claimed the objects that it took over.
     const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
@@ -308,7 +308,7 @@ export class Reconciler {
         obsolete.map(({ id }) => id),
       );
       this.#delays = this.#delays.concat(problems);
-      this.#passDueMs = dueMs;
+      this.#passDueMs = Math.min(this.#passDueMs, dueMs);
       return kept;
     } catch (error) {
       this.#delays.push(`machines could not be read, so none was removed: ${errorText(error)}`);

@@ -58,7 +58,8 @@ export function expandAuth(written: unknown, site: SiteOwner, reject: Reject): S
   };
 }
 
-function authAppOf(app: string): string {
+/** Returns the ID of the app for a site's auth server. */
+export function authAppOf(app: string): string {
   const id = `${app}:auth`;
   return OBJECT_ID.test(id) ? id : `${app.slice(0, 100)}:${hash("sha256", app).slice(0, 8)}:auth`;
 }

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import type { StoredObject } from "../../../../replica/store/write/objects.ts";
 import { PublishingFixture } from "../../objects/publishing-fixture.ts";
 import { FileSource } from "../files/file-source.ts";
 import type { Reconciler } from "../reconciler.ts";
@@ -54,6 +55,36 @@ class Host {
     const hostnames = await backend.list("hostnames", { appId: app(), after: "", limit: 10 });
     const aliases = hostnames.flatMap(({ id }) => /^v(\d)/.exec(id)?.[1] ?? []).toSorted();
     return [/10\.(\d)\./.exec(settings)?.[1] ?? [], aliases].flat().join(" ");
+  }
+
+  /** Returns the app to which the site's original hostname leads. */
+  async servingApp(): Promise<StoredObject<"apps"> | null> {
+    const { backend } = this.fixture.base;
+    const hostname = await backend.get("hostnames", app());
+    return hostname && (await backend.get("apps", hostname.appId));
+  }
+
+  /** Returns the objects that requests for the site's original hostname need, and that do not exist. */
+  async missing(): Promise<string[]> {
+    const { id, settings } = (await this.servingApp()) ?? { id: "", settings: "" };
+    const services = [...(settings ?? "").matchAll(/"service":"(.*?)"/g)].map((match) => match[1]);
+    const needed = [id, ...["web", ...services].map((name) => `${id}/${name}`)];
+    if (settings?.includes("forward_auth")) needed.push(`${id}:auth`, `${id}:auth/web`);
+    const present = [
+      ...(await this.fixture.ids("apps")),
+      ...(await this.#machines()).map((one) => `${one.appId}/${one.services[0]?.name}`),
+    ];
+    return needed.filter((one) => !present.includes(one));
+  }
+
+  /** Returns the host of each of the site's machines. */
+  async machineHosts(): Promise<string[]> {
+    return (await this.#machines()).map(({ nodeId }) => nodeId);
+  }
+
+  async #machines(): Promise<StoredObject<"machines">[]> {
+    const all = await this.fixture.base.backend.list("machines", { after: "", limit: 100 });
+    return all.filter(({ appId }) => appId.includes(app()));
   }
 
   #open(): void {
@@ -239,6 +270,7 @@ test("a hostname that the API has added to a site survives a change on another h
   await a.fixture.api.json("PUT", `/v1/hostnames/v9.${app()}`, { app: app() });
   b.write(2);
   expect(await settle()).toBe("2 2 9");
+  await a.fixture.api.json("DELETE", `/v1/hostnames/v9.${app()}`);
 });
 
 test("the owner rule rejects a change on another host, but lets the owner give up a site", async () => {
@@ -257,6 +289,129 @@ test("a take-over by hand applies that host's copy", async () => {
   await settle();
   await b.fixture.api.json("POST", `/v1/apps/${app()}/take-over`);
   expect(await settle()).toBe("1 1");
+});
+
+test("a new file without the site's access rule is reported and not applied", async () => {
+  await publishOn(a);
+  b.write(2, { ip_allow: undefined });
+  expect(await settle()).toBe("1 1");
+  expect(b.fixture.currentProblems.join()).toContain("differs from the version that a");
+});
+
+test("an earlier copy with an access rule applies when it inherits a public site", async () => {
+  await publishOn(a, b);
+  b.write(2, { ip_allow: undefined });
+  expect(await settle()).toBe("2");
+  b.delete();
+  expect(await settle()).toBe("1 1");
+});
+
+test("a site with an auth server keeps its machines while its first hostname changes", async () => {
+  const [[, added]] = ADDITIONS;
+  a.write(1, added);
+  await settle();
+  afterMerge = async (host) => expect(await host.missing()).toEqual([]);
+  a.write(1, { ...added, hostnames: [`new.${app()}`, app()] });
+  expect([await settle(), await a.machineHosts()]).toEqual(["", ["a", "a"]]);
+  expect((await a.servingApp())?.id).toBe(`new.${app()}`);
+});
+
+const ADDITIONS = [
+  ["an auth server", { forward_auth: "http://192.0.2.9:9091/check" }],
+  ["a path", { paths: { "/api": "192.0.2.9:4000" } }],
+] as const;
+
+test.each(ADDITIONS)("%s has a machine whenever a site's settings use it", async (_name, added) => {
+  await publishOn(a);
+  afterMerge = async (host) => expect(await host.missing()).toEqual([]);
+  a.write(2, added);
+  expect([await settle(), await a.machineHosts()]).toEqual(["2 2", ["a", "a"]]);
+  a.write(3);
+  expect([await settle(), await a.machineHosts()]).toEqual(["3 3", ["a"]]);
+  expect(await a.fixture.ids("apps")).not.toContain(`${app()}:auth`);
+});
+
+test("a hostname that is added with an auth server is not published before the access rule", async () => {
+  await publishOn(a);
+  afterMerge = async (host) => expect(await host.versions()).not.toMatch(/^1.* 2/);
+  a.write(2, ADDITIONS[0][1]);
+  expect(await settle()).toBe("2 2");
+});
+
+test.each([
+  ...ADDITIONS,
+  [
+    "a named backend",
+    {
+      backends: ["192.0.2.1:80", { name: "api", address: "192.0.2.9:4000" }],
+      routes: [{ match: { path_prefix: "/api" }, to: { service: "api" } }],
+    },
+  ] as const,
+])("%s of a deleted copy stays until another copy is applied", async (_name, added) => {
+  await publishOn(a, b);
+  b.write(2, added);
+  await settle();
+  afterMerge = async (host) => expect(await host.missing()).toEqual([]);
+  b.delete();
+  await settle();
+  await b.restart();
+  expect([await settle(), await a.machineHosts()]).toEqual(["2 2", ["a", "b"]]);
+  b.fixture.nowMs += 30_000;
+  await settle();
+  expect(b.fixture.currentProblems).toEqual([expect.stringContaining("is not removed, because")]);
+  a.write(3, added);
+  expect([await settle(), await a.machineHosts()]).toEqual(["3 3", ["a", "a"]]);
+  expect(hosts.flatMap(({ fixture }) => fixture.currentProblems)).toEqual([]);
+});
+
+test("the backends of a deleted copy stay while the other copy has none", async () => {
+  for (const host of [a, b]) {
+    host.write(1, { backends: undefined, redirect: "example.com" });
+    await settle();
+  }
+  b.write(2);
+  await settle();
+  b.delete();
+  expect([await settle(), await a.machineHosts()]).toEqual(["2 2", ["b"]]);
+  a.delete();
+  expect([await settle(), await a.machineHosts()]).toEqual(["", []]);
+});
+
+test.each([
+  ["the owner", () => [a, b]],
+  ["another host", () => [b, a]],
+])("a change on %s applies if it also changes the first hostname", async (_name, order) => {
+  const [first, second] = order() as [Host, Host];
+  const hostnames = [`new.${app()}`, app()];
+  await publishOn(a, b);
+  afterMerge = async (host) => expect(await host.missing()).toEqual([]);
+  first.write(2, { hostnames });
+  await settle();
+  expect((await c.servingApp())?.settings).toContain("10.2.");
+  await second.restart({ isRestored: true });
+  await settle();
+  expect((await c.servingApp())?.settings).toContain("10.2.");
+  second.write(2, { hostnames });
+  expect([await settle(), await c.machineHosts()]).toEqual(["", ["a", "b"]]);
+  expect(hosts.flatMap(({ fixture }) => fixture.currentProblems)).toEqual([]);
+});
+
+test.each<[string, () => Promise<void> | void]>([
+  ["a host that did not have the site", () => c.write(2, { app: "other" })],
+  ["a restored host", () => (b.write(2, { app: "other" }), b.restart({ isRestored: true }))],
+  [
+    "a host under the owner rule",
+    () => {
+      b.fixture.protectsOwners = true;
+      b.write(2, { app: "other" });
+    },
+  ],
+])("%s does not move a hostname to another app", async (_name, act) => {
+  await publishOn(a, b);
+  await act();
+  await settle();
+  expect((await a.servingApp())?.id).toBe(app());
+  expect(hosts.flatMap(({ fixture }) => fixture.currentProblems).join()).toContain("is owned by");
 });
 
 async function publishOn(...declaring: Host[]): Promise<void> {

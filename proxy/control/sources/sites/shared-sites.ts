@@ -8,7 +8,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
+import { DENY_LISTS, guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
 import {
   encodeSiteRecord,
   parseSiteRecordId,
@@ -20,6 +20,8 @@ import type { AppDocument, StoredObject } from "../../../../replica/store/write/
 import type { Origin } from "../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../objects/publisher.ts";
 import type { Wanted } from "../source-update.ts";
+import { MovedHostnames } from "./moved-hostnames.ts";
+import { isSiteMachine, NeededMachines } from "./needed-machines.ts";
 import { formerOf, isDeclaring, roleOf } from "./site-role.ts";
 import {
   definitionsIn,
@@ -30,6 +32,7 @@ import {
   type SiteDefinition,
   type SiteState,
 } from "./site-states.ts";
+import { StagedChanges } from "./staged-changes.ts";
 
 interface SharedSitesOptions {
   readonly publisher: Publisher;
@@ -43,8 +46,8 @@ interface SharedSitesOptions {
 /** The state of the file source at the start of a pass. */
 export interface SitesPass {
   readonly wanted: ReadonlyMap<string, Wanted>;
-  /** The objects that this host has published and no longer declares. */
-  readonly obsolete: readonly Origin[];
+  /** Returns the objects that this host has published or taken over, and does not declare. */
+  readonly findObsolete: () => readonly Origin[];
   /** The apps that two of this host's files define differently. */
   readonly ambiguous: readonly Wanted[];
   /** Whether each file has been read, successfully or not. */
@@ -55,6 +58,8 @@ export interface SitesReview {
   /** The keys of the objects that the reconciler must neither write nor remove. */
   readonly skipped: Set<string>;
   readonly problems: string[];
+  /** The value of `performance.now()` at which a skipped object needs another pass, or Infinity. */
+  dueMs: number;
 }
 
 /** One site during one pass. */
@@ -71,6 +76,11 @@ interface Site extends SiteState {
 export class SharedSites {
   readonly #options: SharedSitesOptions;
   readonly #publisher: Publisher;
+  readonly #needed: NeededMachines;
+  readonly #staged: StagedChanges;
+  readonly #moved: MovedHostnames;
+  /** The time since which a site has needed each machine that this host no longer declares. */
+  #neededSinceMs = new Map<string, number>();
   /** The sites of the last pass in which all files had been read. Null before the first such pass. */
   #known: ReadonlySet<string> | null = null;
   /** The sites whose file has appeared while this process was running, until they have a record. */
@@ -83,13 +93,65 @@ export class SharedSites {
   constructor(options: SharedSitesOptions) {
     this.#options = options;
     this.#publisher = options.publisher;
+    this.#needed = new NeededMachines(options.publisher, options.store);
+    this.#staged = new StagedChanges(options.publisher);
+    this.#moved = new MovedHostnames(options.publisher);
   }
 
   /** Never rejects. A site whose state cannot be read or written is skipped. */
-  async review({ wanted, obsolete, ambiguous, isRead }: SitesPass): Promise<SitesReview> {
+  async review(pass: SitesPass): Promise<SitesReview> {
+    const { wanted, findObsolete } = pass;
     const definitions = definitionsIn(wanted.values());
+    const review: SitesReview = { skipped: new Set(), problems: [], dueMs: Infinity };
+    await this.#retainMachines(pass, review);
+    await this.#assignOwners(pass, definitions, review);
+    review.problems.push(...(await this.#moved.takeOver(wanted)));
+    try {
+      const { delayed, dueMs } = await this.#staged.review({
+        definitions: [...definitions.values()].filter(
+          ({ app }) => !review.skipped.has(objectKey("apps", app.document.id)),
+        ),
+        wanted,
+        obsolete: findObsolete(),
+      });
+      for (const key of delayed) review.skipped.add(key);
+      review.dueMs = Math.min(review.dueMs, dueMs);
+    } catch (error) {
+      review.problems.push(`the machines of changed sites could not be read: ${errorText(error)}`);
+    }
+    return review;
+  }
+
+  /** Skips the obsolete machines that a site still needs, and the apps of such auth servers. */
+  async #retainMachines({ wanted, findObsolete }: SitesPass, review: SitesReview): Promise<void> {
+    const [before, nowMs, obsolete] = [this.#neededSinceMs, this.#options.nowMs(), findObsolete()];
+    this.#neededSinceMs = new Map();
+    try {
+      for (const { origin, siteId, appId, dueMs } of await this.#needed.review(wanted, obsolete)) {
+        const key = objectKey("machines", origin.id);
+        review.skipped.add(key);
+        if (appId !== siteId) review.skipped.add(objectKey("apps", appId));
+        review.dueMs = Math.min(review.dueMs, dueMs);
+        if (nowMs - this.#neededSinceMs.getOrInsert(key, before.get(key) ?? nowMs) >= REPORT_MS)
+          review.problems.push(
+            `${origin.claim?.unit}: ${key} is not removed, because the published version of the site` +
+              ` ${siteId} needs it; update the site's file on the other hosts`,
+          );
+      }
+    } catch (error) {
+      review.problems.push(`the machines of sites could not be read: ${errorText(error)}`);
+      for (const { kind, id } of obsolete.filter(isSiteMachine))
+        review.skipped.add(objectKey(kind, id));
+    }
+  }
+
+  async #assignOwners(
+    { wanted, findObsolete, ambiguous, isRead }: SitesPass,
+    definitions: ReadonlyMap<string, SiteDefinition>,
+    review: SitesReview,
+  ): Promise<void> {
+    const obsolete = findObsolete();
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
-    const review: SitesReview = { skipped: new Set(), problems: [] };
     const unitByApp = new Map<string, string>();
     for (const { kind, id, claim } of obsolete)
       if (kind === "apps") unitByApp.set(parseSiteRecordId(id)?.appId ?? id, claim?.unit ?? "");
@@ -124,6 +186,7 @@ export class SharedSites {
       const wasSite = state.records.length > 0 || obsoleteKeys.has(this.#recordKey(appId));
       if (definition === undefined && !wasSite) continue;
       const isAmbiguous = ambiguous.some(({ document }) => document.id === appId);
+      if (isCurrent) this.#moved.detect(appId, state, wanted);
       try {
         if (!isCurrent) skip(appId, this.#waitingText(site, definition));
         else if (definition === undefined) await this.#leave(site, wanted);
@@ -136,7 +199,6 @@ export class SharedSites {
     for (const { kind, id, claim } of obsolete)
       if (kind === "hostnames" && skippedUnits.has(claim?.unit ?? ""))
         review.skipped.add(objectKey(kind, id));
-    return review;
   }
 
   #track(declared: ReadonlySet<string>, all: ReadonlyMap<string, unknown>, isRead: boolean): void {
@@ -161,7 +223,7 @@ export class SharedSites {
   ): Promise<void> {
     const { appId, owner, records } = site;
     const { digest } = definition;
-    const isChanged = !isAmbiguous && this.#isChanged(site, digest);
+    const isChanged = !isAmbiguous && (await this.#isChanged(site, definition));
     const role = roleOf({ host: this.#publisher.nodeId, digest, isChanged, owner, records });
     if (role.kind !== "inherit") this.#vacantSinceMs.delete(appId);
     switch (role.kind) {
@@ -185,12 +247,15 @@ export class SharedSites {
     }
   }
 
-  /** A file that is added is a change too, unless it is a copy of an earlier version. */
-  #isChanged({ appId, own, records }: Site, digest: string): boolean {
+  /** A file that is added is a change too, unless it is a copy of an earlier version or lacks an access rule. */
+  async #isChanged({ appId, own, records }: Site, definition: SiteDefinition): Promise<boolean> {
+    const { digest } = definition;
     if (own?.declared === digest) return false;
     const seen = this.#publisher.origins.get(this.#recordKey(appId))?.claim?.digest ?? "";
     if (seen !== "") return seen !== digest;
-    return this.#added.has(appId) && !records.some(({ former }) => former.includes(digest));
+    if (!this.#added.has(appId) || records.some(({ former }) => former.includes(digest)))
+      return false;
+    return !lacksRule(definition, await this.#publisher.backend.get("apps", appId));
   }
 
   async #publish(site: Site, definition: SiteDefinition): Promise<void> {
@@ -240,11 +305,13 @@ export class SharedSites {
 
   async #inherit(site: Site, definition: SiteDefinition, from: HostRecord): Promise<void> {
     const stored = await this.#publisher.backend.get("apps", site.appId);
-    const { settings } = definition.app.document as AppDocument;
-    // A file that was never applied must not make a protected app public because another one disappeared.
-    const lacksRule = missingRules(guardedRulesOf(stored?.settings), settings).length > 0;
     const { digest } = definition;
-    const isOutdated = digest !== from.published && (lacksRule || from.former.includes(digest));
+    // Deleting a file must neither remove an access rule nor leave a site public that this file protects.
+    const isProtecting = isRestricted(definition.app.document) && !isRestricted(stored);
+    const isOutdated =
+      digest !== from.published &&
+      !isProtecting &&
+      (lacksRule(definition, stored) || from.former.includes(digest));
     await this.#takeApp(site, from);
     if (!isOutdated) return await this.#publish(site, definition);
     const published = from.published ?? "";
@@ -281,7 +348,8 @@ export class SharedSites {
     const { backend, nodeId } = this.#publisher;
     const heirs = others.filter(isDeclaring).map(({ host }) => host);
     const isOwner = owner === nodeId;
-    const isShared = isOwner ? heirs.length > 0 : heirs.includes(owner ?? "");
+    const isNeeded = review.skipped.has(objectKey("apps", appId));
+    const isShared = isOwner ? heirs.length > 0 || isNeeded : heirs.includes(owner ?? "");
     // The files may now define the app in the long form.
     if (isShared && !wanted.has(objectKey("apps", appId))) {
       const { owned: hostnames } = await this.#yield(site);
@@ -289,7 +357,7 @@ export class SharedSites {
         const history = isOwner ? { published: null, former: [], ...own } : unpublished(site);
         await this.#record(site, null, { ...history, hostnames });
         review.skipped.add(objectKey("apps", appId));
-        if (this.#waitedMs(appId) < REPORT_MS) return;
+        if (heirs.length === 0 || this.#waitedMs(appId) < REPORT_MS) return;
         const text = `the deleted site ${appId} stays, because it is also declared on ${heirs.join(", ")}`;
         return void review.problems.push(`${unit}: ${text}; start that host, or remove it`);
       }
@@ -434,6 +502,17 @@ export class SharedSites {
 /** Returns the history in the record of a host that does not own the site. */
 function unpublished({ own }: Site): Pick<SiteRecord, "published" | "former"> {
   return { published: null, former: formerOf(null, own ? [own] : []) };
+}
+
+/** Returns whether the stored app has an access rule that a definition does not have. */
+function lacksRule({ app }: SiteDefinition, stored: AppDocument | null): boolean {
+  const { settings } = app.document as AppDocument;
+  return missingRules(guardedRulesOf(stored?.settings), settings).length > 0;
+}
+
+/** Returns whether an app admits only some clients. */
+function isRestricted(app: Pick<AppDocument, "id" | "settings"> | null): boolean {
+  return guardedRulesOf(app?.settings).some((name) => !DENY_LISTS.includes(name));
 }
 
 const SOURCE = "files";

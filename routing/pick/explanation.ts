@@ -114,7 +114,13 @@ function exclusionsOf(
     const reason =
       chosen === null || one.name === chosen || one.address === FOREIGN_VALUE
         ? (exclusionReason(rows, machine, one, tcp !== null) ??
-          addressProblem(rows, candidates, one))
+          addressProblem(rows, candidates, one) ??
+          (candidates.isSupersededDashboard(
+            rows.apps.find(appId),
+            rows.services.find(record, one.name),
+          )
+            ? "this edge serves its own dashboard"
+            : null))
         : `${tcp === null ? "requests" : "connections"} go to the service "${chosen}"`;
     if (reason === null) return [];
     const isMismatch = reason === protocolProblem(one, tcp !== null);

@@ -17,6 +17,7 @@ import type { DenySet } from "../../quarantine/deny-set.ts";
 import { ownListenerAt } from "../own-listeners.ts";
 import { portAt, readPlace, viaAt } from "../memory/addresses.ts";
 import { CandidateBlocks, NEVER, type PendingCandidate } from "./candidate-blocks.ts";
+import { dashboardHostOf, dashboardsOf } from "./dashboards.ts";
 import type { CellAllocator } from "../cells/cell-allocator.ts";
 import type { GrantEnforcer } from "../grants/grant-enforcer.ts";
 import type { Places } from "../places/places.ts";
@@ -69,6 +70,7 @@ interface Rebuild {
   readonly isRuleTarget: boolean;
   /** Whether the machines are pods, which do not run on the host that has published them. */
   readonly isPod: boolean;
+  readonly hasOwnDashboard: boolean;
   /** The candidates of the hostnames that specify no service. */
   readonly byDefault: PendingCandidate[];
   /** The candidates of each route to a named service. Null until there is one. */
@@ -213,6 +215,11 @@ export class Candidates {
     return grants.problemOf(machine, this.#own);
   }
 
+  /** Returns whether a service is another edge's dashboard, in an app that also has this edge's. */
+  isSupersededDashboard(app: number, service: number): boolean {
+    return this.#isOtherDashboard(service) && dashboardsOf(this.#parts, app) === "own";
+  }
+
   /** Rebuilds the out-of-date candidates of an app. */
   build(app: number): void {
     const { apps, changes, machines } = this.#parts.rows;
@@ -221,8 +228,19 @@ export class Candidates {
     const isRuleTarget = hasMachines && apps.isRuleTarget(app);
     const isPod = hasMachines && isFromKubernetes({ id: apps.id(app) });
     if (hasMachines) this.#parts.onBuild(app);
-    const rebuild: Rebuild = { app, isRuleTarget, isPod, byDefault: [], byRoute: null };
-    const isPartial = apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0;
+    const dashboards = dashboardsOf(this.#parts, app);
+    const hasOwnDashboard = dashboards === "own";
+    const rebuild: Rebuild = {
+      app,
+      isRuleTarget,
+      isPod,
+      hasOwnDashboard,
+      byDefault: [],
+      byRoute: null,
+    };
+    // A change to this edge's dashboard affects the other dashboards too.
+    const isPartial =
+      apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0 && dashboards === null;
     const changed = isPartial ? changes.machinesByApp.get(app) : undefined;
     if (changed === undefined) this.#buildAll(rebuild);
     else this.#patch(rebuild, changed);
@@ -279,7 +297,10 @@ export class Candidates {
       const isEligible = isUp || dormancy !== 0;
       const routeName = isEligible ? this.#routeNameOf(rebuild, service) : "";
       const isCandidate =
-        isEligible && (isChosen || routeName !== "") && this.#hasUsableAddress(service);
+        isEligible &&
+        (isChosen || routeName !== "") &&
+        this.#hasUsableAddress(service) &&
+        !(rebuild.hasOwnDashboard && this.#isOtherDashboard(service));
       if (!isCandidate || !isUp) cells.withdraw(words[service + SERVICE.cell] as number);
       if (this.#parts.hasDirectory) this.#trackHealth(service, isUp);
       if (!isCandidate) continue;
@@ -341,6 +362,11 @@ export class Candidates {
       Atomics.store(words, service + SERVICE.cell, cells.allocate(row));
     if (isUp && !this.#isDenied(machine, words[service + SERVICE.name] as number))
       cells.admit(cell);
+  }
+
+  #isOtherDashboard(service: number): boolean {
+    const host = dashboardHostOf(this.#parts, service);
+    return host !== undefined && host !== this.ownNodeId;
   }
 
   #isDenied(machine: number, name: number): boolean {

@@ -1,0 +1,45 @@
+/**
+ * Finds the services that are an edge's dashboard. Each edge has its own token, so an edge that publishes its
+ * dashboard in an app must not send that app's requests to the dashboards of other edges.
+ */
+import { DASHBOARD_PATH } from "#base/rows/dashboard-address.ts";
+import { portAt, readPlace } from "../memory/addresses.ts";
+import { SERVICE } from "../memory/layout.ts";
+import type { TableMemory } from "../memory/table-memory.ts";
+import type { Rows } from "../records/rows.ts";
+
+interface Parts {
+  readonly memory: TableMemory;
+  readonly rows: Rows;
+  readonly ownNodeId: string;
+}
+
+/** Returns "own" if an app has this edge's dashboard, "others" if it has only other dashboards, or null. */
+export function dashboardsOf(parts: Parts, app: number): "own" | "others" | null {
+  const { machines, services } = parts.rows;
+  let found: "others" | null = null;
+  let count = 0;
+  for (let machine = machines.first(app); machine !== 0; machine = machines.next(machine)) {
+    for (let one = services.first(machine); one !== 0; one = services.next(one)) {
+      const host = dashboardHostOf(parts, one);
+      if (host === parts.ownNodeId) return "own";
+      if (host !== undefined) found = "others";
+    }
+    count += 1;
+    if (found === null && count === SEARCHED_MAX) break;
+  }
+  return found;
+}
+
+/** Returns the name of the edge whose dashboard a service is, or undefined for any other service. */
+export function dashboardHostOf(
+  { memory }: Pick<Parts, "memory">,
+  service: number,
+): string | undefined {
+  if (portAt(memory, service + SERVICE.address) !== 0) return undefined;
+  const place = readPlace(memory, service + SERVICE.address);
+  return place?.host === DASHBOARD_PATH ? place.via?.name : undefined;
+}
+
+/** Keeps changes to large apps cheap. A dashboard's app has other machines only for its site's `paths`. */
+const SEARCHED_MAX = 32;

@@ -21,6 +21,7 @@ test("a probe accepts a listed fingerprint, and otherwise reports the machine's"
   expect(await probe(hash("sha256", raw))).toBeNull();
   expect(await probe("0".repeat(64))).toEqual({
     kind: "tls",
+    isUntrusted: true,
     text: expect.stringContaining(fingerprint256),
   });
 });

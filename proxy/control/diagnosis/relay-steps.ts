@@ -1,27 +1,37 @@
 /** Tests the path to a machine on another host: first that host's relay, and then the service behind it. */
+import type { Duplex } from "node:stream";
 import { placeText } from "#base/rows/service-via.ts";
 import type { Place } from "../../../routing/types.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../relay/failures.ts";
 import { RelayPeers } from "../../relay/relay-peers.ts";
 import { probeRelay } from "../../relay/relay-probe.ts";
+import type { UpstreamTls } from "../../tls/upstream-tls.ts";
 import { type DiagnosedEdge, type ExplainedCandidate, failed, ok, type Step } from "./steps.ts";
+import { testConnection, tlsRemedyOf } from "./test-connection.ts";
 
 export async function probeThroughRelay(
   { config, stateFolder, log }: DiagnosedEdge,
   { machine, service = "", address }: ExplainedCandidate,
   { name, relay, app }: { readonly name: string; readonly relay: Place; readonly app: string },
+  tls: UpstreamTls | null,
 ): Promise<Step[]> {
   const peers = config.renewal && new RelayPeers(config, stateFolder, log);
   const named = { ...address, machineId: machine, appId: app, serviceName: service };
-  const code = peers ? await probeRelay({ peers, name, relay }, named) : "RELAY_NO_CERTIFICATE";
+  let handshake: ReturnType<typeof testConnection> | undefined;
+  const inspect = (stream: Duplex) => (handshake = testConnection(address, tls, stream));
+  const code = peers
+    ? await probeRelay({ peers, name, relay }, named, inspect)
+    : "RELAY_NO_CERTIFICATE";
   peers?.close();
   const [host, place] = [`${name} at ${placeText(relay)}`, `${machine} at ${placeText(address)}`];
   const [ofHost, ofService] = [HOST_FAILURES[code ?? ""], SERVICE_FAILURES[code ?? ""]];
   if (ofHost) return [failed("relay", `the relay of ${host} ${ofHost[0]}`, ofHost[1])];
+  const failure = await handshake;
+  const problem = failure ? ([failure.text, tlsRemedyOf(failure)] as const) : ofService;
   return [
     ok("relay", `${host} has proved its identity, and accepts this edge`),
-    ofService
-      ? failed("machine", `${place}: ${ofService[0]}`, ofService[1])
+    problem
+      ? failed("machine", `${place}: ${problem[0]}`, problem[1])
       : ok("machine", `${place} accepts connections`),
   ];
 }

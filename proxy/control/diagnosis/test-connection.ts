@@ -1,6 +1,7 @@
 /** Opens and closes one connection, without sending any application data. */
 import { once } from "node:events";
 import { connect } from "node:net";
+import type { Duplex } from "node:stream";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
 import { connectOptionsOf } from "#base/rows/service-via.ts";
@@ -11,20 +12,26 @@ import { matchesFingerprint, type UpstreamTls } from "../../tls/upstream-tls.ts"
 export interface ConnectionFailure {
   readonly kind: "refused" | "unreachable" | "tls";
   readonly text: string;
-  /** Whether no trusted CA has signed the peer's certificate. */
+  /** Whether the peer's certificate has neither a trusted CA nor a listed fingerprint. */
   readonly isUntrusted?: boolean;
 }
 
-/** Returns null if the connection, and with `tls` its handshake, succeeds. */
+/**
+ * Returns null if the connection, and with `tls` its handshake, succeeds. With `relayed`, the handshake uses
+ * that open connection instead of a new one.
+ */
 export async function testConnection(
   { host, port }: { readonly host: string; readonly port: number },
   tls: UpstreamTls | null,
+  relayed?: Duplex,
 ): Promise<ConnectionFailure | null> {
+  if (relayed !== undefined && tls === null) return null;
   const socket =
     tls === null
       ? connect(connectOptionsOf({ host, port }))
       : connectTls({
           ...connectOptionsOf({ host, port }),
+          ...(relayed && { socket: relayed }),
           secureContext: tls.secureContext,
           servername: tls.serverName,
           rejectUnauthorized: tls.skipsVerification !== true,
@@ -37,7 +44,7 @@ export async function testConnection(
   );
   let kind: ConnectionFailure["kind"] = "unreachable";
   try {
-    await once(socket, "connect");
+    if (relayed === undefined) await once(socket, "connect");
     if (tls === null) return null;
     kind = "tls";
     await once(socket, "secureConnect");
@@ -45,7 +52,7 @@ export async function testConnection(
     const certificate = (socket as TLSSocket).getPeerX509Certificate();
     if (tls.fingerprints && !matchesFingerprint(tls.fingerprints, certificate?.raw)) {
       const text = `the certificate's fingerprint ${certificate?.fingerprint256} is not in upstream_tls`;
-      return { kind, text };
+      return { kind, text, isUntrusted: true };
     }
     if (!tls.trust?.certificate) return null;
     // In TLS 1.3, a server rejects the client's certificate after the client has finished its handshake.
@@ -61,6 +68,13 @@ export async function testConnection(
     clearTimeout(timer);
     socket.destroy();
   }
+}
+
+/** Returns the advice for a machine whose TLS handshake has failed. */
+export function tlsRemedyOf({ isUntrusted }: ConnectionFailure): string {
+  return isUntrusted === true
+    ? "Trust the certificate with `upstream_tls: {fingerprint: SHA256}` or, in a file, `upstream_tls: {ca_file: PATH}`. The protocol https-unverified accepts any certificate"
+    : 'Use the protocol "http" if the app has no TLS. Otherwise, set its CA and name in `upstream_tls`';
 }
 
 const UNTRUSTED = /SELF_SIGNED|^UNABLE_TO_(?:GET_ISSUER|VERIFY_LEAF)/;

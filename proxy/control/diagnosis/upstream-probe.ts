@@ -26,7 +26,7 @@ import {
   ok,
   type Step,
 } from "./steps.ts";
-import { type ConnectionFailure, testConnection } from "./test-connection.ts";
+import { type ConnectionFailure, testConnection, tlsRemedyOf } from "./test-connection.ts";
 import { probeThroughRelay } from "./relay-steps.ts";
 import { LocalTargets } from "../../relay/local-targets.ts";
 import { SERVICE_FAILURES } from "../../relay/failures.ts";
@@ -73,8 +73,16 @@ async function probeMachine(
       `${place}: its host ${node} is down`,
       `Start Patina on ${node}, and allow UDP to its gossip address`,
     );
+  const tls = machineTls(edge, route, candidate);
+  const tlsFor = (host: string) =>
+    tls && withServerName(tls, { host, serverName: candidate.serverName });
   if (via?.relay !== undefined && via.name !== edge.config.replica.node)
-    return await probeThroughRelay(edge, candidate, { ...via, relay: via.relay });
+    return await probeThroughRelay(
+      edge,
+      candidate,
+      { ...via, relay: via.relay },
+      tlsFor(candidate.address.host),
+    );
   const address = via
     ? new LocalTargets(edge.config, edge.stateFolder).resolve(candidate.address)
     : candidate.address;
@@ -82,23 +90,21 @@ async function probeMachine(
     const [text, remedy] = SERVICE_FAILURES["RELAY_FORBIDDEN"] as [string, string];
     return failed("machine", `${place}: ${text}`, remedy);
   }
-  const tls = machineTls(edge, route, candidate);
-  const origin = { host: address.host, serverName: candidate.serverName };
-  const failure = await testConnection(address, tls && withServerName(tls, origin));
+  const failure = await testConnection(address, tlsFor(address.host));
   if (failure === null) {
     const step = await probeProtocol(edge, route, { ...candidate, address });
     return step
       ? { ...step, message: `${place}: ${step.message}` }
       : ok("machine", `${place} accepts connections`);
   }
-  if (isSocketPlace(address) && failure.kind !== "tls")
+  if (failure.kind === "tls")
+    return failed("machine", `${place}: ${failure.text}`, tlsRemedyOf(failure));
+  if (isSocketPlace(address))
     return failed(
       "machine",
       `${place}: ${failure.text}`,
       "Start the app, and give Patina's user write access to its socket",
     );
-  if (failure.isUntrusted === true)
-    return failed("machine", `${place}: ${failure.text}`, TRUST_REMEDY);
   const bound =
     failure.kind === "refused" && isOwnAddress(address.host)
       ? await findLoopbackListener(address.port)
@@ -165,12 +171,9 @@ function placeOf({ machine, address }: ExplainedCandidate): string {
 }
 
 const PROBED_MAX = 5;
-const TRUST_REMEDY =
-  "Trust the certificate with `upstream_tls: {fingerprint: SHA256}` or, in a file, `upstream_tls: {ca_file: PATH}`. The protocol https-unverified accepts any certificate";
-const MACHINE_REMEDIES: Readonly<Record<ConnectionFailure["kind"], string>> = {
+const MACHINE_REMEDIES = {
   refused: "Start the app, and check that it listens on this address and port",
   unreachable: "Check the published address, and allow TCP from this edge to it in every firewall",
-  tls: 'Use the protocol "http" if the app has no TLS. Otherwise, set its CA and name in `upstream_tls`',
 };
 const GATEWAY_REMEDIES: Readonly<Record<ConnectionFailure["kind"], string>> = {
   refused: "Start that edge, and check its `global.gateway.external_addr` and its firewall",

@@ -30,10 +30,16 @@ test("plain init enables none of the secure defaults, and recommends the flag", 
 
 test("each host that joins a secure cluster gets its own token, and edges get the cluster's CA", async () => {
   const directory = "https://127.0.0.1:14000/dir";
-  await using platform = await Platform.create("--secure", `--set=acme.directory=${directory}`);
+  const providers = [{ provider: "cloudflare", zones: ["shop.test"], secret_env: "DNS_TOKEN" }];
+  await using platform = await Platform.create(
+    "--secure",
+    `--set=acme.directory=${directory}`,
+    `--set=acme.dns_providers=${JSON.stringify(providers)}`,
+  );
   const { stdout } = await platform.join("edge", await platform.token("--role", "edge"));
   await platform.add("worker");
   expect(stdout).toContain(directory);
+  expect(stdout).toContain("shop.test needs its secret on every edge. Set DNS_TOKEN");
   expect(platform.config("edge").acme).toEqual(platform.config("first").acme);
   expect(platform.config("edge").proxy.tls.redirect_http).toBe(true);
   expect(platform.config("worker").acme).toBeUndefined();

@@ -63,7 +63,12 @@ export function caNotice({ acme, proxy }: PatinaConfig): string[] {
     `The CA connects to port 80 or 443, but this host listens on ${http} and ${https}.`,
     "Change proxy.http, proxy.tls.addr and proxy.tls.public_port, or forward the ports.",
   ];
-  return ["", ...terms, ...(http === 80 || https === 443 ? [] : ports)];
+  const secrets = acme.dns_providers.map(
+    ({ zones, secret_file: file, secret_env: variable }) =>
+      `The DNS provider of ${zones[0]} needs its secret on every edge. ` +
+      (file === undefined ? `Set ${variable} in this host's service.` : `Copy it to ${file}.`),
+  );
+  return ["", ...terms, ...(http === 80 || https === 443 ? [] : ports), ...secrets];
 }
 
 function httpsKeysOf(

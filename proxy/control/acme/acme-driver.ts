@@ -29,6 +29,8 @@ import { type RowKey, watchKeys } from "../../../replica/store/thread/table-foll
 
 interface AcmeDriverOptions {
   readonly config: AcmeConfig;
+  /** The name of this edge. */
+  readonly node: string;
   readonly replica: Pick<Replica, "actorId" | "direct" | "query" | "watchTable">;
   readonly certificates: Pick<CertificateService, "store" | "onChange" | "answerChallenges">;
   /** The driver closes the bus when it stops. */
@@ -93,6 +95,7 @@ export class AcmeDriver {
       (await replica.query({ sql: ANY_PUBLISHED, params: [JSON.stringify(names)] })).length > 0;
     const dnsChallenges = new DnsChallenges({
       config,
+      node: options.node,
       lookup,
       isPublished,
       stateFolder,

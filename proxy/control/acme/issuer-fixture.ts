@@ -64,7 +64,7 @@ function createIssuer(keys: Keys, served: Set<Challenges>) {
   const isPublished = async (names: readonly string[]) => names.some((name) => published.has(name));
   /** Each call returns the instance of a new process on the same host. */
   const startDnsChallenges = () =>
-    new DnsChallenges({ config, lookup, isPublished, stateFolder, signal, log });
+    new DnsChallenges({ config, node: "edge-1", lookup, isPublished, stateFolder, signal, log });
   const dnsChallenges = startDnsChallenges();
   const dnsCheck = new DnsCheck({ config, lookup, dnsChallenges });
   const checkDns = (hostname: string, purpose: DnsTask["purpose"] = "check") =>

@@ -12,6 +12,7 @@ export const ACME_SERVICE: ControlService = {
     const bus = new ThreadBus(config);
     const driver = new AcmeDriver({
       config: config.acme,
+      node: config.replica.node,
       replica,
       certificates,
       bus,

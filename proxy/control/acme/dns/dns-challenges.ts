@@ -18,6 +18,8 @@ import { RecordJournal } from "./record-journal.ts";
 
 interface DnsChallengesOptions {
   readonly config: Pick<AcmeConfig, "dns_command" | "dns_providers" | "timeout_ms">;
+  /** The name of this edge. */
+  readonly node: string;
   readonly lookup: DnsLookup;
   /** Returns whether any of the names is a published hostname. */
   readonly isPublished: (names: readonly string[]) => Promise<boolean>;
@@ -137,7 +139,7 @@ export class DnsChallenges {
 
   #open(provider: DnsProviderConfig): Promise<DnsProvider> {
     return openProvider(provider).catch((error: unknown) => {
-      const reason = `an edge has no usable secret for the DNS provider of ${provider.zones[0]}; run patina check there`;
+      const reason = `the edge ${this.#options.node} has no usable secret for the DNS provider of ${provider.zones[0]}; run patina check there`;
       const logText = `the DNS provider of ${provider.zones[0]} is unusable: ${errorText(error)}`;
       throw new AcmeError("hostname", "dns-secret", reason, { isOutage: true, logText });
     });

@@ -110,7 +110,11 @@ describe("with BIND and Pebble", needs("bind", "pebble"), () => {
   test("a missing secret places no order, and only the log has its path", async () => {
     const { order, logged } = platformWith({ secret_file: "/missing/tsig.key" });
     const result = await order("a.shop.test");
-    expect(result).toMatchObject({ cause: "dns-secret", order: "none" });
+    expect(result).toMatchObject({
+      cause: "dns-secret",
+      order: "none",
+      reason: expect.stringContaining("the edge edge-1 has"),
+    });
     expect([JSON.stringify(result), logged.join()].map((one) => one.includes("/missing"))).toEqual([
       false,
       true,

@@ -390,7 +390,9 @@ export class DataPlane {
     return createEngine({
       ...engineConfigOf(proxy, viaNameOf(config), {
         findChallenge: config.acme && challengeLookup(bus),
-        hasCertificate: config.acme && ((host) => hasCertificate(this.#onlyCertificates, host)),
+        hasAcme: config.acme !== undefined,
+        hasCertificate: (host) =>
+          proxy.tls.addr !== undefined && hasCertificate(this.#onlyCertificates, host),
         cache: config.cache,
         http3Service: this.#http3,
       }),

@@ -29,6 +29,7 @@ export interface EngineConfig {
 /** The values that filters read in addition to the `[proxy]` section. */
 interface FilterServices {
   readonly findChallenge?: ReturnType<typeof challengeLookup> | undefined;
+  readonly hasAcme?: boolean;
   readonly hasCertificate?: ((host: string) => boolean | Promise<boolean>) | undefined;
   readonly cache?: PatinaConfig["cache"];
   readonly http3Service?: { readonly isListening: boolean } | undefined;
@@ -38,7 +39,13 @@ interface FilterServices {
 export function engineConfigOf(
   proxy: ProxySection,
   viaName: string,
-  { findChallenge, hasCertificate, cache = CACHE_DEFAULTS, http3Service }: FilterServices = {},
+  {
+    findChallenge,
+    hasAcme,
+    hasCertificate,
+    cache = CACHE_DEFAULTS,
+    http3Service,
+  }: FilterServices = {},
 ): EngineConfig {
   return {
     overload: {
@@ -51,6 +58,7 @@ export function engineConfigOf(
       config: {
         ...proxy,
         findChallenge,
+        hasAcme,
         hasCertificate,
         cache,
         http3Service,

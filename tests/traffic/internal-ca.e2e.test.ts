@@ -72,6 +72,24 @@ test("HTTP is redirected only once the hostname has a certificate", async () => 
   await expect.poll(request, PATIENT).toMatchObject({ status: 301 });
 });
 
+test("without [acme], when_ready redirects only a hostname with a certificate, and true redirects any", async () => {
+  const publish = (choice: unknown) =>
+    edge.put("/v1/apps/two", { settings: { redirect_https: choice } });
+  const statusOf = (host: string) => async () =>
+    (await cluster.host("second").request(host)).status;
+  await publish("when_ready");
+  for (const host of ["nas", "two.lan"])
+    await edge.put(`/v1/hostnames/${host}`, { app: "two", tls: "internal" });
+  await expect.poll(statusOf("two.lan"), PATIENT).toBe(301);
+  expect(await cluster.host("second").request("nas")).toMatchObject({
+    status: 503,
+    text: expect.stringContaining("no certificate"),
+  });
+  await publish(true);
+  await expect.poll(statusOf("nas"), PATIENT).toBe(301);
+  await edge.api("DELETE", "/v1/hostnames/nas");
+});
+
 test("patina status names each hostname without a certificate and the cause, before any visit", async () => {
   await edge.put("/v1/hostnames/*.apps.org", { app: "one" });
   await edge.put("/v1/hostnames/bank.org", { app: "one", tls: "internal" });

@@ -68,7 +68,7 @@ export interface ExplainedRoute {
   readonly brokenRules: readonly string[];
   readonly plan?: RequestPlan;
   /** The app that owns the hostname, and its setting `redirect_https`. A rule can lead to another app. */
-  readonly owner: { readonly app: string; readonly redirectsHttps?: boolean } | null;
+  readonly owner: { readonly app: string; readonly redirectsHttps?: boolean | "when_ready" } | null;
 }
 
 export interface DiagnosedEdge {

@@ -81,6 +81,15 @@ test.each<[string, boolean, object]>([
   expect(await scan(host)).toMatchObject(isUnused ? [{ subject: "shop", message }] : []);
 });
 
+test("the scan reports a variable in a header, except for a site, whose file may have escaped it", async () => {
+  await using host = await PublishingFixture.start();
+  const settings = { response_headers: { "x-a": "${DOMAIN}" } };
+  for (const app of ["shop", "shop2"]) await host.api.json("PUT", `/v1/apps/${app}`, { settings });
+  const record = "INSERT INTO apps (id) VALUES ('settings/@site/shop2/here')";
+  expect((await host.api.json("POST", "/v1/transactions", [record])).status).toBe(200);
+  expect(await scan(host)).toMatchObject([{ subject: "shop" }]);
+});
+
 test("the scan accepts a hostname of another region, and settings that SQL has damaged", async () => {
   await using host = await PublishingFixture.start();
   await host.api.json("PUT", "/v1/hostnames/shop.test", { app: "shop" });

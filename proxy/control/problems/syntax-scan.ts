@@ -1,6 +1,8 @@
 /** Finds stored settings and hostnames that are written in another proxy's syntax. */
+import { SITE_PREFIX } from "#base/rows/site-records.ts";
 import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
 import { hostname, network, syntaxWarnings, unchecked } from "#base/text/foreign-syntax.ts";
+import { isAboutVariable } from "#base/text/placeholders.ts";
 import type { SqlValue, Statement } from "../../../replica/types.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "../../filters/settings.ts";
 import { ineffectiveSettings } from "../objects/documents/setting-effects.ts";
@@ -26,10 +28,12 @@ export async function findStoredSyntax(
   for (const page of PAGES) {
     for (let after = ""; ;) {
       const rows = await query({ sql: settingsPage(scope, page), params: [...params, after] });
-      for (const [id, column] of rows) {
+      for (const [id, column, isSite] of rows) {
         after = String(id);
         if (warningsByColumn.size >= page.rows) warningsByColumn.clear();
-        const warnings = warningsByColumn.getOrInsertComputed(String(column), warningsOf);
+        const all = warningsByColumn.getOrInsertComputed(String(column), warningsOf);
+        // Only a site's file shows whether a reference is escaped, and the file source reports the others.
+        const warnings = Number(isSite) === 1 ? all.filter((one) => !isAboutVariable(one)) : all;
         for (const warning of warnings.slice(0, APP_FINDINGS_MAX))
           found.push({
             app: after,
@@ -57,7 +61,7 @@ function warningsOf(column: string): string[] {
 function settingsPage(scope: string, { bytes, rows }: (typeof PAGES)[number]): string {
   const tests = [...CHECKED_NAMES, LONG_ROW_KEY].map((name) => `instr(app.settings, '"${name}"')`);
   return `
-    SELECT app.id, coalesce(long.settings, app.settings) FROM patina_apps AS app ${joinLongRow("app")}
+    SELECT app.id, coalesce(long.settings, app.settings), ${IS_SITE} FROM patina_apps AS app ${joinLongRow("app")}
     WHERE ${scope} AND app.id > ? AND NOT instr(app.id, '/') AND length(app.settings) > 2
       AND octet_length(coalesce(long.settings, app.settings)) ${bytes} AND (${tests.join(" OR ")})
     ORDER BY app.id LIMIT ${rows}`;
@@ -69,6 +73,9 @@ function oddHostnames(scope: string): string {
     WHERE ${scope} AND (app.hostname = '_' OR app.hostname GLOB '*[~$(){}!,;%]*') LIMIT ${FINDINGS_MAX}`;
 }
 
+/** The character `0` follows `/`, so the range has exactly the records of one site. */
+const IS_SITE = `instr(coalesce(long.settings, app.settings), '\${') AND EXISTS (SELECT 1 FROM patina_apps AS site
+  WHERE site.id > '${SITE_PREFIX}' || app.id || '/' AND site.id < '${SITE_PREFIX}' || app.id || '0')`;
 /** A stored network is always valid, and lists of them are long. */
 const CHECKED_NAMES = Object.entries<unknown>(SETTING_SYNTAX)
   .filter(([, syntax]) => syntax !== unchecked && syntax !== network)

@@ -1,7 +1,7 @@
 /** Redirects plain HTTP requests to HTTPS. It runs at the first edge, for the app of the request's host. */
 import { redirectsToHttps } from "#base/net/public-names.ts";
 import { defineSetting } from "#base/settings/setting-definition.ts";
-import { flag } from "#base/settings/setting-values.ts";
+import { flag, oneOf, type ValueReader } from "#base/settings/setting-values.ts";
 import {
   CONTINUE,
   defineFilter,
@@ -15,7 +15,8 @@ import { declareErrors } from "../../http/proxy-error.ts";
 
 interface Config {
   readonly tls: { readonly redirect_http: boolean | "public"; readonly public_port: number };
-  /** Returns false if a TLS handshake for the host would fail. Never rejects. Absent if ACME is off. */
+  readonly hasAcme?: boolean | undefined;
+  /** Returns false if a TLS handshake for the host would fail. Never rejects. */
   readonly hasCertificate?: ((host: string) => boolean | Promise<boolean>) | undefined;
 }
 
@@ -28,10 +29,17 @@ const ERRORS = declareErrors({
   },
 });
 
+const WHEN_READY = oneOf("when_ready");
+const redirectChoice: ValueReader<boolean | "when_ready"> = {
+  jsonSchema: { anyOf: [flag.jsonSchema, WHEN_READY.jsonSchema] },
+  allowed: `${flag.allowed}, or ${WHEN_READY.allowed}`,
+  read: (written) => flag.read(written) ?? WHEN_READY.read(written),
+};
+
 export const httpsRedirect = defineFilter({
   name: "HTTPS redirect",
   settings: {
-    redirect_https: defineSetting(flag, {
+    redirect_https: defineSetting(redirectChoice, {
       writers: ["token", "namespace"],
       label: "persistent",
       syntax: null,
@@ -40,20 +48,22 @@ export const httpsRedirect = defineFilter({
   onInvalid: "ignore",
   errors: ERRORS,
   compile({ redirect_https: appChoice }, { config }: FilterThread<Config>) {
-    const { tls, hasCertificate } = config;
+    const { tls, hasAcme, hasCertificate } = config;
     const setting = appChoice ?? tls.redirect_http;
     if (setting === false) return null;
+    const isAppsChoice = appChoice === true || appChoice === "when_ready";
+    // An app that always redirects may be behind a proxy that has the certificate.
+    const needsCertificate = isAppsChoice ? appChoice === "when_ready" : hasAcme === true;
     return {
       onRequest(request) {
         if (request.isSubrequest) return CONTINUE;
         const { isEdge, isTrusted } = request.peer;
         // A trusted proxy handles HTTPS itself, unless the app asks for the redirect.
-        if (isEdge === true || request.isRerouted || (isTrusted && appChoice !== true))
-          return CONTINUE;
+        if (isEdge === true || request.isRerouted || (isTrusted && !isAppsChoice)) return CONTINUE;
         // A proxy that names no scheme may have terminated TLS, and a redirect would then loop.
         if (request.scheme !== "http" || !redirectsToHttps(setting, request.host)) return CONTINUE;
-        // An app that asks for the redirect may be behind a proxy that has the certificate.
-        return redirect(request, tls.public_port, appChoice === true ? undefined : hasCertificate);
+        const check = needsCertificate && !isTrusted ? hasCertificate : undefined;
+        return redirect(request, tls.public_port, check);
       },
     };
   },

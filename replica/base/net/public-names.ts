@@ -15,9 +15,12 @@ export function isLetsEncrypt(directory: string): boolean {
   return URL.parse(directory)?.hostname.endsWith(".api.letsencrypt.org") === true;
 }
 
-/** Applies the config key `proxy.tls.redirect_http` to a request's host. */
-export function redirectsToHttps(setting: boolean | "public", host: string): boolean {
-  return setting === "public" ? isPublicName(host) : setting;
+/** Applies the config key `proxy.tls.redirect_http`, or the app setting `redirect_https`, to a request's host. */
+export function redirectsToHttps(
+  setting: boolean | "public" | "when_ready",
+  host: string,
+): boolean {
+  return setting === "public" ? isPublicName(host) : setting !== false;
 }
 
 /** The special-use domains of RFC 6761, 6762 and 8375, and the ones that private networks commonly use. */

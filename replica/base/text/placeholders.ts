@@ -25,6 +25,11 @@ export function replacementFor(placeholder: string): string {
   return instead === undefined ? "write the final text" : `remove it; ${instead}`;
 }
 
+/** Returns whether a warning is about text such as `${NAME}`, which a file can contain on purpose as `$${NAME}`. */
+export function isAboutVariable(warning: string): boolean {
+  return /"\$\{[\w:-]{1,64}\}" is not expanded/.test(warning);
+}
+
 const NGINX_NAMES =
   "host|hostname|scheme|https|uri|args|is_args|query_string|request|status|msec|binary_remote_addr|" +
   "document_uri|content_(?:type|length)|" +

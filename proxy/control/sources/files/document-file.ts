@@ -5,6 +5,7 @@
 import { dirname, resolve } from "node:path";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { fieldPathOf, formatLocation } from "#base/text/key-positions.ts";
+import { isAboutVariable } from "#base/text/placeholders.ts";
 import { flag, isObject } from "#base/settings/setting-values.ts";
 import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
@@ -14,11 +15,12 @@ import {
   type Environment,
   EXPAND_KEY,
   expandEnvironment,
+  expansionHint,
   wantsExpansion,
 } from "./environment-values.ts";
 import { parseFile, type FileFormat, type ParsedValue } from "./file-formats.ts";
 import { unquoteValues } from "./quoted-values.ts";
-import { expandSite } from "./site-objects.ts";
+import { expandSite, hasUnusedTls } from "./site-objects.ts";
 import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";
 
 export interface FileObject {
@@ -52,6 +54,8 @@ interface Listed {
   readonly value: unknown;
   readonly site?: string;
   readonly sitePathOf?: SiteObject["sitePathOf"];
+  /** Warnings that follow from the rest of the site. Each starts with the path of its field. */
+  readonly warnings?: readonly string[];
 }
 
 /** The state of reading one file. */
@@ -70,6 +74,7 @@ interface Reading {
 /** One top-level value of a file, after the expansion of variables. */
 interface Top {
   readonly value: unknown;
+  readonly isExpanded: boolean;
   /** Prefixes a message with its position. Returns no message for a value that has an unresolved variable. */
   readonly describe: (path: Path, text: string) => string[];
 }
@@ -138,14 +143,17 @@ function topOf(written: ParsedValue, environment: Environment | undefined, readi
         });
   const overlaps = (one: Path, other: Path): boolean =>
     one.every((key, at) => at >= other.length || String(key) === String(other[at]));
+  const isExpanded = environment !== undefined;
+  const hintAt = (path: Path): string => (isExpanded ? "" : expansionHint(value, path));
   return {
     value,
+    isExpanded,
     describe: (path, text) =>
-      unresolved.some((other) => overlaps(path, other)) ? [] : [place(path, text)],
+      unresolved.some((other) => overlaps(path, other)) ? [] : [place(path, text + hintAt(path))],
   };
 }
 
-function readObject(listed: Listed, { describe }: Top, reading: Reading): void {
+function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Reading): void {
   const { kind, path, value, site, sitePathOf } = listed;
   const { errors, seen } = reading;
   if (!isObject(value)) {
@@ -178,7 +186,9 @@ function readObject(listed: Listed, { describe }: Top, reading: Reading): void {
   if (seen.has(label) && (site === undefined || kind !== "machines"))
     errors.push(...describe([...path, "id"], `${label} is defined twice`));
   seen.add(label);
-  const warnings = read.value.warnings.flatMap(place);
+  // After expansion, a remaining reference is one that the file has escaped.
+  const ofObject = read.value.warnings.filter((line) => !(isExpanded && isAboutVariable(line)));
+  const warnings = [...ofObject, ...(listed.warnings ?? [])].flatMap(place);
   for (const line of warnings) reading.warnings.push(line);
   reading.objects.push({ declaration, body, warnings, site });
 }
@@ -242,7 +252,8 @@ function listSite(
     reject([...path, ...field], `${field.join(".")}: ${text}`),
   );
   const site = String(objects[0]?.value["id"]);
-  return objects.map((object) => ({ ...object, path, site }));
+  const warnings = hasUnusedTls(fields, objects) ? [UNUSED_TLS] : [];
+  return objects.map((object, at) => ({ ...object, path, site, ...(at === 0 && { warnings }) }));
 }
 
 /** Reads the CA files that settings refer to, relative to the directory of the file that contains them. */
@@ -257,6 +268,8 @@ function withCaFiles(settings: Fields, path: Path, reading: Reading, reject: Rej
   );
 }
 
+const UNUSED_TLS =
+  "settings.upstream_tls: has no effect, because all backends use plain HTTP; write https:// before their addresses, or remove it";
 const SITES_EXAMPLE = "sites: [{hostnames: example.com, backends: 3000}]";
 const LISTS = [...DECLARED_KINDS, "sites"] as const;
 

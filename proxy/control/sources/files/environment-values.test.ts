@@ -33,6 +33,19 @@ test("a file without expand_env keeps a reference to an allowed variable as text
   expect(objects[0]?.body).toEqual({ settings: { request_headers: { "x-a": "${DOMAIN}" } } });
 });
 
+test.each([site("backends: '${B}'"), site("backends: [80, '${B}']"), header("${B}")])(
+  "a message about a reference in a file without expand_env recommends that key: %j",
+  (text) => {
+    const { errors, warnings } = read(text.replace("expand_env: true", ""), HOST);
+    expect([...errors, ...warnings]).toEqual([expect.stringContaining("add expand_env: true")]);
+  },
+);
+
+test("an escaped reference causes no warning, unlike another proxy's placeholder", () => {
+  expect(read(header("$${DOMAIN}"), HOST).warnings).toEqual([]);
+  expect(read(header("$remote_addr"), HOST).warnings).toHaveLength(1);
+});
+
 test("variables are expanded in TOML, and in YAML templates only where they are used", () => {
   const toml = 'expand_env = true\n[[sites]]\nhostnames = "${DOMAIN}"\nbackends = "${SITE_PORT}"';
   const yaml = `x-unused: "\${KEY}"\nx-port: &port "\${SITE_PORT}"\n${site("backends: *port")}`;

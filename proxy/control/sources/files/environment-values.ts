@@ -28,6 +28,18 @@ export function wantsExpansion(top: unknown): boolean {
   return isObject(top) && flag.read(top[EXPAND_KEY]) === true;
 }
 
+/** Returns a suffix for a message about the value at `path` in a file without expansion, or an empty string. */
+export function expansionHint(top: unknown, path: Path): string {
+  let value = top;
+  for (const key of path) if (isContainer(value)) value = Reflect.get(value, key);
+  const hasReference = [value]
+    .flat()
+    .some((one) => typeof one === "string" && /\$\{[A-Za-z_]/.test(one));
+  return hasReference
+    ? `; to use environment variables, add ${EXPAND_KEY}: true to a watched file`
+    : "";
+}
+
 /** Returns a copy of a file's top-level value in which all references are replaced. */
 export function expandEnvironment(
   top: unknown,

@@ -16,7 +16,8 @@ export function expandDashboard(site: Fields, reject: Reject): Fields {
       reject([key], "the dashboard is served only over HTTPS, because it receives tokens");
   for (const [key, reason] of Object.entries(CONFLICTS))
     if (key in site) reject([key], `does not work with the dashboard, ${reason}`);
-  return { ...site, backends: DASHBOARD_ADDRESS, redirect_https: true };
+  const redirect = site["redirect_https"] ?? "when_ready";
+  return { ...site, backends: DASHBOARD_ADDRESS, redirect_https: redirect };
 }
 
 const BACKEND = "dashboard";

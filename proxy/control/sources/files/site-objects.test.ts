@@ -16,6 +16,20 @@ function settingsOf(site: string): unknown {
   return (objects[0]!.body as { settings: unknown }).settings;
 }
 
+test.each([
+  ["backends: 80", 1],
+  ["backends: 80, forward_auth: 'https://sso.test/check'", 1],
+  ["backends: [80, 'https://web']", 0],
+  ["backends: {address: 443, protocol: https}", 0],
+  ["backends: 80, paths: {/a: 'https://web'}", 0],
+  ["app: shop", 0],
+])("upstream_tls in a site with %s causes %i warnings", (fields, count) => {
+  expect(read(`hostnames: a.test, upstream_tls: {server_name: web}, ${fields}`)).toMatchObject({
+    errors: [],
+    warnings: Array(count).fill(expect.stringMatching(/^a.yaml:2:23: upstream_tls: has no effect/)),
+  });
+});
+
 test("a site expands to an app, its hostnames and a started machine for each backend", () => {
   const site =
     "hostnames: 'Shop.test, b.test', backends: [3000, {address: 'web:81', protocol: h2c}], check: /up";
@@ -112,7 +126,11 @@ test.each([
     },
   ],
   ["paths: {/a: 81}", { routes: [expect.anything(), { respond: { status: 404 } }] }],
-  ["backends: 80, tls: internal", { redirect_https: true }],
+  ["backends: 80, tls: internal", { redirect_https: "when_ready" }],
+  ["backends: 80, tls: internal, redirect_https: true", { redirect_https: true }],
+  ["backends: dashboard", { redirect_https: "when_ready" }],
+  ["backends: dashboard, redirect_https: null", { redirect_https: "when_ready" }],
+  ["backends: dashboard, redirect_https: true", { redirect_https: true }],
   ["backends: 80, tls: off", { redirect_https: false }],
   ["backends: 80, redirect: b.test", { routes: [{ redirect: { status: 308, host: "b.test" } }] }],
   [

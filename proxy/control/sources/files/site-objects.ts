@@ -68,7 +68,7 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     ...(origin !== null && !hasPaths && { upstream_host: origin }),
     ...(tls === "off" && { redirect_https: false }),
     // The edge's own redirect skips private names, because they normally have no certificate.
-    ...(tls === "internal" && { redirect_https: true }),
+    ...(tls === "internal" && { redirect_https: "when_ready" }),
     ...own,
     ...(auth && { forward_auth: auth.setting }),
     ...(rules.length > 0 && { routes: rules.map(({ rule }) => rule) }),
@@ -101,6 +101,18 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     ...paths.flatMap(({ machines }) => machines),
     ...(auth?.objects ?? []),
   ];
+}
+
+/** Returns whether a site has `upstream_tls`, although all of its requests go to plain HTTP backends. */
+export function hasUnusedTls(site: Fields, objects: readonly SiteObject[]): boolean {
+  // A rule can lead to a URL.
+  if (!isObject(site["upstream_tls"]) || "routes" in site) return false;
+  const services = objects
+    .filter(({ kind, value }) => kind === "machines" && value["app"] === objects[0]?.value["id"])
+    .flatMap(({ value }) => value["services"] as Fields[]);
+  const isPlain = ({ address, protocol = "http" }: Fields): boolean =>
+    (protocol === "http" || protocol === "h2c") && !/^https:/i.test(String(address));
+  return services.length > 0 && services.every(isPlain);
 }
 
 interface RuleSources {

@@ -3,6 +3,7 @@
  * tables.
  */
 import { expect, test } from "vitest";
+import { appRouteOf } from "../table/app-routes.ts";
 import { RoutingTable } from "../routing-table.ts";
 import type { RowChange } from "../types.ts";
 import { compareServices } from "./service-choice.ts";
@@ -54,6 +55,12 @@ test("a machine's only HTTP service receives requests regardless of its name", (
 test("the service of a site's path is never the fallback, even as a machine's only service", () => {
   const rows = [...machine("m1", { server: 1 }), ...machine("m2", { "site-path:api": 2 })];
   expect(servicesOf(tableOf([hostname("a.test"), ...rows]), "a.test")).toEqual(["server"]);
+});
+
+test("the service of a site's path stays reachable by name after the app has lost its rules", () => {
+  const rows = [...machine("m1", { web: 1 }), ...machine("m2", { "site-path:api": 2 })];
+  const table = tableOf([hostname("a.test"), ...rows]);
+  expect(table.pick(appRouteOf("a", "site-path:api"), [], 0).candidate?.machineId).toBe("m2");
 });
 
 test("a hostname that specifies a missing service does not fall back to another service", () => {

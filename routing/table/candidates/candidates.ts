@@ -13,6 +13,7 @@ import { isSocketPlace } from "#base/rows/service-via.ts";
 import type { OwnListener, OwnAddresses, EdgeLocation } from "../../types.ts";
 import { isDormant } from "../../autostart/autostart-states.ts";
 import type { TableAutostart } from "../../autostart/table-autostart.ts";
+import { SITE_PATH_SERVICE } from "../../pick/service-choice.ts";
 import type { DenySet } from "../../quarantine/deny-set.ts";
 import { ownListenerAt } from "../own-listeners.ts";
 import { portAt, readPlace, viaAt } from "../memory/addresses.ts";
@@ -328,10 +329,12 @@ export class Candidates {
     const { rows, memory } = this.#parts;
     const { names } = rows;
     const { routes } = rows.apps;
-    if (!isRuleTarget && routes.first(app) === 0) return "";
     const name = memory.words[service + SERVICE.name] as number;
+    // A request can still be on its way to a site's path after the site has lost its last rule.
+    const isTarget = isRuleTarget || isSitePath(names, name);
+    if (!isTarget && routes.first(app) === 0) return "";
     if (rows.isHttp(service)) {
-      const isNamed = isRuleTarget || routes.hostnameCount(routes.find(app, name)) > 0;
+      const isNamed = isTarget || routes.hostnameCount(routes.find(app, name)) > 0;
       return isNamed && !isTcpRouteName(names, name) ? names.text(name) : "";
     }
     if (!isTcpProtocol(names.text(memory.words[service + SERVICE.protocol] as number))) return "";
@@ -390,4 +393,10 @@ export class Candidates {
     if (listener !== null) onSelf(service, listener);
     return listener === null;
   }
+}
+
+/** Checks the first character first, so that most names are not decoded. */
+function isSitePath(names: Rows["names"], name: number): boolean {
+  const mayBePath = names.firstCode(name) === SITE_PATH_SERVICE.charCodeAt(0);
+  return mayBePath && names.text(name).startsWith(SITE_PATH_SERVICE);
 }

@@ -77,9 +77,16 @@ test("a retried request counts once, with a failure for the machine that refused
 test("server errors count as failures of the machine, and so does its ejection", async () => {
   const edge = await TestEdge.start(stack, { outliers: { consecutive_failures: 2 } });
   await edge.machine("bad", (_request, response) => void response.writeHead(500).end());
-  await edge.machine("good", ok, { region: "syd" });
-  expect(await edge.answerers(3)).toEqual(["bad", "bad", "good"]);
-  await expect.poll(() => machinesOf(edge), PATIENT).toEqual({ bad: [2, 2, 1], good: [1, 0, 0] });
+  expect(await edge.answerers(1)).toEqual(["bad"]);
+  await edge.machine("good", ok);
+  // The ejection needs a success of the peer. No POST is hedged, so each request is one attempt.
+  const answerers = ["bad"];
+  while (!edge.logged.some(({ event }) => event === "outlier-ejected"))
+    answerers.push(...(await edge.answerers(1, { body: "x" })));
+  const { bad = [], good = [] } = Object.groupBy(answerers, (id) => id);
+  await expect
+    .poll(() => machinesOf(edge), PATIENT)
+    .toEqual({ bad: [bad.length, bad.length, 1], good: [good.length, 0, 0] });
 });
 
 test("a request that crosses regions counts at the first edge, and its attempt at the second", async () => {

@@ -13,7 +13,7 @@ export function countWrite(grant: AppGrant, nowMs: number): void {
   const { left: before, atMs } = BUDGETS.get(grant) ?? { left: perMinute, atMs: nowMs };
   const left = Math.min(perMinute, before + ((nowMs - atMs) * perMinute) / MINUTE_MS);
   if (left >= 1) return void BUDGETS.set(grant, { left: left - 1, atMs: nowMs });
-  const seconds = Math.ceil(((1 - left) * MINUTE_MS) / perMinute / 1_000);
+  const seconds = Math.max(Math.ceil(Math.round(((1 - left) * MINUTE_MS) / perMinute) / 1_000), 1);
   const text = `the token's quota is ${perMinute} writes per minute; retry in about ${seconds} s`;
   throw new PatinaError("TOKEN_RATE", text, { details: { retryAfterSeconds: seconds } });
 }

@@ -18,11 +18,16 @@ const answers =
 /** An ejection time long enough that no ejected machine returns during a test. */
 const outliers = { ejection_ms: 300_000 };
 
+/** An ejection needs a failure after a peer's success, which a retry provides sooner than a retest. */
+async function askUntilEjected(edge: TestEdge): Promise<void> {
+  while (!edge.logged.some(({ event }) => event === "outlier-ejected")) await edge.ask();
+}
+
 test.each<[string, RequestListener]>([
   ["answers 500", answers(500)],
   ["resets its connections", (request) => void request.socket.resetAndDestroy()],
   ["sends invalid HTTP", (request) => void request.socket.end("what?\r\n\r\n")],
-])("a machine that %s is ejected after five requests", async (_, listener) => {
+])("a machine that %s is ejected, but not before five requests", async (_, listener) => {
   const edge = await TestEdge.start(stack, { outliers });
   let seen = 0;
   await edge.machine("bad", (request, response) => {
@@ -30,8 +35,11 @@ test.each<[string, RequestListener]>([
     listener(request, response);
   });
   await edge.machine("good", answers(200), { region: "syd" });
-  expect((await edge.answerers(12)).slice(5)).toEqual(Array(7).fill("good"));
-  expect(seen).toBe(5);
+  await askUntilEjected(edge);
+  const seenBefore = seen;
+  expect(seenBefore).toBeGreaterThanOrEqual(5);
+  expect(await edge.answerers(7)).toEqual(Array(7).fill("good"));
+  expect(seen).toBe(seenBefore);
   expect(edge.logged).toMatchObject([
     { event: "outlier-ejected", app: "a", machine: "bad", cause: "consecutive-failures" },
   ]);
@@ -53,7 +61,7 @@ test.each([
     const edge = await TestEdge.start(stack, { outliers, panic: { mode } });
     await edge.machine("bad", answers(500));
     await edge.machine("good", answers(200), { region: "syd" });
-    await edge.answerers(6);
+    await askUntilEjected(edge);
     expect(edge.metrics.value("patina_route_panics_total")).toBe(0);
     edge.apply(machineRows("good", { state: "stopped" }));
     expect(await edge.answerers(2)).toEqual([answerer, answerer]);

@@ -15,11 +15,16 @@ test("an object that the first sync deletes is published again at the next retry
   const intervals = vi.spyOn(globalThis, "setInterval");
   const stop = await startSources({
     config: {
-      sources: { files: { path } },
+      sources: { files: { path, env: [] } },
+      sites: {},
       relay: { mode: "off" },
       replica: { node: "here", region: "" },
     },
-    replica: { gossipAddress: "127.0.0.1:1" },
+    replica: {
+      gossipAddress: "127.0.0.1:1",
+      store: host.base.store,
+      completeness: { isComplete: true },
+    },
     synced: synced.promise,
     publisher: host.publisher,
     board: { setSource: () => undefined },

@@ -36,7 +36,7 @@ test(
         WAIT_MS,
       );
     await hosts.supervisor("first").end();
-    for (const host of ["first", "worker"]) hosts.removeNewKeys(host);
+    for (const host of ["first", "worker"]) hosts.platform.removeNewKeys(host);
     await Promise.all([hosts.start("first", old), hosts.start("worker")]);
     await hosts.serve("worker");
     const stopTraffic = hosts.startTraffic("worker");

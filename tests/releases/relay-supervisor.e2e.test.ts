@@ -39,7 +39,7 @@ test(
       );
     };
 
-    hosts.removeNewKeys("worker");
+    hosts.platform.removeNewKeys("worker");
     await hosts.start("worker", old);
     await hosts.serve("worker");
     let stopTraffic = hosts.startTraffic("worker");

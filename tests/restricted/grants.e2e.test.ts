@@ -29,6 +29,7 @@ test("an edge of 0.2 blocks new restricted hosts, and no release accepts their c
   await platform.add("r", "--role=restricted", "--name=r");
   await platform.stopSigner("first");
   await using _first = await start(platform, "first");
+  platform.removeNewKeys("old");
   await using old = await start(platform, "old", tree.value);
   await until("the edges know each other", async () =>
     (await platform.succeed("first", "query", "SELECT id FROM nodes")).includes("old"),

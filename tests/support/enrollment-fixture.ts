@@ -7,11 +7,13 @@ import { X509Certificate } from "node:crypto";
 import { appendFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { parse, stringify } from "smol-toml";
 import { expect } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { loadConfig } from "../../bin/config/config-file.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
+import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import type { CensusOptions } from "../../proxy/control/enrollment/census.ts";
 import { SignerServer } from "../../proxy/control/enrollment/signer-server.ts";
 import { Signer } from "../../proxy/control/enrollment/signer.ts";
@@ -139,6 +141,14 @@ export class Platform implements AsyncDisposable {
 
   config(host: string): PatinaConfig {
     return loadConfig({ file: this.path(host, "../patina.toml") }).config;
+  }
+
+  /** Removes the sections of a new cluster's config that earlier releases reject. */
+  removeNewKeys(host: string): void {
+    const file = this.path(host, "../patina.toml");
+    const config = parse(readFileSync(file, "utf8"));
+    for (const key of Object.keys(NEW_CLUSTER_KEYS)) delete config[key.split(".")[0]!];
+    writeFileSync(file, stringify(config));
   }
 
   /** Returns a path in a host's data directory. */

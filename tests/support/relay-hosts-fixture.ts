@@ -1,14 +1,12 @@
 /** Runs an edge and further hosts with the relay as real processes, and the apps and clients around them. */
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createServer, get, type IncomingMessage, type ServerResponse } from "node:http";
 import { type AddressInfo, connect, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
-import { parse, stringify } from "smol-toml";
 import { expect, onTestFinished } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { freePortFlags, Platform } from "./enrollment-fixture.ts";
 import { type PatinaProcess, startPatina, type StartOptions } from "./process-fixture.ts";
@@ -67,13 +65,6 @@ export class RelayHosts {
 
   configFile(host: string): string {
     return this.platform.path(host, "../patina.toml");
-  }
-
-  /** Removes the sections of a new cluster's config that 0.5 rejects. */
-  removeNewKeys(host: string): void {
-    const config = parse(readFileSync(this.configFile(host), "utf8"));
-    for (const key of Object.keys(NEW_CLUSTER_KEYS)) delete config[key.split(".")[0]!];
-    writeFileSync(this.configFile(host), stringify(config));
   }
 
   supervisor(host: string): PatinaProcess {

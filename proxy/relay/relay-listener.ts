@@ -18,7 +18,10 @@ import { RelayServer, type RelayServerOptions } from "./relay-server.ts";
 import { SocketPipe } from "./socket-pipe.ts";
 import { RELAY_LISTENING, SERVICES_PUBLISHED, SERVICES_WANTED, UPLINK_ENTRANCE } from "./topics.ts";
 
-interface RelayListenerOptions extends Pick<RelayServerOptions, "sockets" | "metrics" | "log"> {
+interface RelayListenerOptions extends Pick<
+  RelayServerOptions,
+  "sockets" | "metrics" | "onCount" | "log"
+> {
   readonly config: PatinaConfig;
   readonly mode: Mode;
   readonly stateFolder: string;

@@ -47,6 +47,8 @@ export interface RelayServerOptions {
   /** Receives each connection of another protocol, with the bytes that have been read from it. */
   readonly onOther: (socket: HandleSocket, first: Buffer) => void;
   readonly metrics: MetricWriter;
+  /** Called after a counter in `metrics` has increased. */
+  readonly onCount?: () => void;
   readonly log: Logger;
 }
 
@@ -277,6 +279,7 @@ export class RelayServer {
       copiesWrites: request.isStream,
       onConnect: () => {
         metrics.counter("patina_relay_opened_total").add();
+        this.#options.onCount?.();
         request.accept(appId);
       },
       onFailure: (code) =>
@@ -305,12 +308,14 @@ export class RelayServer {
 
   #reject(request: ServiceRequest, status: Status): void {
     this.#options.metrics.counter("patina_relay_failures_total").add();
+    this.#options.onCount?.();
     request.reject(status);
   }
 
   /** Discards the peer's bytes until it closes the connection, or until the setup times out. */
   #rejectConnection(socket: HandleSocket, status: "RELAY_REJECTED" | "RELAY_FULL"): false {
     this.#options.metrics.counter("patina_relay_failures_total").add();
+    this.#options.onCount?.();
     if (socket.alpnProtocol === "h2") socket.write(encodeRejection(status));
     else this.#send(socket, status);
     socket.end();

@@ -21,6 +21,9 @@ import {
   type UplinkEntrance,
 } from "./messages.ts";
 
+/** The shortest interval between the reports that counters cause. */
+const REPORT_GAP_MS = 50;
+
 interface AgentLinkOptions {
   readonly config: PatinaConfig;
   readonly metrics: MetricSlots;
@@ -37,6 +40,8 @@ export class AgentLink {
   /** The value of each counter at the previous report, by the position of its series. */
   #reportedValues: readonly number[] = [];
   #reportedState = "";
+  #gapTimer: NodeJS.Timeout | null = null;
+  #isReportDue = false;
 
   constructor(options: AgentLinkOptions) {
     const { config, send } = (this.#options = options);
@@ -74,6 +79,17 @@ export class AgentLink {
         if (message.pid === process.pid) this.#uplinkCalls.resolve(message.id, message.entrance);
         return;
     }
+  }
+
+  /** Reports immediately, or after `REPORT_GAP_MS` if a counter has just caused a report. */
+  reportSoon(): void {
+    this.#isReportDue = this.#gapTimer !== null;
+    if (this.#isReportDue) return;
+    this.report();
+    this.#gapTimer = setTimeout(() => {
+      this.#gapTimer = null;
+      if (this.#isReportDue) this.reportSoon();
+    }, REPORT_GAP_MS);
   }
 
   /** Sends the relay's state if it has changed. */

@@ -48,6 +48,7 @@ const listener = new RelayListener({
   log,
   sockets: openSockets(addonPath, log),
   metrics: metrics.writer(0),
+  onCount: (): void => agent.reportSoon(),
   isMachineHost: machineHostTest(config.routing),
   isUpgrade: process.argv[3] === "upgrade",
   onProgress: () => supervisor.beatIfDue(),

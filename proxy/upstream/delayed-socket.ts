@@ -35,11 +35,17 @@ export function delayedSocket(socket: Socket, oneWayMs: number): Duplex {
       done(error);
     },
   });
-  socket.on("connect", () => {
-    inward.push(() => inward.push(() => delayed.emit("connect")));
-  });
+  let isConnected = false;
+  const emitConnect = (): void => {
+    if (isConnected) return;
+    isConnected = true;
+    delayed.emit("connect");
+  };
+  socket.on("connect", () => inward.push(() => inward.push(emitConnect)));
   socket.on("data", (bytes: Buffer) => {
     inward.push(() => {
+      // TLS writes without waiting for `connect`, so the response can overtake that event.
+      emitConnect();
       if (!delayed.destroyed && !delayed.push(bytes)) socket.pause();
     });
   });

@@ -3,11 +3,11 @@ import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { isIP } from "node:net";
-import { networkInterfaces } from "node:os";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { recordMove } from "../../proxy/control/addresses/former-addresses.ts";
@@ -142,10 +142,7 @@ function withExternalKeys(text: string): string {
 
 export function isOwnAddress(ip: string): boolean {
   // Linux lists only one address of the loopback network, but accepts all of them.
-  if (ip.startsWith("127.")) return true;
-  return Object.values(networkInterfaces()).some((all) =>
-    all?.some(({ address }) => address === ip),
-  );
+  return ip.startsWith("127.") || isInterfaceAddress(ip);
 }
 
 /** Returns the local IP address that routes to an IP address and port. It sends nothing. */

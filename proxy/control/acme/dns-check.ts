@@ -1,6 +1,6 @@
 /** Checks that a hostname's DNS records allow a validation, so that no order is placed that must fail. */
-import { networkInterfaces } from "node:os";
 import { errorText } from "#base/errors.ts";
+import { isInterfaceAddress } from "#base/net/own-address.ts";
 import {
   challengeTypesOf,
   obstacleOf,
@@ -96,7 +96,7 @@ export class DnsCheck {
         fingerprint: [addresses, cached, alias].join(" "),
         caa: needsCaa ? await this.#readCaa(name) : null,
         unverified: isUnverified ? addresses.join(", ") : null,
-        isLocal: addresses.length > 0 && addresses.every(isLocalAddress),
+        isLocal: addresses.length > 0 && addresses.every(isInterfaceAddress),
       };
     } catch {
       // The CA reports a failure of DNS in the hostname's status. Its end is a change of the records.
@@ -121,12 +121,6 @@ export class DnsCheck {
   #usesOnlyDns(hostname: string): boolean {
     return challengeTypesOf(hostname, this.#options.config).every((type) => type === "dns-01");
   }
-}
-
-function isLocalAddress(address: string): boolean {
-  return Object.values(networkInterfaces()).some((all) =>
-    all?.some((one) => one.address === address),
-  );
 }
 
 /** A label that only a wildcard record is likely to match. */

@@ -3,10 +3,10 @@
  * because a customer chooses those.
  */
 import { lookup } from "node:dns/promises";
-import { networkInterfaces } from "node:os";
 import { firstItems } from "#base/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { withinLimit } from "../../../watchdog/time-limit.ts";
 import { addressTest } from "../../sockets/address-list.ts";
 import { type DiagnosedEdge, failed, note, ok, type Step, suspected } from "./steps.ts";
@@ -25,12 +25,7 @@ export function isLoopback(address: string): boolean {
 }
 
 export function isOwnAddress(address: string): boolean {
-  return (
-    isLoopback(address) ||
-    Object.values(networkInterfaces())
-      .flat()
-      .some((one) => one?.address === address)
-  );
+  return isLoopback(address) || isInterfaceAddress(address);
 }
 
 async function dnsStep(

@@ -17,6 +17,13 @@ export async function lacksAddress(host: string): Promise<boolean> {
   return error?.code === "EADDRNOTAVAIL";
 }
 
+/** Returns whether one of this host's interfaces lists an IP address. */
+export function isInterfaceAddress(ip: string): boolean {
+  return Object.values(networkInterfaces()).some((all) =>
+    all?.some(({ address }) => address === ip),
+  );
+}
+
 /** Returns the listen address for all clients: `::`, which accepts IPv4 too, unless IPv6 is disabled. */
 export function wildcardHost(interfaces = networkInterfaces()): string {
   const addresses = Object.values(interfaces).flatMap((all) => all ?? []);

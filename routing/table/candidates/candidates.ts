@@ -331,7 +331,7 @@ export class Candidates {
     const { routes } = rows.apps;
     const name = memory.words[service + SERVICE.name] as number;
     // A request can still be on its way to a site's path after the site has lost its last rule.
-    const isTarget = isRuleTarget || isSitePath(names, name);
+    const isTarget = isRuleTarget || names.startsWith(name, SITE_PATH_SERVICE);
     if (!isTarget && routes.first(app) === 0) return "";
     if (rows.isHttp(service)) {
       const isNamed = isTarget || routes.hostnameCount(routes.find(app, name)) > 0;
@@ -393,10 +393,4 @@ export class Candidates {
     if (listener !== null) onSelf(service, listener);
     return listener === null;
   }
-}
-
-/** Checks the first character first, so that most names are not decoded. */
-function isSitePath(names: Rows["names"], name: number): boolean {
-  const mayBePath = names.firstCode(name) === SITE_PATH_SERVICE.charCodeAt(0);
-  return mayBePath && names.text(name).startsWith(SITE_PATH_SERVICE);
 }

@@ -78,6 +78,11 @@ export class Names {
     return name === 0 ? 0 : firstCodeOfText(this.#memory, name + TEXT);
   }
 
+  /** Compares the first character first, so that most strings are not decoded. */
+  startsWith(name: number, prefix: string): boolean {
+    return this.firstCode(name) === prefix.charCodeAt(0) && this.text(name).startsWith(prefix);
+  }
+
   /** Compares two pooled strings lexicographically. */
   compare(one: number, other: number): number {
     if (one === other || one === 0 || other === 0) return one - other;

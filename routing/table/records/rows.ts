@@ -291,9 +291,8 @@ export class Rows {
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
       if (!this.isHttp(service)) continue;
       const name = this.#memory.words[service + SERVICE.name] as number;
+      if (names.startsWith(name, SITE_PATH_SERVICE)) continue;
       // Most machines have one service, whose name then need not be decoded.
-      const mayBePath = names.firstCode(name) === SITE_PATH_SERVICE.charCodeAt(0);
-      if (mayBePath && names.text(name).startsWith(SITE_PATH_SERVICE)) continue;
       if (chosen >= 0) {
         if (chosenRank < 0) chosenRank = rankOfService(names.text(chosen));
         const rank = rankOfService(names.text(name));

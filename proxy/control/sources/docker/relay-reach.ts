@@ -2,6 +2,7 @@
  * Applies the relay's decision about local addresses to containers. It first records each bridge that the engine
  * reports, so that the publisher, the relay and this host's edge all make the same decision.
  */
+import { LruCache } from "#base/lru-cache.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { LocalTargets } from "../../../relay/local-targets.ts";
 import type { DockerEngine } from "./docker-engine.ts";
@@ -12,7 +13,7 @@ export type Addresses = ReadonlyMap<string, string>;
 export class RelayReach {
   readonly #targets: LocalTargets;
   /** The networks that have no bridge (true), or whose driver the engine does not reveal (null). */
-  readonly #isRoutedByNetwork = new Map<string, true | null>();
+  readonly #isRoutedByNetwork = new LruCache<string, true | null>(NETWORKS_MAX);
 
   constructor(targets: LocalTargets) {
     this.#targets = targets;
@@ -24,7 +25,8 @@ export class RelayReach {
     for (const [network, host] of ips) {
       if (targets.isLocal({ host, port: 1 })) continue;
       const driver = await engine.driverOf(network);
-      this.#remember(network, driver);
+      if (driver === "bridge") this.#isRoutedByNetwork.delete(network);
+      else this.#isRoutedByNetwork.set(network, driver === null ? null : true);
       targets.refresh();
       if ((driver ?? "bridge") === "bridge" && !this.#isOnEdgesLink(host))
         targets.recordBridgeOf(host);
@@ -71,13 +73,6 @@ export class RelayReach {
   #isOnLinkOf(own: string, ip: string): boolean {
     const link = this.#targets.linkOf(ip);
     return link !== undefined && new NetworkSet([link.network]).has(own);
-  }
-
-  #remember(network: string, driver: string | null): void {
-    const known = this.#isRoutedByNetwork;
-    known.delete(network);
-    if (driver !== "bridge") known.set(network, driver === null ? null : true);
-    if (known.size > NETWORKS_MAX) known.delete(known.keys().next().value as string);
   }
 }
 

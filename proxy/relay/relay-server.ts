@@ -306,16 +306,19 @@ export class RelayServer {
     return "RELAY_FULL";
   }
 
-  #reject(request: ServiceRequest, status: Status): void {
+  #countFailure(): void {
     this.#options.metrics.counter("patina_relay_failures_total").add();
     this.#options.onCount?.();
+  }
+
+  #reject(request: ServiceRequest, status: Status): void {
+    this.#countFailure();
     request.reject(status);
   }
 
   /** Discards the peer's bytes until it closes the connection, or until the setup times out. */
   #rejectConnection(socket: HandleSocket, status: "RELAY_REJECTED" | "RELAY_FULL"): false {
-    this.#options.metrics.counter("patina_relay_failures_total").add();
-    this.#options.onCount?.();
+    this.#countFailure();
     if (socket.alpnProtocol === "h2") socket.write(encodeRejection(status));
     else this.#send(socket, status);
     socket.end();

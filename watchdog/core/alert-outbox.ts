@@ -321,7 +321,7 @@ function isObject(value: unknown): value is Record<string, unknown> {
 const BODY_MAX = 16_384;
 const TEXT_MAX = 1_000;
 /** Maximum length of the description of a stalled loop's current work, in characters. */
-const KIND = /^(?!constructor$)[a-z][a-z0-9-]{0,63}$/;
 const WORK_MAX = 300;
+const KIND = /^(?!constructor$)[a-z][a-z0-9-]{0,63}$/;
 /** Maximum number of subjects remembered for deduplication. */
 const SUBJECTS_MAX = 256;

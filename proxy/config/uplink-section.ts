@@ -14,6 +14,13 @@ export const uplinkSection = z.strictObject({
       "Gossip addresses of the members to which this restricted host can send its machines, over" +
         " TCP. A DNS name stands for all of its addresses. The host also uses the members that it learns about later.",
     ),
+  outbound_only: z
+    .boolean()
+    .optional()
+    .describe(
+      "Whether this host dials the edges instead of accepting their connections, and follows" +
+        " `HTTPS_PROXY`. The join token decides this, and `patina join` sets it.",
+    ),
   ca_file: required(path, "CA certificates with which this restricted host verifies members."),
   cert_file: required(path, "Certificate of this restricted host."),
   key_file: required(path, "Private key of `uplink.cert_file`."),

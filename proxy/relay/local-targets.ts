@@ -155,6 +155,8 @@ export class LocalTargets {
 }
 
 function endpointOf({ gossip, relay, uplink }: PatinaConfig): Place {
+  // Such a host has no public address, so only its own programs reach it.
+  if (uplink?.outbound_only === true) return { host: "127.0.0.1", port: relay.port };
   if (uplink !== undefined && relay.mode !== "off") {
     const identity = claimedIdentityOf(certificatesIn(uplink.cert_file)[0]);
     return { host: identity?.ip ?? "", port: relay.port };

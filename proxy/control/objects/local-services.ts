@@ -42,9 +42,10 @@ export class LocalServices {
     before: ServiceRecords,
     isTrusted: (service: ServiceDocument) => boolean,
   ): { services: ServiceDocument[]; records: ServiceRecords } {
-    const { relay, replica } = this.#config;
+    const { relay, replica, uplink } = this.#config;
     const targets = this.#targets;
     const mayRelay = relay.mode !== "off" && !isFromKubernetes({ id: machine.appId });
+    const endpoint = uplink?.outbound_only === true ? "" : `@${placeText(targets.endpoint)}`;
     const local: string[] = [];
     let hostsByIp: Record<string, readonly string[]> | undefined;
     const services = machine.services.map((service) => {
@@ -62,7 +63,7 @@ export class LocalServices {
       // A service that becomes direct stays recorded, for the edges that have not seen the change yet.
       local.push(record);
       if (relay.mode === "on" && !targets.isDirect(place))
-        return { ...direct, via: `${replica.node}@${placeText(targets.endpoint)}` };
+        return { ...direct, via: replica.node + endpoint };
       return isSocket ? { ...direct, via: replica.node } : direct;
     });
     return {

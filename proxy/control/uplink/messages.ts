@@ -61,6 +61,8 @@ export type MemberMessage =
       readonly edges: readonly NamedEdge[];
       /** The signers that the member knows. Members of 0.3 omit it. */
       readonly signers?: readonly string[] | undefined;
+      /** The edges to dial. Only an outbound-only host receives them. */
+      readonly relays?: readonly EdgeRelay[] | undefined;
     }
   | { readonly kind: "ping"; readonly nonce: string; readonly isImpaired: boolean }
   | ({ readonly kind: "result" } & UpdateResult)
@@ -71,6 +73,12 @@ export type MemberMessage =
   /** `result` is null if the machine is not cordoned in the cluster. */
   | { readonly kind: "drained"; readonly id: string; readonly result: DrainResult | null }
   | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage };
+
+export interface EdgeRelay {
+  readonly name: string;
+  /** The `IP:PORT` of the edge's relay. */
+  readonly address: string;
+}
 
 export type NamedEdge = readonly [name: string, actorId: ActorId];
 

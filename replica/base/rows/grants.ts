@@ -23,6 +23,7 @@ export interface RestrictedIdentity {
   readonly name: string;
   readonly region: string;
   readonly pool: string | null;
+  /** `NO_ADDRESS` for an outbound-only host. */
   readonly ip: string;
 }
 
@@ -61,6 +62,14 @@ export interface GrantKey {
 }
 
 export const GRANT_PREFIX = `${LONG_ROW_PREFIX}@grant/`;
+
+/** The certified IP address of an outbound-only host. No grant covers it, in any release. */
+export const NO_ADDRESS = "0.0.0.0";
+
+/** Returns whether a restricted host accepts no connections, and dials the edges instead. */
+export function isOutboundOnly({ ip }: { readonly ip: string | null }): boolean {
+  return ip === NO_ADDRESS;
+}
 
 /** Returns a machine's ID in the cluster. The API accepts no `~` in an ID, so no other machine has it. */
 export function restrictedMachineId(host: string, localId: string): string {
@@ -149,6 +158,8 @@ export function machineProblem(
     const { address, via } = splitVia(joinVia(service));
     // An edge would present its own certificate to a gateway.
     if (protocol === GATEWAY_PROTOCOL) return `service ${name}: only edges can use ${protocol}`;
+    if (isOutboundOnly(identity) && via !== identity.name)
+      return `service ${name}: ${address} ${ONLY_RELAYED}`;
     const problem =
       via === undefined
         ? addressProblem(access, { appId, ip: ipOf(address) }, hostAt)
@@ -188,7 +199,7 @@ function relayedProblem(
 ): string | null {
   const prefix = `${identity.name}@`;
   const relayIp = via.startsWith(prefix) ? addressValue(ipOf(via.slice(prefix.length))) : null;
-  if (relayIp === null || relayIp !== addressValue(identity.ip))
+  if (!isOutboundOnly(identity) && (relayIp === null || relayIp !== addressValue(identity.ip)))
     return `needs the host's own relay at ${identity.ip}; set relay.mode to "on"`;
   const value = addressValue(socketPathOf(address) === null ? ipOf(address) : "127.0.0.1");
   if (value === null || NEVER_GRANTED.hasValue(value))
@@ -234,6 +245,8 @@ function isStrings(value: unknown): value is string[] {
   return Array.isArray(value) && value.every((item) => typeof item === "string");
 }
 
+const ONLY_RELAYED =
+  "is not relayed, which an outbound-only host requires; use a local address, or add it to relay.local_networks";
 const NETWORKS_SHOWN = 5;
 /**
  * Addresses that no grant covers: unspecified, link-local, multicast and reserved ones (RFC 6890), NAT64's

@@ -3,6 +3,7 @@
  *
  *     127.0.0.1:3000 via worker-1@192.0.2.2:8787     other edges use the relay at that endpoint
  *     unix:/run/patina-apps/shop.sock via edge-1     the host has no relay
+ *     127.0.0.1:3000 via home-1                      a restricted host is outbound-only, and dials the edges
  *
  * One column holds all parts, so a merge cannot combine the address with another host. Releases up to 0.4
  * cannot parse it, and therefore never connect to it.

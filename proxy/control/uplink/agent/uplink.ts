@@ -18,6 +18,7 @@ import { criticalFirst, firstProblems, type Problem, shortened } from "../../pro
 import type { ControlContext } from "../../service.ts";
 import {
   DRAINS_MAX,
+  type EdgeRelay,
   type HostProblem,
   type MemberMessage,
   type NamedEdge,
@@ -60,6 +61,8 @@ export class Uplink {
   #link: Link | null = null;
   #edges: readonly NamedEdge[] = [];
   #onEdges: (edges: readonly NamedEdge[]) => void = () => undefined;
+  #relays: readonly EdgeRelay[] | null = null;
+  #onRelays: (edges: readonly EdgeRelay[]) => void = () => undefined;
   #onAutostart: Parameters<DirectMessages["listen"]>[1] | null = null;
   #isStopped = false;
 
@@ -128,6 +131,15 @@ export class Uplink {
   watchEdges(listener: (edges: readonly NamedEdge[]) => void): void {
     this.#onEdges = listener;
     listener(this.#edges);
+  }
+
+  /**
+   * Calls `listener` with the edges that an outbound-only host must dial, whenever a member sends them. The
+   * last list stays valid without a member. A copy of the host is never accepted, so it dials no edge.
+   */
+  watchRelays(listener: (edges: readonly EdgeRelay[]) => void): void {
+    this.#onRelays = listener;
+    if (this.#relays !== null) listener(this.#relays);
   }
 
   /** Replaces the problems of one of this host's sources. The member shows the first few. */
@@ -268,6 +280,7 @@ export class Uplink {
       this.#drains.delete(message.id);
     } else if (message.kind === "cluster") {
       this.#onEdges((this.#edges = message.edges));
+      if (message.relays !== undefined) this.#onRelays((this.#relays = message.relays));
       this.directory.learn(message.members);
       this.onSigners((this.signers = signerList.safeParse(message.signers).data ?? []));
     }

@@ -5,13 +5,18 @@ import type { TLSSocket } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { failure, type Result } from "#base/machine.ts";
 import { Repeats } from "#base/repeats.ts";
-import { restrictedHostOf } from "#base/rows/grants.ts";
+import { isOutboundOnly, restrictedHostOf } from "#base/rows/grants.ts";
 import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import type { CertifiedHost } from "../../../tls/restricted-claim.ts";
 import type { Grants } from "../../grants/grants.ts";
 import type { Problem } from "../../problems/problem.ts";
 import { FrameSocket } from "../frame-socket.ts";
-import { type MemberMessage, type NamedEdge, readHostMessage } from "../messages.ts";
+import {
+  type EdgeRelay,
+  type MemberMessage,
+  type NamedEdge,
+  readHostMessage,
+} from "../messages.ts";
 import { CarriedHost, type CarrierParts } from "./carried-host.ts";
 import { type ClientEvidence, verifyRestrictedClient } from "./client-verifier.ts";
 import { type Member, membersFor } from "./cluster-view.ts";
@@ -156,7 +161,12 @@ export class Carrier {
     this.#ticks += 1;
     const clusterBefore = this.#cluster;
     const { listEdges, listSigners } = this.#options;
-    this.#cluster = JSON.stringify([this.#liveMembers(), listEdges(), listSigners?.()]);
+    this.#cluster = JSON.stringify([
+      this.#liveMembers(),
+      listEdges(),
+      this.#relays(),
+      listSigners?.(),
+    ]);
     for (const [name, host] of this.#hosts) {
       host.tick(isImpaired);
       if (host.isIdle) this.#hosts.delete(name);
@@ -241,6 +251,16 @@ export class Carrier {
       members,
       edges: listEdges(),
       signers: listSigners?.(),
+      relays: isOutboundOnly(session.options.identity) ? this.#relays() : undefined,
+    });
+  }
+
+  /** Includes the edges that are down, because the host may reach an edge that this member cannot. */
+  #relays(): EdgeRelay[] {
+    const { listEdges, view } = this.#options;
+    return listEdges().flatMap(([name]) => {
+      const address = view.members.get(name)?.address;
+      return address === undefined ? [] : { name, address };
     });
   }
 

@@ -1,0 +1,81 @@
+/** Opens the TCP connections of an outbound-only host, through the forward proxy if there is one. */
+import { once } from "node:events";
+import type { IncomingMessage } from "node:http";
+import { connect, isIP, type Socket } from "node:net";
+import { unescape } from "node:querystring";
+import { errorText } from "../errors.ts";
+import { joinHostPort } from "./host-port.ts";
+import { loadDefaultTrust, proxyFor, transportFor } from "./outbound.ts";
+
+interface Place {
+  readonly host: string;
+  readonly port: number;
+}
+
+/** Returns the proxy that `HTTPS_PROXY` and `NO_PROXY` select, or null for a direct connection. */
+export function proxyOf({ host, port }: Place): URL | null {
+  const url = URL.parse(`https://${joinHostPort(host, port)}`);
+  return url && URL.parse(proxyFor(url, process.env) ?? "");
+}
+
+/**
+ * Returns a connected socket for a protocol in which the client sends first. `signal` is the only timeout,
+ * and has no effect once the socket is connected.
+ */
+export async function connectOutbound(
+  place: Place,
+  { signal }: { readonly signal: AbortSignal },
+): Promise<Socket> {
+  signal.throwIfAborted();
+  const proxy = proxyOf(place);
+  if (proxy !== null) return await openTunnel(proxy, joinHostPort(place.host, place.port), signal);
+  const socket = connect({ host: place.host, port: place.port, noDelay: true });
+  try {
+    await once(socket, "connect", { signal });
+    return socket;
+  } catch (error) {
+    socket.destroy();
+    throw error;
+  }
+}
+
+async function openTunnel(proxy: URL, target: string, signal: AbortSignal): Promise<Socket> {
+  const host = proxy.hostname.replaceAll(/^\[|\]$/g, "");
+  const login = Buffer.from(unescape(`${proxy.username}:${proxy.password}`)).toString("base64");
+  const request = transportFor(proxy).request({
+    host,
+    port: proxy.port,
+    method: "CONNECT",
+    path: target,
+    agent: false,
+    headers: {
+      host: target,
+      connection: "keep-alive",
+      ...(proxy.username !== "" && { "proxy-authorization": `Basic ${login}` }),
+    },
+    // By default, Node would verify the proxy against the name in the Host header.
+    ...(proxy.protocol === "https:" && {
+      secureContext: loadDefaultTrust(),
+      servername: isIP(host) === 0 ? host : "",
+    }),
+  });
+  try {
+    const connected = await once(request.end(), "connect", { signal });
+    const [{ statusCode = 0 }, socket] = connected as [IncomingMessage, Socket];
+    if (statusCode >= 200 && statusCode < 300) return socket.setNoDelay(true);
+    socket.destroy();
+    throw new Error(`status ${statusCode}${HINTS[statusCode] ?? ""}`);
+  } catch (error) {
+    // Destroying a pending request emits a second error.
+    request.on("error", () => undefined).destroy();
+    const reason = signal.aborted ? "no response" : errorText(error);
+    throw new Error(`the proxy ${proxy.host} did not connect to ${target}: ${reason}`, {
+      cause: error,
+    });
+  }
+}
+
+const HINTS: Readonly<Record<number, string>> = {
+  403: "; allow CONNECT to that port in the proxy",
+  407: "; check the user name and password in HTTPS_PROXY",
+};

@@ -95,12 +95,14 @@ test("a stopping host accepts requests while either relay has a download, and en
   const earlierDownload = await hosts.open("worker", "/download");
   await hosts.platform.succeed("worker", "upgrade");
   const download = await hosts.open("worker", "/download");
+  const chunked = await hosts.open("worker", "/chunked");
   const events = await hosts.open("worker", "/events");
   const stopTraffic = hosts.startTraffic("worker");
   const supervisor = hosts.supervisor("worker");
   supervisor.child.kill("SIGTERM");
   expect(await events.ended).toBe("cut");
   expect(await download.finish()).toBe("start end");
+  expect(await chunked.finish()).toBe("start end");
   await until(
     "the agent has exited",
     () => hosts.pidsOf("worker", "edge-main").length === 0,

@@ -88,6 +88,7 @@ export class RelayHosts {
     const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
       if (request.url === "/") return void request.resume().on("end", () => response.end("ok"));
       if (request.url === "/download") response.setHeader("content-length", "start end".length);
+      if (request.url === "/events") response.setHeader("content-type", "text/event-stream");
       response.write("start");
       this.#held.push(response);
     });
@@ -132,7 +133,7 @@ export class RelayHosts {
   }
 
   /** Opens a response that has a Content-Length if it is a download. Its complete body is "start end". */
-  async open(host: string, path: "/download" | "/events"): Promise<OpenStream> {
+  async open(host: string, path: "/download" | "/chunked" | "/events"): Promise<OpenStream> {
     const headers = { host: `${host}.test` };
     const request = get({ host: "127.0.0.1", port: this.#edgePort, path, headers, agent: false });
     onTestFinished(() => void request.destroy());

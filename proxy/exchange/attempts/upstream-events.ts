@@ -143,7 +143,7 @@ export class UpstreamEvents implements UpstreamOwner {
     const endIfEndless = (): void => {
       if (exchange.connection !== connection) return;
       const { phase } = exchange;
-      if (phase === "tunnel" || (phase === "answering" && !exchange.relay.hasKnownLength))
+      if (phase === "tunnel" || (phase === "answering" && exchange.relay.isEndless))
         exchange.failAttempt(MACHINE_FAILURE.tcpReset, "RELAY_CLOSED");
     };
     setTimeout(endIfEndless, ENDLESS_GRACE_MS).unref();
@@ -323,7 +323,7 @@ export class UpstreamEvents implements UpstreamOwner {
   }
 }
 
-/** Enough for most responses of unknown length, and less than the 10 s that `docker stop` waits. */
+/** Lets short streams finish, and is less than the 10 s that `docker stop` waits. */
 const ENDLESS_GRACE_MS = 5_000;
 /** Slightly less than the second after which Linux resends a SYN. */
 const SYN_RETRANSMIT_MS = 900;

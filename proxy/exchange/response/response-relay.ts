@@ -70,6 +70,8 @@ export class ResponseRelay {
   isClientPersistent = false;
   /** Whether a 101 response switched to the WebSocket protocol. */
   isWebSocket = false;
+  /** Whether the body in progress comes through a relay, and has a media type of streams without an end. */
+  isEndless = false;
 
   readonly #context: ExchangeContext;
   readonly #pipeline: Pipeline;
@@ -232,11 +234,6 @@ export class ResponseRelay {
     return this.#body.isComplete;
   }
 
-  /** Whether the upstream has announced the length of the body. */
-  get hasKnownLength(): boolean {
-    return this.#body.kind === BODY.length;
-  }
-
   /** Ends the input of any open body transform or tap. Call it before the upstream is released. */
   upstreamFinished(): void {
     if (this.#transform === null) return this.#endTap();
@@ -359,6 +356,7 @@ export class ResponseRelay {
     if (this.#tap !== null && transform === null)
       this.#tapBody({ bytes: window.bytes, start: bodyAt, end: stop }, isWhole);
     this.#writeHead(head, window, this.#connectionValue());
+    if (!isWhole) this.isEndless = record.upstream?.via !== undefined && isEndless(head, window);
     this.#giveHead();
     if (transform !== null)
       this.#feed(transform, { bytes: window.bytes, start: bodyAt, end: stop });
@@ -554,6 +552,12 @@ export class ResponseRelay {
   }
 }
 
+function isEndless({ framing, lines }: ResponseHead, window: Window): boolean {
+  if (framing.contentLength >= 0) return false;
+  return ENDLESS_TYPES.test(headerValues(lines, window, "content-type")[0] ?? "");
+}
+
+const ENDLESS_TYPES = /^(?:text\/event-stream|multipart\/x-mixed-replace)/i;
 /**
  * A body with at most this many bytes remaining is copied. A longer one gets a dedicated read
  * buffer.

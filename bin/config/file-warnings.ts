@@ -6,6 +6,7 @@
  */
 import { constants, readdirSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
+import { shellWord } from "#base/text/shell-word.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import {
   aboutGlobalReplica,
@@ -74,9 +75,4 @@ function namesIn(folder: string): string[] {
     if (["ENOENT", "ENOTDIR", "EACCES"].includes(code)) return [];
     throw error;
   }
-}
-
-/** Quotes a string as a single shell word. */
-function shellWord(text: string): string {
-  return /^[\w./:@%+=,-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

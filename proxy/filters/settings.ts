@@ -1,6 +1,7 @@
 /** Assembles what the filters declare: the schema of app settings, the errors, and the config they read. */
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import type { SettingDefinitions, SettingPolicy } from "#base/settings/setting-definition.ts";
+import { isObject } from "#base/settings/setting-values.ts";
 import {
   SettingsSchema,
   type AppSettings,
@@ -50,6 +51,18 @@ export const APP_SETTINGS = new SettingsSchema(
   }),
   SETTING_SYNTAX,
 );
+
+/** Returns values by path, which is a setting's name, or one key of a map, as in `request_headers.x-plan`. */
+export function valuesByPath(settings: AppSettings): Map<string, unknown> {
+  const values = new Map<string, unknown>();
+  for (const [name, value] of Object.entries(settings)) {
+    if (!Object.hasOwn(DEFINITIONS, name) || value === null) continue;
+    if (APP_SETTINGS.readerOf(name).isMap === true && isObject(value))
+      for (const [key, one] of Object.entries(value)) values.set(`${name}.${key}`, one);
+    else values.set(name, value);
+  }
+  return values;
+}
 
 /** Every error that a request can end with, by code. */
 export const REQUEST_ERRORS: Readonly<Record<string, ProxyError>> = Object.assign(

@@ -42,7 +42,7 @@ export async function list(options: AppsOptions): Promise<void> {
   if (options.json === true) return printJson({ apps });
   if (apps.length === 0)
     return remark(
-      'no apps are defined; create one with "patina apps set" or "patina publish". Apps that have' +
+      'no apps are defined; create one with "patina apps set --create" or "patina publish". Apps that have' +
         ' only machines are listed by "patina machines list"',
     );
   const rows = apps.map(({ id, name, node, settings = {} }) => [
@@ -75,20 +75,28 @@ export async function show(id: string, options: AppsOptions): Promise<void> {
   );
 }
 
-/** Atomically applies any number of settings, each given as `NAME=VALUE` or `NAME VALUE`. */
+/**
+ * Atomically applies any number of settings, each given as `NAME=VALUE` or `NAME VALUE`. The name
+ * `default_service` is accepted too, and is written first.
+ */
 export async function set(
   id: string,
   words: readonly string[],
-  options: AppsOptions,
+  options: AppsOptions & { readonly create?: boolean },
 ): Promise<void> {
   const settings: Record<string, unknown> = {};
   const given = new Map<string, unknown>();
   const left = [...words];
+  let service: string | undefined;
   for (let word = left.shift(); word !== undefined; word = left.shift()) {
     const [typed = "", ...rest] = word.split("=");
-    const path = requirePath(typed);
+    const path = typed === "default_service" ? null : requirePath(typed);
     const text = rest.length > 0 ? rest.join("=") : left.shift();
     if (text === undefined) throw usage(`${typed} has no value; use ${typed}=VALUE`);
+    if (path === null) {
+      service = text;
+      continue;
+    }
     // The API merges a field with the stored ones, so concurrent changes of other fields are not lost.
     const isField = path.key !== null && APP_SETTINGS.readerOf(path.name).isMap !== true;
     const name = isField ? `${path.name}.${path.key}` : path.name;
@@ -103,7 +111,21 @@ export async function set(
       given.set(key, one);
     }
   }
-  await patch(id, { set: settings }, options);
+  const needsRow = service !== undefined || options.create === true;
+  await patch(id, { set: settings }, options, needsRow ? await putRow(id, service, options) : null);
+}
+
+/** Creates an app or changes its default service, which a patch cannot do. Returns the version, or null. */
+async function putRow(
+  id: string,
+  service: string | undefined,
+  options: AppsOptions,
+): Promise<number | null> {
+  const app = await readApp(id, options);
+  if (app !== null && (service === undefined || service === app.default_service)) return null;
+  const body = { name: app?.name, settings: app?.settings, default_service: service || null };
+  const call = { method: "PUT", path: objectPath("apps", id), body } as const;
+  return (await callJson<{ version: number | null }>(apiTarget(options), call)).version;
 }
 
 /** Returns the paths that a value sets, each with its part of the value. */
@@ -121,8 +143,13 @@ export async function unset(
   await patch(id, { unset: names }, options);
 }
 
-async function patch(id: string, body: object, options: AppsOptions): Promise<void> {
-  const version = await patchApp(id, body, options);
+async function patch(
+  id: string,
+  body: object,
+  options: AppsOptions,
+  earlierVersion: number | null = null,
+): Promise<void> {
+  const version = (await patchApp(id, body, options)) ?? earlierVersion;
   if (options.json === true) return printJson({ version });
   print(`${id}: ${version === null ? "no change" : `version ${version}`}`);
 }

@@ -284,7 +284,7 @@ function addAppCommands(patina: Command): void {
     ],
   ] as const;
   for (const [verb, text, example] of changes) {
-    apps
+    const change = apps
       .command(verb)
       .description(text)
       .argument("<app>", "the app's ID")
@@ -292,6 +292,7 @@ function addAppCommands(patina: Command): void {
       .action(async (app: string, words: string[], _options, command: Command) =>
         (await load())[verb](app, words, command.optsWithGlobals()),
       );
+    if (verb === "set") change.option("--create", "create the app if it does not exist");
   }
 }
 

@@ -6,8 +6,9 @@ import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../sources/app-holds.ts";
 import { Reconciler } from "../sources/reconciler.ts";
+import { MemberApps, type MemberAppsOptions } from "../sources/restricted/member-apps.ts";
 import { SharedSites } from "../sources/sites/shared-sites.ts";
-import { createSourcePolicies } from "../sources/source-policies.ts";
+import { createRestrictedPolicies, createSourcePolicies } from "../sources/source-policies.ts";
 import { restrictToMachines } from "../uplink/agent/restricted-backend.ts";
 import type { Uplink } from "../uplink/agent/uplink.ts";
 import type { DeclaredKind, SourceName } from "../sources/source-update.ts";
@@ -73,10 +74,26 @@ export class PublishingFixture implements AsyncDisposable {
     await this.#open();
   }
 
-  reconciler(source: SourceName): Reconciler {
-    const reconciler = new Reconciler({
+  /** A restricted host needs `member`. */
+  reconciler(
+    source: SourceName,
+    member?: Pick<MemberAppsOptions, "queries" | "stateFolder">,
+  ): Reconciler {
+    const apps =
+      member &&
+      new MemberApps({
+        ...member,
+        source,
+        node: this.#node,
+        holds: this.#holds,
+        nowMs: () => this.nowMs,
+        onChange: () => void reconciler.retry(),
+      });
+    const reconciler: Reconciler = new Reconciler({
       source,
-      policies: createSourcePolicies(this.publisher, this.#holds),
+      policies: apps
+        ? createRestrictedPolicies(this.publisher, apps)
+        : createSourcePolicies(this.publisher, this.#holds),
       publisher: this.publisher,
       holds: this.#holds,
       sites:

@@ -17,6 +17,8 @@ export class AppHolds {
   readonly #backend: Reader;
   readonly #isRestrictedHost: boolean;
   readonly #unreadBySource = new Map<SourceName, readonly UnreadUnit[]>();
+  readonly #closedBySource = new Map<SourceName, ReadonlySet<string>>();
+  #closed: ReadonlySet<string> = new Set();
   readonly #listeners = new Set<(source: SourceName) => void>();
 
   /** A restricted host cannot read apps or hostnames, so it assumes that every app has a public hostname. */
@@ -43,33 +45,30 @@ export class AppHolds {
     return all.find(({ apps }) => apps?.has(appId)) ?? all.find(({ apps }) => apps === null);
   }
 
-  /**
-   * Returns the apps whose machines must be withdrawn, each with the unit that has its access rules. A
-   * restricted host can never publish those rules.
-   */
-  withdrawn(): Map<string, UnreadUnit> {
-    const units = this.#isRestrictedHost ? [...this.#unreadBySource.values()].flat() : [];
-    const reason = (unit: UnreadUnit) => ({
-      ...unit,
-      reason: `${unit.reason} (only a member can publish apps)`,
-    });
-    return new Map(
-      units.flatMap((unit) =>
-        [...((unit.hasRules && unit.apps) || [])].map((app) => [app, reason(unit)] as const),
-      ),
-    );
+  /** Replaces the apps that a source of a restricted host has closed, because the cluster lacks their rules. */
+  setClosed(source: SourceName, apps: ReadonlySet<string>): void {
+    const before = this.#closed;
+    this.#closedBySource.set(source, apps);
+    this.#closed = new Set(this.#closedBySource.values().flatMap((all) => all));
+    if (before.symmetricDifference(this.#closed).size > 0)
+      for (const listener of this.#listeners) listener(source);
+  }
+
+  /** The apps whose machines all sources must withdraw. */
+  get closed(): ReadonlySet<string> {
+    return this.#closed;
   }
 
   /** Returns the unit for which a machine or hostname must wait, or null if it can be published. */
   async find({ kind, document }: Declaration): Promise<UnreadUnit | null> {
     if (kind === "apps") return null;
     const { appId } = document as HostnameDocument | MachineDocument;
+    // The source that has closed the app reports the reason.
+    if (this.#closed.has(appId)) return { apps: this.#closed, reason: null };
     const unread = this.findUnread(appId);
     if (unread === undefined) return null;
-    if (this.#isRestrictedHost) {
-      const protecting = this.withdrawn().get(appId);
-      return protecting ?? ((await hasAny(this.#backend, "machines", appId)) ? null : unread);
-    }
+    if (this.#isRestrictedHost)
+      return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
     const stored = await this.#backend.get("apps", appId);
     const isRestricted = guardedRulesOf(stored?.settings).some(
       (name) => !DENY_LISTS.includes(name),

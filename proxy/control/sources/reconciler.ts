@@ -29,6 +29,7 @@ import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
 import type { SharedSites } from "./sites/shared-sites.ts";
 import type {
+  Admission,
   DeclarationsByUnit,
   SourcePolicies,
   SourcePolicy,
@@ -209,7 +210,7 @@ export class Reconciler {
       const unpublished = [...failed, ...ignoredApps, ...skippedApps];
       this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
     }
-    await this.#withdraw(this.#options.holds.withdrawn());
+    await this.#withdraw(this.#options.holds.closed);
     // Publish before removing, so that an app keeps a machine while one replaces another.
     await publish(changed("machines"));
     await publish(changed("hostnames"));
@@ -232,7 +233,7 @@ export class Reconciler {
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
     if (this.#counts.published + this.#counts.removed > 0) await this.#logUnusedRules(wanted);
-    if (!this.#isStopped) this.#report(objects, conflicts, admission?.appByProblem);
+    if (!this.#isStopped) this.#report(objects, conflicts, admission);
   }
 
   /** Removes the objects that another host's definition of a site decides from `wanted` and from the obsolete ones. */
@@ -260,7 +261,7 @@ export class Reconciler {
   }
 
   /** Removes this source's machines of these apps. They are published again once the hold ends. */
-  async #withdraw(apps: ReadonlyMap<string, UnreadUnit>): Promise<void> {
+  async #withdraw(apps: ReadonlySet<string>): Promise<void> {
     const { backend } = this.#options.publisher;
     const machines =
       apps.size === 0 ? [] : this.#claimed().filter(({ kind }) => kind === "machines");
@@ -550,11 +551,7 @@ export class Reconciler {
     }
   }
 
-  #report(
-    objects: number,
-    conflicts: readonly string[],
-    appByProblem?: ReadonlyMap<string, string>,
-  ): void {
+  #report(objects: number, conflicts: readonly string[], admission?: Admission): void {
     const { log, source, onPass } = this.#options;
     const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
     const problems = new Set([...this.#sourceProblems, ...conflicts, ...failures, ...this.#delays]);
@@ -565,18 +562,17 @@ export class Reconciler {
       log.info?.("source-applied", text, { source, published, removed });
     }
     this.#counts = { published: 0, removed: 0 };
-    const appByMessage = new Map([...this.#appByMessage, ...(appByProblem ?? [])]);
-    const warnings = [...this.#sourceWarnings, ...(this.#audit?.warnings ?? [])];
-    onPass?.({ objects, problems: [...problems], warnings, appByMessage });
+    const { appByProblem = [], warnings: ofPolicy = [], remedyByMessage } = admission ?? {};
+    const appByMessage = new Map([...this.#appByMessage, ...appByProblem]);
+    const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#audit?.warnings ?? [])];
+    onPass?.({ objects, problems: [...problems], warnings, appByMessage, remedyByMessage });
   }
 }
 
 /** Describes a valid definition with access rules that could not be written, or that another overrides. */
 function unreadApp({ document, unit }: Wanted): UnreadUnit[] {
   if (guardedRulesOf((document as AppDocument).settings).length === 0) return [];
-  return [
-    { apps: new Set([document.id]), reason: `${unit} is not fully published`, hasRules: true },
-  ];
+  return [{ apps: new Set([document.id]), reason: `${unit} is not fully published` }];
 }
 
 const COALESCE_MS = 10;

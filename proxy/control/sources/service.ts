@@ -31,6 +31,7 @@ export const SOURCES_SERVICE: ControlService = {
         replica,
         dashboard: find(DASHBOARD_SERVICE)?.site,
         certifiedIp,
+        queries: find(UPLINK_SERVICE)?.apps,
         synced,
         publisher,
         board,

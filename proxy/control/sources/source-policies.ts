@@ -3,7 +3,9 @@ import type { DashboardSite } from "../dashboard/dashboard-site.ts";
 import type { Publisher } from "../objects/publisher.ts";
 import type { AppHolds } from "./app-holds.ts";
 import { createDockerPolicy } from "./docker/docker-policy.ts";
+import { LabelApps } from "./docker/label-apps.ts";
 import { createFilesPolicy } from "./files/files-policy.ts";
+import type { MemberApps } from "./restricted/member-apps.ts";
 import type { SourcePolicies } from "./source-policy.ts";
 
 /** Includes the sources that are not configured, because their objects stay published. */
@@ -14,7 +16,24 @@ export function createSourcePolicies(
 ): SourcePolicies {
   return {
     files: createFilesPolicy(dashboard),
-    docker: createDockerPolicy(publisher, holds),
+    docker: createDockerPolicy(publisher, new LabelApps(publisher, holds)),
     consul: { isAuthoritative: false },
+  };
+}
+
+/** Returns the policies of a restricted host. `apps` belongs to the source that uses them. */
+export function createRestrictedPolicies(publisher: Publisher, apps: MemberApps): SourcePolicies {
+  const files = createFilesPolicy(undefined);
+  return {
+    files: {
+      ...files,
+      async admit(state) {
+        const { admitted, problems } = await files.admit(state);
+        const admission = await apps.apply({ ...state, declarations: admitted });
+        return { ...admission, problems: [...problems, ...admission.problems] };
+      },
+    },
+    docker: createDockerPolicy(publisher, apps),
+    consul: { isAuthoritative: false, admit: (state) => apps.apply(state) },
   };
 }

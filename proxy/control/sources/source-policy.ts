@@ -18,7 +18,10 @@ export interface Admission {
   /** The declarations that the reconciler may publish. */
   readonly admitted: DeclarationsByUnit;
   readonly problems: readonly string[];
-  /** The app of each problem that concerns only one. */
+  readonly warnings?: readonly string[];
+  /** See `SourceMessages`. */
+  readonly remedyByMessage?: ReadonlyMap<string, string>;
+  /** The app of each problem or warning that concerns only one. */
   readonly appByProblem: ReadonlyMap<string, string>;
   /** True if a change in another source may admit more declarations. */
   readonly isWaiting: boolean;

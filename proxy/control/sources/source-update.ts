@@ -46,8 +46,6 @@ export interface UnreadUnit {
   readonly apps: ReadonlySet<string> | null;
   /** The reason, such as "a.toml is invalid". Null if the unit is about to be read. */
   readonly reason: string | null;
-  /** True if the unit is known to give these apps access rules. */
-  readonly hasRules?: boolean;
 }
 
 /**

@@ -7,10 +7,12 @@ import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { ConsulConfig } from "../../../replica/config.ts";
 import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
+import { MemberApps } from "./restricted/member-apps.ts";
 import { SharedSites } from "./sites/shared-sites.ts";
-import { createSourcePolicies } from "./source-policies.ts";
+import { createRestrictedPolicies, createSourcePolicies } from "./source-policies.ts";
 import { superviseSource } from "./source-supervision.ts";
-import type { PublishedMachine, SourceUpdate } from "./source-update.ts";
+import type { SourcePolicies } from "./source-policy.ts";
+import type { PublishedMachine, SourceName, SourceUpdate } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { DashboardSite } from "../dashboard/dashboard-site.ts";
@@ -18,6 +20,7 @@ import type { HostIdentity } from "./labels.ts";
 import type { Publisher } from "../objects/publisher.ts";
 import type { ProblemBoard } from "../problems/problem-board.ts";
 import type { AddressGuard, AppContainer } from "../tokens/address-guard.ts";
+import type { AppQueries } from "../uplink/agent/app-queries.ts";
 
 type SourceSettings =
   | {
@@ -57,6 +60,8 @@ export interface SourcesOptions {
   readonly dashboard?: DashboardSite | undefined;
   /** The IP address of a restricted host, which has no gossip address. */
   readonly certifiedIp?: string | undefined;
+  /** Present on a restricted host. */
+  readonly queries?: AppQueries | undefined;
   /** Resolves when the replica has first caught up with its peers. */
   readonly synced: Promise<void>;
   readonly publisher: Publisher;
@@ -91,10 +96,15 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
   });
   // Files may define any app, so the other sources wait until the directory has been read.
   if (sources.files) holds.set("files", [{ apps: null, reason: null }]);
+  // On a restricted host, a label can close an app that has machines in other sources.
+  if (options.queries && sources.docker?.app_settings)
+    holds.set("docker", [{ apps: null, reason: null }]);
   const checked = Promise.withResolvers<void>();
   const stops = all.map((settings) =>
     startSource(settings, options, holds, () => {
-      if (settings.source === "docker") checked.resolve();
+      if (settings.source !== "docker") return;
+      if (options.queries) holds.set("docker", []);
+      checked.resolve();
     }),
   );
   using _limit = setTimeout(checked.resolve, FIRST_UPDATE_MS);
@@ -120,9 +130,9 @@ function startSource(
   };
   const objectsGauge = metrics.gauge("patina_source_objects", { source });
   const problemsGauge = metrics.gauge("patina_source_problems", { source });
-  const reconciler = new Reconciler({
+  const reconciler: Reconciler = new Reconciler({
     source,
-    policies: createSourcePolicies(publisher, holds, options.dashboard),
+    policies: createPolicies(options, { source, holds, onChange: () => void reconciler.retry() }),
     sites: source === "files" ? createSharedSites(options) : undefined,
     publisher,
     holds,
@@ -172,7 +182,16 @@ function startSource(
   };
 }
 
-/** Returns undefined on a restricted host, which cannot publish sites. */
+function createPolicies(
+  { config, stateFolder, publisher, dashboard, queries }: SourcesOptions,
+  parts: { source: SourceName; holds: AppHolds; onChange: () => void },
+): SourcePolicies {
+  if (queries === undefined) return createSourcePolicies(publisher, parts.holds, dashboard);
+  const host = { node: config.replica.node, stateFolder, queries, nowMs: () => performance.now() };
+  return createRestrictedPolicies(publisher, new MemberApps({ ...parts, ...host }));
+}
+
+/** Returns undefined on a restricted host, which publishes only the machines of its sites. */
 function createSharedSites(options: SourcesOptions): SharedSites | undefined {
   const { config, replica, synced, publisher, log } = options;
   if (config.uplink !== undefined) return undefined;

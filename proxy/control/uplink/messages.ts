@@ -12,6 +12,7 @@ import type { StoredMachine } from "../../../replica/replica.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
 import type { DrainResult } from "../objects/drain/machine-drains.ts";
+import { type AppDifferences, type AppQuery, readAppQuery } from "./app-comparison.ts";
 import type { UpdateResult } from "./core/machine-mirror.ts";
 import type { MemberAddress, Offer } from "./core/member-choice.ts";
 
@@ -40,6 +41,8 @@ export type HostMessage =
   | { readonly kind: "reach" }
   /** Replaces the host's source problems. Members of 0.3 ignore it. */
   | { readonly kind: "problems"; readonly problems: readonly HostProblem[] }
+  /** Requests a `compared`. Members of 0.5 ignore it. */
+  | { readonly kind: "compare"; readonly seq: number; readonly query: AppQuery }
   | { readonly kind: "leave" };
 
 export interface HostProblem {
@@ -50,7 +53,9 @@ export interface HostProblem {
 
 export type MemberMessage =
   | ({ readonly kind: "offer"; readonly nonce: string; readonly member: string } & Offer)
-  | { readonly kind: "welcome"; readonly canReach?: boolean }
+  | { readonly kind: "welcome"; readonly canReach?: boolean; readonly canCompare?: boolean }
+  /** `differences` is null if the member cannot read its database. */
+  | { readonly kind: "compared"; readonly seq: number; readonly differences: AppDifferences | null }
   /** `isCutOff` is true if the cluster has other members, and none has responded since the `reach`. */
   | { readonly kind: "reached"; readonly isCutOff: boolean }
   /** Precedes the end of the connection. */
@@ -84,6 +89,8 @@ export type NamedEdge = readonly [name: string, actorId: ActorId];
 
 /** Maximum number of a host's `drain` messages that have no response yet. */
 export const DRAINS_MAX = 16;
+/** A message costs one unit of the host's allowance, and another for each of these many bytes. */
+export const BYTES_PER_UNIT = 256;
 /** Maximum number of a host's source problems that its member shows, and the maximum length of each. */
 export const [PROBLEMS_MAX, PROBLEM_LENGTH_MAX] = [5, 400];
 
@@ -108,6 +115,10 @@ export function readHostMessage(value: unknown): HostMessage | null {
       return isId(id) ? { kind, id } : null;
     case "problems":
       return { kind, problems: readProblems(value["problems"]) };
+    case "compare": {
+      const query = readAppQuery(value["query"]);
+      return query && Number.isSafeInteger(seq) ? { kind, seq: Number(seq), query } : null;
+    }
     case "autostart": {
       const read = readAutostart(message);
       return isToken(edge) && read !== null ? { kind, edge, message: read } : null;

@@ -2,13 +2,14 @@
 import { guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import type { Publisher } from "../../objects/publisher.ts";
-import type { AppHolds } from "../app-holds.ts";
 import type { SourcePolicy } from "../source-policy.ts";
-import { LabelApps } from "./label-apps.ts";
+import type { LabelApps } from "./label-apps.ts";
 import { updateUnreadMachines } from "./unread-machines.ts";
 
-export function createDockerPolicy(publisher: Publisher, holds: AppHolds): SourcePolicy {
-  const apps = new LabelApps(publisher, holds);
+export function createDockerPolicy(
+  publisher: Publisher,
+  apps: Pick<LabelApps, "apply">,
+): SourcePolicy {
   return {
     isAuthoritative: false,
     managedKinds: ["apps"],

@@ -1,9 +1,8 @@
 /** Merges the settings that the labels of an app's containers define, and compares them with the app's. */
 import { isDeepStrictEqual } from "node:util";
 import { guardedRulesOf } from "#base/rows/route-guards.ts";
-import { isObject } from "#base/settings/setting-values.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
-import { APP_SETTINGS, selectSettings } from "../../../filters/settings.ts";
+import { APP_SETTINGS, selectSettings, valuesByPath } from "../../../filters/settings.ts";
 
 /** Settings that an operator switches during a deploy. Labels neither set nor remove them. */
 export const OPERATOR_SETTINGS: readonly string[] = selectSettings(
@@ -49,10 +48,17 @@ export function mergeSettings(all: readonly RuledSettings[], current: AppSetting
 }
 
 /** Returns the settings in which `actual` may admit a client that `wanted` would keep out. */
-export function unmetRules({ values, rules }: RuledSettings, actual: AppSettings): string[] {
+export function unmetRules(wanted: RuledSettings, actual: AppSettings): string[] {
+  const names = accessSettingsOf(wanted).filter(
+    (name) => wanted.rules.includes(name) || name in actual,
+  );
+  return names.filter((name) => !isDeepStrictEqual(wanted.values[name], actual[name]));
+}
+
+/** Returns the access rules, and the settings that could exempt a client from them. */
+export function accessSettingsOf({ rules }: RuledSettings): string[] {
   const hasAuth = rules.some((name) => AUTH_RULES.includes(name));
-  const exemptions = hasAuth ? AUTH_EXEMPTIONS.filter((name) => name in actual) : [];
-  return [...rules, ...exemptions].filter((name) => !isDeepStrictEqual(values[name], actual[name]));
+  return [...new Set([...rules, ...(hasAuth ? AUTH_EXEMPTIONS : [])])];
 }
 
 /** Returns the paths of the `wanted` settings that have another value in `actual`, or none. */
@@ -70,17 +76,6 @@ export function leftoverSettings(all: readonly RuledSettings[], actual: RuledSet
     PROTECTIONS.includes(path.split(".")[0] ?? ""),
   );
   return [...actual.rules, ...protections].filter((path) => !wanted.has(path));
-}
-
-/** A path is a setting's name, or one key of a map, as in `request_headers.x-plan`. */
-function valuesByPath(settings: AppSettings): Map<string, unknown> {
-  const values = new Map<string, unknown>();
-  for (const [name, value] of Object.entries(settings)) {
-    if (APP_SETTINGS.readerOf(name).isMap === true && isObject(value))
-      for (const [key, one] of Object.entries(value)) values.set(`${name}.${key}`, one);
-    else values.set(name, value);
-  }
-  return values;
 }
 
 const AUTH_RULES = ["basic_auth", "forward_auth"];

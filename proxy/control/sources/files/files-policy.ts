@@ -6,7 +6,9 @@ import type { SourcePolicy } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
 
 /** `dashboard` is undefined unless this host is an edge whose API requires a token. */
-export function createFilesPolicy(dashboard: DashboardSite | undefined): SourcePolicy {
+export function createFilesPolicy(
+  dashboard: DashboardSite | undefined,
+): Required<Pick<SourcePolicy, "isAuthoritative" | "admit">> {
   return {
     isAuthoritative: true,
     async admit({ declarations }) {

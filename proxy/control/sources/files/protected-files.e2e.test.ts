@@ -171,7 +171,8 @@ test("a running app can be deployed while its file is invalid", async () => {
 test("a restricted host withdraws a running app's machines of all sources while its file has an access rule", async () => {
   await host[Symbol.asyncDispose]();
   host = await PublishingFixture.start({ isRestrictedHost: true });
-  reconciler = host.reconciler("files");
+  const queries = { obstacle: "no member is connected", compare: async () => null };
+  reconciler = host.reconciler("files", { queries, stateFolder: directory });
   const machines = [...ROUTES.machines, { id: "open-1", app: "open", state: "started" }];
   write("staff.json", { machines });
   await settle();
@@ -187,9 +188,7 @@ test("a restricted host withdraws a running app's machines of all sources while 
     await docker.retry();
     expect(await host.ids()).toEqual(ids);
   }
-  expect(host.problems).toContainEqual(
-    expect.stringContaining("machines/staff-1 is not published"),
-  );
+  expect(host.problems).toContainEqual(expect.stringContaining("the app staff is closed"));
 });
 
 async function declareContainer(): Promise<Reconciler> {

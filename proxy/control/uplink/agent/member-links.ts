@@ -31,6 +31,8 @@ export interface Link {
   pin: string;
   /** Whether the member responds to `reach`. */
   canReach?: boolean;
+  /** Whether the member responds to `compare`. */
+  canCompare?: boolean;
 }
 
 /** The reason why a connection has ended or could not be made. */
@@ -166,6 +168,7 @@ export class MemberLinks {
       this.#run({ ...message, link: id });
     } else if (message.kind === "welcome") {
       link.canReach = message.canReach === true;
+      link.canCompare = message.canCompare === true;
       this.#welcomed = link;
       this.#options.onLink(link);
     } else if (link === this.#welcomed) this.#options.onMessage(message);

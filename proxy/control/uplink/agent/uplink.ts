@@ -25,6 +25,7 @@ import {
   PROBLEM_LENGTH_MAX,
   PROBLEMS_MAX,
 } from "../messages.ts";
+import { AppQueries } from "./app-queries.ts";
 import { MachineSender } from "./machine-sender.ts";
 import { MemberDirectory } from "./member-directory.ts";
 import { type Link, MemberLinks } from "./member-links.ts";
@@ -34,6 +35,7 @@ export class Uplink {
   /** The host's identity according to its certificate. */
   readonly identity: RestrictedIdentity | undefined;
   readonly status: UplinkStatus;
+  readonly apps = new AppQueries();
   readonly directory: MemberDirectory;
   /** The addresses of the signers that the member knows, and the listener for them. */
   signers: readonly string[] = [];
@@ -259,6 +261,7 @@ export class Uplink {
     this.#link = link;
     for (const { resolve } of this.#drains.values()) resolve(null);
     this.#drains.clear();
+    this.apps.setLink(link);
     this.#onReached(true);
     this.#onEdges((this.#edges = []));
     if (this.#isStopped) return;
@@ -271,6 +274,7 @@ export class Uplink {
   #receive(message: MemberMessage): void {
     if (message.kind === "result") this.#sender.receive(message);
     else if (message.kind === "reached") this.#onReached(message.isCutOff);
+    else if (message.kind === "compared") this.apps.receive(message);
     else if (message.kind === "removals") void this.directory.addRemovals(message.removals);
     else if (message.kind === "retry") this.#sender.retry();
     else if (message.kind === "autostart")

@@ -19,6 +19,7 @@ import {
   type UpdateResult,
   WriteBudget,
 } from "../core/machine-mirror.ts";
+import { findDifferences } from "./app-differences.ts";
 import { actorOfHost, type ClusterView, RESTRICTED_KIND } from "./cluster-view.ts";
 import {
   type Connection,
@@ -109,6 +110,14 @@ export class CarriedHost {
       keeper: this.#keeper,
       allowance: this.#allowance,
       check: (machine) => grants.check(connection.identity, machine),
+      compare: (query) => {
+        const problem = grants.check(connection.identity, {
+          appId: query.app,
+          region: "",
+          services: [],
+        });
+        return findDifferences(query, problem === null, this.#parts.replica.store);
+      },
       drain,
       sendToEdge,
       isCutOff,
@@ -120,7 +129,7 @@ export class CarriedHost {
     connection.socket.once("close", () => {
       if (this.session === session) this.close("the connection was closed");
     });
-    connection.frames.send({ kind: "welcome", canReach: true });
+    connection.frames.send({ kind: "welcome", canReach: true, canCompare: true });
     if (this.#isDue("restricted-host-connected"))
       log.info?.("restricted-host-connected", `the restricted host ${this.#name} has connected`, {
         host: this.#name,

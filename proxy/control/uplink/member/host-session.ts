@@ -13,10 +13,12 @@ import type { AutostartMessage } from "../../../../routing/autostart/autostart-m
 import { clientAddress } from "../../../sockets/core/client-address.ts";
 import type { CertifiedHost } from "../../../tls/restricted-claim.ts";
 import type { DrainResult } from "../../objects/drain/machine-drains.ts";
+import type { AppDifferences, AppQuery } from "../app-comparison.ts";
 import type { LeaseKeeper } from "../core/lease-keeper.ts";
 import type { MachineMirror, UpdateResult } from "../core/machine-mirror.ts";
 import type { FrameSocket } from "../frame-socket.ts";
 import {
+  BYTES_PER_UNIT,
   DRAINS_MAX,
   type HostMessage,
   type HostProblem,
@@ -38,6 +40,7 @@ export interface SessionOptions extends Connection {
   /** The message allowance of the host, which outlives the connection. */
   readonly allowance: { left: number };
   readonly check: (machine: HostedMachine) => string | null;
+  readonly compare: (query: AppQuery) => Promise<AppDifferences>;
   readonly drain: (machineId: string, signal: AbortSignal) => Promise<DrainResult>;
   readonly sendToEdge: (edge: ActorId, message: AutostartMessage) => void;
   /** Pings other members. Resolves with true if the cluster has some, and none responds. */
@@ -65,6 +68,7 @@ export class HostSession {
   #hasRejections = false;
   #isYielding = false;
   #isReaching = false;
+  #isComparing = false;
 
   constructor(options: SessionOptions) {
     this.options = options;
@@ -159,6 +163,8 @@ export class HostSession {
       }
       case "reach":
         return void this.#reach();
+      case "compare":
+        return void this.#compare(message);
       case "problems":
         return void (this.problems = message.problems);
       case "leave":
@@ -183,6 +189,19 @@ export class HostSession {
     const isCutOff = await this.options.isCutOff();
     this.#isReaching = false;
     this.options.frames.send({ kind: "reached", isCutOff });
+  }
+
+  async #compare({ seq, query }: Extract<HostMessage, { kind: "compare" }>): Promise<void> {
+    const { compare, allowance, frames } = this.options;
+    if (this.#isComparing) return;
+    this.#isComparing = true;
+    const differences = await compare(query).catch((error: unknown) => {
+      if (error instanceof PatinaError) return null;
+      throw error;
+    });
+    this.#isComparing = false;
+    allowance.left -= differences?.cost ?? 0;
+    frames.send({ kind: "compared", seq, differences });
   }
 
   /** Polls the edges for a short time. The host repeats the request until its own timeout. */
@@ -226,8 +245,6 @@ export function reject(
   socket.once("close", () => clearTimeout(timer));
 }
 
-/** A message costs one unit of the host's allowance, and another for each of these many bytes. */
-const BYTES_PER_UNIT = 256;
 /** A drain sends messages to every edge. */
 const DRAIN_UNITS = 10;
 const DRAIN_MS = 1_000;

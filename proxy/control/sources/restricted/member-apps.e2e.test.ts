@@ -1,0 +1,157 @@
+/** Runs a restricted host's sources against a member's store. */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import { type AppQuery, readAppQuery } from "../../uplink/app-comparison.ts";
+import { findDifferences } from "../../uplink/member/app-differences.ts";
+import { declareApp, declareRequiredRules } from "../docker/settings-labels.ts";
+import { FileSource } from "../files/file-source.ts";
+import { declareWorkload } from "../labels.ts";
+import type { Reconciler } from "../reconciler.ts";
+import type { Declaration, SourceName } from "../source-update.ts";
+
+const OFFICE = { ip_allow: ["10.0.0.0/8"] };
+const LOGIN = { forward_auth: { app: "sso", path: "/check" } };
+const BACKEND = "here:site:shop:1";
+let host: PublishingFixture;
+let member: PublishingFixture;
+let stateFolder: string;
+let reconciler: Reconciler;
+const queries = {
+  obstacle: null as string | null,
+  compare: (query: AppQuery) => findDifferences(query, query.app === "shop", member.base.store),
+};
+
+beforeEach(async () => {
+  host = await PublishingFixture.start({ isRestrictedHost: true });
+  member = await PublishingFixture.start();
+  stateFolder = mkdtempSync(join(tmpdir(), "patina-member-apps-"));
+  mkdirSync(join(stateFolder, "sites"));
+  queries.obstacle = null;
+  await member.base.backend.put("hostnames", { id: "shop.test", appId: "shop" });
+});
+
+afterEach(async () => {
+  queries.obstacle = "the host has stopped";
+  await host[Symbol.asyncDispose]();
+  await member[Symbol.asyncDispose]();
+  rmSync(stateFolder, { recursive: true });
+});
+
+test("a site is open only while the member has its rule, with the same value and no further exemption", async () => {
+  start("files");
+  await writeSite(LOGIN);
+  for (const [settings, missing] of [
+    [{}, "forward_auth"],
+    [{ forward_auth: { app: "sso", path: "/" } }, "forward_auth"],
+    [{ ...LOGIN, auth_public_paths: ["/api"] }, "auth_public_paths"],
+  ] as const) {
+    await setOnMember(settings);
+    await expectState([], `is closed, and needs a change on a member: ${missing}`);
+    await setOnMember({ ...LOGIN, ...OFFICE });
+    await expectState([BACKEND]);
+  }
+});
+
+test("a site with a named backend is closed until the member has its default service", async () => {
+  start("files");
+  await writeSite({ backends: ["192.0.2.1:80", { name: "admin", address: "192.0.2.1:81" }] });
+  await expectState([], "default_service");
+  await member.base.backend.put("apps", { id: "shop", name: "", defaultService: "web" });
+  await expectState([BACKEND, "here:site:shop:2"]);
+});
+
+test("after a restart without a member, a confirmed site stays open until its rule changes", async () => {
+  start("files");
+  await setOnMember(OFFICE);
+  await writeSite(OFFICE);
+  await expectState([BACKEND]);
+  queries.obstacle = "no member is connected";
+  await host.restart();
+  const { writes } = host;
+  start("files");
+  await writeSite(OFFICE);
+  expect(host.writes).toBe(writes);
+  await writeSite({ ip_allow: ["10.1.0.0/16"] });
+  await expectState([], "no member is connected");
+});
+
+test("a label's rule closes all containers of its app until the member has it", async () => {
+  start("docker");
+  const ruled = container("ruled", { "settings.ip_allow": "10.0.0.0/8" });
+  const rejected = declareRequiredRules("shop", ["patina.settings.ip_alow"]);
+  await setContainers({ plain: container("plain") });
+  await expectState(["plain"]);
+  await setContainers({ plain: container("plain"), rejected });
+  await expectState([], "a rejected container has ip_allow");
+  await setContainers({ plain: container("plain"), ruled });
+  await expectState([], "member: ip_allow");
+  await setOnMember(OFFICE);
+  await setContainers({ plain: container("plain"), ruled, rejected });
+  await expectState(["plain", "ruled"]);
+});
+
+test("a member's responses do not depend on other apps or their hostnames", async () => {
+  const query = { settings: { ip_allow: "" }, hostnames: [{ id: "other.test" }] };
+  const compare = () =>
+    Promise.all(["shop", "other"].map((app) => queries.compare({ ...query, app })));
+  const before = await compare();
+  await setOnMember(OFFICE, "other");
+  await member.base.backend.put("hostnames", { id: "other.test", appId: "other" });
+  expect(await compare()).toEqual(before);
+  const invalid = [
+    { app: "settings/@grant/host/other" },
+    { settings: { ip_allow: [] } },
+    { hostnames: [{}] },
+    { hostnames: Array.from({ length: 51 }, () => ({ id: "shop.test" })) },
+  ];
+  for (const fields of invalid)
+    expect(readAppQuery({ ...query, app: "shop", ...fields })).toBeNull();
+});
+
+function start(source: SourceName): void {
+  reconciler = host.reconciler(source, { queries, stateFolder });
+}
+
+async function writeSite(fields: object): Promise<void> {
+  const site = { hostnames: "shop.test", app: "shop", backends: "192.0.2.1:80", ...fields };
+  writeFileSync(join(stateFolder, "sites/shop.json"), JSON.stringify({ sites: [site] }));
+  const source = new FileSource(join(stateFolder, "sites"), reconciler.publishedUnits(), "here");
+  for (const update of [source.scan(), source.scan()]) await reconciler.update(update!);
+}
+
+function container(machineId: string, more: object = {}): Declaration[] {
+  const labels = new Map(Object.entries({ app: "shop", hostnames: "shop.test", ...more }));
+  const address = { host: "192.0.2.1", port: 80 };
+  const workload = declareWorkload(
+    { source: "docker", machineId, labels, state: "started", address, status: "passing" },
+    { node: "here", region: "ams", address: address.host },
+  );
+  return [workload, declareApp("shop", labels)].flatMap((one) =>
+    one.ok ? one.value.declarations : [],
+  );
+}
+
+function setContainers(all: Record<string, Declaration[]>): Promise<void> {
+  const changed = new Map(Object.entries(all));
+  return reconciler.update({ units: Object.keys(all), changed, problems: [], warnings: [] });
+}
+
+async function setOnMember(written: object, id = "shop"): Promise<void> {
+  const settings = APP_SETTINGS.toColumn(APP_SETTINGS.read(written).settings);
+  await member.base.backend.put("apps", { id, name: "", settings });
+}
+
+async function expectState(machines: string[], ...problems: string[]): Promise<void> {
+  const read = async () => {
+    host.nowMs += 60_000;
+    await reconciler.retry();
+    return [await host.ids(), host.currentProblems];
+  };
+  await expect
+    .poll(read, { timeout: 15_000 })
+    .toEqual([machines, problems.map((text) => expect.stringContaining(text))]);
+}

@@ -9,6 +9,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { recordMove } from "../../proxy/control/addresses/former-addresses.ts";
 import { ownRecordOf } from "../../proxy/control/enrollment/host-identity.ts";
@@ -62,7 +63,8 @@ export function ipsOf({ uplink, gossip }: PatinaConfig): HostIps {
 /** Stores the local IP address of a restricted host behind NAT, which its certificate does not contain. */
 export async function saveLocalIp(tlsDirectory: string, ips: HostIps): Promise<void> {
   const file = join(tlsDirectory, LOCAL_IP_FILE);
-  if (isOwnAddress(ips.certified)) rmSync(file, { force: true });
+  if (isOwnAddress(ips.certified) || isOutboundOnly({ ip: ips.certified }))
+    rmSync(file, { force: true });
   else await writePrivately(file, ips.local);
 }
 

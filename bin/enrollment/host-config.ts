@@ -4,6 +4,8 @@ import { stringify } from "smol-toml";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
+import { ipOfHost } from "../../proxy/control/enrollment/certified-record.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";
 import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
@@ -31,6 +33,8 @@ export interface HostConfigSource {
   readonly signer?: Readonly<Record<string, unknown>>;
   /** True for a node of the Helm chart, whose values configure HTTPS, the API and the sources. */
   readonly isChart?: boolean | undefined;
+  /** The forward proxy through which an outbound-only host has joined. */
+  readonly proxy?: string | undefined;
   /** The `--set` flags. */
   readonly set?: readonly string[] | undefined;
 }
@@ -63,13 +67,20 @@ export function hostConfigText(source: HostConfigSource): string {
     setKey(config, key.split("."), value);
   const { relayMode: mode = grant.secure === undefined ? "off" : "on" } = grant;
   if (mode !== "off" && source.isChart !== true) config["relay"] = { mode };
+  const comments = { ...COMMENTS };
+  if (isOutboundOnly({ ip: ipOfHost(host) })) {
+    setKey(config, ["uplink", "outbound_only"], true);
+    if (source.proxy !== undefined) setKey(config, ["uplink", "proxy"], source.proxy);
+    config["relay"] = { mode: "on" };
+    comments["relay"] = ["This host dials the edges, which reach its apps over those connections."];
+  }
   config["renewal"] = { signers };
   if (signer !== undefined) config["signer"] = signer;
   for (const override of overridesFromFlags(set)) {
     if (!isAddress(override)) setKey(config, override.key.split("."), override.value);
   }
   const sections = Object.entries(config).map(([name, table]) => {
-    const comment = (COMMENTS[name] ?? []).map((line) => `# ${line}\n`).join("");
+    const comment = (comments[name] ?? []).map((line) => `# ${line}\n`).join("");
     return `${comment}${stringify({ [name]: table }).trim()}\n`;
   });
   const command = host.role === "edge" ? "patina run" : "patina agent";

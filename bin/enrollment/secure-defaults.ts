@@ -34,8 +34,7 @@ export function secureKeysOf(source: NewHost): Record<string, unknown> {
   if (secure === undefined || source.isChart === true) return {};
   return {
     "api.authz.bearer-token": randomBytes(24).toString("hex"),
-    // A restricted host cannot publish the apps and hostnames of a site.
-    ...(host.role !== "restricted" && { "sources.files.path": SITES_DIRECTORY }),
+    "sources.files.path": SITES_DIRECTORY,
     ...(host.role === "edge" && httpsKeysOf(secure, source)),
   };
 }

@@ -1,6 +1,6 @@
 /** The `[uplink]` section, which `patina join` writes for a restricted host. */
 import { z } from "zod";
-import { hostPort, path, required } from "../../replica/config-fields.ts";
+import { hostPort, path, required, webUrl } from "../../replica/config-fields.ts";
 
 /** Maximum number of member addresses that a restricted host receives from a signer. */
 export const MEMBERS_MAX = 16;
@@ -20,6 +20,12 @@ export const uplinkSection = z.strictObject({
     .describe(
       "Whether this host dials the edges instead of accepting their connections, and follows" +
         " `HTTPS_PROXY`. The join token decides this, and `patina join` sets it.",
+    ),
+  proxy: webUrl
+    .optional()
+    .describe(
+      "Forward proxy of an outbound-only host while `HTTPS_PROXY` is not set. `patina join` records" +
+        " the proxy that it has used.",
     ),
   ca_file: required(path, "CA certificates with which this restricted host verifies members."),
   cert_file: required(path, "Certificate of this restricted host."),

@@ -204,7 +204,7 @@ function uplinkListeners(config: PatinaConfig): ListenerAccess[] {
 }
 
 function relayListeners({ gossip, relay, uplink }: PatinaConfig): ListenerAccess[] {
-  if (relay.mode === "off") return [];
+  if (relay.mode === "off" || uplink?.outbound_only === true) return [];
   const address = uplink === undefined ? gossip.addr : `*:${relay.port}`;
   const access = { protectedBy: "edges' certificates", allows: "connect to published services" };
   return [{ name: "relay", ...at(address), protocol: "TLS (TCP)", ...access }];

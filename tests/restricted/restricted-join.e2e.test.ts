@@ -49,6 +49,59 @@ test("a restricted host gets its name, region and pool from the token, and recei
   expect(platform.config("x").gossip.bootstrap).toEqual(["127.0.0.1:8787", "127.0.0.1:9"]);
 });
 
+test("an outbound-only host is certified without an address, also after a repeated join", async () => {
+  await using platform = await Platform.create();
+  const token = await platform.token("--outbound-only", "--name=home");
+  expect((await platform.run("r", "join", token, "--addr=127.0.0.1")).stderr).toContain(
+    "omit --addr",
+  );
+  for (const text of ["Joined as", "already joined"]) {
+    expect(await platform.succeed("r", "join", token)).toMatch(
+      new RegExp(`${text}.* in outbound-only mode`),
+    );
+    expect(verify(platform, "r")).toMatchObject({ value: { name: "home", ip: "0.0.0.0" } });
+  }
+  expect(platform.config("r")).toMatchObject({
+    uplink: { outbound_only: true },
+    relay: { mode: "on" },
+  });
+  expect(await platform.succeed("first", "hosts", "list")).toMatch(
+    /^home +restricted +ams +outbound-only/m,
+  );
+  const ordinary = await platform.token(RESTRICTED, "--name=home");
+  expect((await platform.run("r", "join", ordinary)).stderr).toContain("to convert the host");
+});
+
+test("a signer rejects an outbound-only token from a host of 0.5, and names the version", async () => {
+  await using platform = await Platform.create();
+  const token = {
+    ...decodeToken(await platform.token("--outbound-only", "--name=home"))!,
+    terms: "",
+  };
+  const key = { signingRequest: (await createSigningRequest()).requestPem, gossipPort: 8787 };
+  const request = { token, name: "home", cluster: key, global: key, canBeRestricted: true };
+  expect(await platform.signer("first").join(request, "127.0.0.1")).toMatchObject({
+    message: expect.stringContaining("needs Patina 0.6"),
+  });
+});
+
+test("join-token create leaves no token behind if its flags conflict or the grant cannot be written", async () => {
+  await using platform = await Platform.create(...(await freePortFlags()));
+  const before = await platform.succeed("first", "join-token", "list");
+  for (const flag of ["--role=edge", "--addr=127.0.0.1", "--app=shop"]) {
+    const outcome = await platform.run(
+      "first",
+      "join-token",
+      "create",
+      "--outbound-only",
+      "--name=home",
+      flag,
+    );
+    expect(outcome.code, flag).not.toBe(0);
+  }
+  expect(await platform.succeed("first", "join-token", "list")).toBe(before);
+});
+
 test("a restricted host cannot choose its name or get that of another host", async () => {
   await using platform = await Platform.create();
   for (const flags of [[RESTRICTED], ["--pool=blue"]]) {

@@ -32,7 +32,7 @@ export class RelayHosts {
   }
 
   /** Starts the edge `first`, and joins one host for each role, which is also its name and that of its app. */
-  static async create(...roles: ("worker" | "restricted")[]): Promise<RelayHosts> {
+  static async create(...roles: ("worker" | "restricted" | "outbound")[]): Promise<RelayHosts> {
     const common = [`--set=relay.port=${(await freePorts(1))[0]}`];
     const flags = ["--set=relay.mode=on", ...common, ...(await freePortFlags())];
     const hosts = new RelayHosts(await Platform.create(...flags));
@@ -40,7 +40,8 @@ export class RelayHosts {
     await platform.stopSigner("first");
     await hosts.start("first");
     for (const role of roles) {
-      const token = await platform.token(`--role=${role}`, `--name=${role}`);
+      const terms = role === "outbound" ? ["--outbound-only", `--app=${role}`] : [`--role=${role}`];
+      const token = await platform.token(...terms, `--name=${role}`);
       await platform.succeed(role, "join", token, ...common, ...(await freePortFlags()));
       if (role === "restricted")
         await platform.succeed("first", "grants", "set", `--host=${role}`, `--app=${role}`);

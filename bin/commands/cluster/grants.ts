@@ -123,6 +123,20 @@ function removeOne({ kind, name }: GrantKey, options: GrantOptions): Promise<obj
   ]);
 }
 
+/** Adds apps to a grant without printing anything. Returns all of its apps. */
+export async function extendGrant(
+  key: GrantKey,
+  added: readonly string[],
+  options: ObjectOptions,
+): Promise<string[]> {
+  const before = (await readGrants(options)).find(
+    ({ kind, name }) => kind === key.kind && name === key.name,
+  );
+  const apps = [...new Set([...(before?.apps ?? []), ...itemsOf(added)])];
+  await write(key, { ...options, json: true }, { apps, networks: before?.networks ?? [] }, []);
+  return apps;
+}
+
 async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]> {
   const call = { method: "GET", path: "/v1/grants" } as const;
   return (await callJson<{ grants: (GrantKey & Grant)[] }>(apiTarget(options), call)).grants;
@@ -130,7 +144,7 @@ async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]>
 
 async function write(
   { kind, name }: GrantKey,
-  options: GrantOptions,
+  options: ObjectOptions,
   body: Grant | null,
   lines: string[],
 ): Promise<object> {

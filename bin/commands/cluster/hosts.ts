@@ -1,6 +1,7 @@
 /** `patina hosts`: lists the hosts that have joined, and removes hosts. */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import { isRestricted, type HostRecord } from "../../../proxy/control/enrollment/protocol.ts";
 import { RemovalIssuer } from "../../../proxy/control/enrollment/removal-issuer.ts";
 import { exchangeHosts } from "../../../proxy/control/enrollment/signer-peers.ts";
@@ -32,7 +33,8 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
   if (options.json === true) return printJson(views);
   const hasPools = views.some(({ pool }) => pool !== undefined);
   const rows = views.map(({ name, role, region, address, state, pool = "-" }) => {
-    return [name, role, region, address, state, ...(hasPools ? [pool] : [])];
+    const shown = isOutboundOnly({ ip: address }) ? "outbound-only" : address;
+    return [name, role, region, shown, state, ...(hasPools ? [pool] : [])];
   });
   const head = ["NAME", "ROLE", "REGION", "ADDRESS", "STATE", ...(hasPools ? ["POOL"] : [])];
   printFirst(rows, (shown) => print(alignColumns([head, ...shown])));

@@ -1,6 +1,7 @@
 /** `patina join-token`: creates, lists and revokes the tokens with which hosts join. */
 import { ambiguousUnitWarning, readDuration } from "#base/text/duration.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { NO_ADDRESS } from "#base/rows/grants.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
 import type { ClusterAuthorities } from "../../../proxy/control/enrollment/ca-directory.ts";
 import { decodeToken, termsOf } from "../../../proxy/control/enrollment/join-tokens.ts";
@@ -22,6 +23,7 @@ import { openSigningHost, type SigningHost } from "../../enrollment/signing-host
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import type { GlobalOptions } from "../client/targets.ts";
+import { extendGrant } from "./grants.ts";
 
 interface TokenOptions {
   readonly role: Role;
@@ -32,16 +34,38 @@ interface TokenOptions {
   readonly name?: string;
   readonly pool?: string;
   readonly addr?: string;
+  readonly outboundOnly?: boolean;
+  readonly app?: string[];
   readonly ephemeral?: string;
   readonly signer?: string[];
 }
 
 /** Prints the join command to stdout, and its conditions to stderr. */
 export async function create(options: GlobalOptions & TokenOptions): Promise<void> {
-  const token = await createToken(await openSigningHost(options), options);
+  const host = await openSigningHost(options);
+  const token = await createToken(host, options);
+  await grantApps(host, options).catch(async (error: unknown) => {
+    await host.tokens.delete(decodeToken(token)?.id ?? "");
+    throw error;
+  });
   const uses = options.reusable === true ? "any number of times" : "once";
   remark(`Run this on the new ${options.role} host. The token works ${uses}, for ${options.ttl}:`);
   print(`patina join ${token}`);
+}
+
+async function grantApps(host: SigningHost, options: GlobalOptions & TokenOptions): Promise<void> {
+  const { app, name, pool = "", region = host.region } = options;
+  if (app === undefined) return;
+  const key = { kind: name === undefined ? "pool" : "host", name: name ?? pool } as const;
+  const isOwnRegion = region.toLowerCase() === host.region.toLowerCase();
+  if (isOwnRegion || (await host.directory.global()) === null) {
+    const apps = await extendGrant(key, app, options);
+    return remark(`The ${key.kind} ${key.name} may serve ${apps.join(", ")}.`);
+  }
+  remark([
+    `warning: nothing was granted, because ${region} has its own cluster. Run this on a member there:`,
+    `  patina grants add --${key.kind} ${key.name} --app ${app.join(" ")}`,
+  ]);
 }
 
 /** Stores a new token and returns it. Also deletes the tokens that expired long ago. */
@@ -63,7 +87,8 @@ export async function createToken(host: SigningHost, options: TokenOptions): Pro
   const extras = { ...expiryOf(options), ...signersOf(options) };
   const region = nameFlag("--region", options.region ?? host.region).toLowerCase();
   const name = options.name === undefined ? null : nameFlag("--name", options.name);
-  const ip = options.addr === undefined ? null : ipFlag("--addr", options.addr);
+  const assigned = options.addr === undefined ? null : ipFlag("--addr", options.addr);
+  const ip = options.outboundOnly === true ? NO_ADDRESS : assigned;
   const pool = poolOf(options);
   if (options.newRegion === true) await addRegion(host, region);
   const { current } = await authoritiesOf(host, region);
@@ -168,9 +193,10 @@ async function spread(host: SigningHost): Promise<string[]> {
 }
 
 /** Grants refer to a restricted host by its name or pool, so its token must have one of them. */
-function poolOf({ role, name, pool }: TokenOptions): string | undefined {
-  if (role !== "restricted" && pool !== undefined)
-    throw usageError("--pool needs --role restricted");
+function poolOf({ role, name, pool, app, outboundOnly }: TokenOptions): string | undefined {
+  for (const [flag, value] of Object.entries({ pool, app, "outbound-only": outboundOnly }))
+    if (role !== "restricted" && value !== undefined)
+      throw usageError(`--${flag} needs --role restricted`);
   if (role === "restricted" && (name ?? pool) === undefined) {
     throw usageError("a restricted host cannot choose its name; add --name, --pool or both");
   }

@@ -5,6 +5,8 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { readStateFile } from "#base/state-file.ts";
+import { proxyOf } from "#base/net/outbound-socket.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
 import { ipOfHost } from "../../../proxy/control/enrollment/certified-record.ts";
@@ -49,6 +51,8 @@ interface Attempt {
   /** The signers' addresses from the flags and the token. */
   readonly signers: readonly string[];
   readonly chosenIp: string | undefined;
+  /** The `uplink.proxy` of a host that has joined before. */
+  readonly proxy?: string | undefined;
   readonly waiting: Parameters<typeof boot.retry>[1];
   readonly options: JoinOptions;
 }
@@ -56,6 +60,8 @@ interface Attempt {
 /** It can be run again with the same token, after a failure and at every boot. */
 export async function join(text: string, options: JoinOptions): Promise<void> {
   const token = readToken(text);
+  if (token.isOutboundOnly && options.addr !== undefined)
+    throw new PatinaError("USAGE", "an outbound-only host has no address; omit --addr");
   const { port } = splitHostPort(token.signer);
   const named = boot.addressFlags("--signer", options.signer ?? [], port);
   const attempt: Attempt = {
@@ -70,6 +76,11 @@ export async function join(text: string, options: JoinOptions): Promise<void> {
   if (!existsSync(configFile)) return await joinFirst(await withLocalIp(attempt));
   const { config } = loadConfig({ file: configFile, mode: "agent" });
   if (config.renewal === undefined) files.rejectExisting([configFile]);
+  if ((token.isOutboundOnly ?? false) !== (config.uplink?.outbound_only ?? false)) {
+    const text = `the token is ${token.isOutboundOnly ? "" : "not "}for an outbound-only host, unlike ${configFile}`;
+    const fix = `stop this host, run patina hosts remove ${config.replica.node} on a signer, move that file and ${attempt.paths.dataDirectory} away, and run the command again`;
+    throw new PatinaError("USAGE", `${text}; to convert the host, ${fix}`);
+  }
   const isConfigured = attempt.chosenIp === boot.ipsOf(config).local;
   await rejoin(isConfigured ? attempt : await withLocalIp(attempt), config);
 }
@@ -91,7 +102,7 @@ async function joinFirst(attempt: Attempt): Promise<void> {
     files.rejectExisting([joinPath(paths.dataDirectory, TLS_DIRECTORY.cluster)]);
   mkdirSync(dirname(paths.configFile), { recursive: true });
   accessSync(dirname(paths.configFile), constants.W_OK);
-  const { keys, grant, ips } = await requestJoin(attempt, name, (ip) =>
+  const { keys, grant, ips, proxy } = await requestJoin(attempt, name, (ip) =>
     addressesOf(ip, options.set),
   );
   // The operator's addresses may be DNS names that outlast the signers themselves.
@@ -103,6 +114,7 @@ async function joinFirst(attempt: Attempt): Promise<void> {
     addresses,
     set: options.set,
     isChart: options.isChart,
+    proxy,
   });
   if ("client" in grant)
     await boot.saveLocalIp(joinPath(paths.dataDirectory, TLS_DIRECTORY.cluster), ips);
@@ -114,7 +126,7 @@ async function joinFirst(attempt: Attempt): Promise<void> {
   const kind = role === "restricted" ? "restricted host" : role;
   const inPool = pool === undefined ? "" : ` and the pool ${pool}`;
   print([
-    `Joined as the ${kind} ${grant.host.name} at ${ips.certified}, in the region ${region}${inPool}.`,
+    `Joined as the ${kind} ${grant.host.name} ${placeOf(ips.certified)}, in the region ${region}${inPool}.`,
     `  config  ${files.displayPath(paths.configFile)}`,
     ...notes,
     "",
@@ -167,13 +179,15 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
     const certified = host === null ? before.certified : ipOfHost(host);
     const local = isMoved ? (localAddress ?? (await boot.sourceIpFor(signer))) : before.local;
     await boot.readdressConfig(paths.configFile, before, { local, certified });
-    if (config.uplink !== undefined) {
+    if (config.uplink !== undefined && !config.uplink.outbound_only) {
       const ips = { local: localAddress ?? (await boot.sourceIpFor(signer)), certified };
       await boot.saveLocalIp(dirname(cert_file), ips);
     }
     await announceArrival(paths.configFile, { arrival });
     const change = certified === before.certified ? "" : `, which replaces ${before.certified}`;
-    print(`This host has already joined as ${config.replica.node}, at ${certified}${change}.`);
+    print(
+      `This host has already joined as ${config.replica.node}, ${placeOf(certified)}${change}.`,
+    );
   } catch (error) {
     if (statusesOf(error).includes(protocol.STATUS_REPLACED))
       return await joinAgain(attempt, config);
@@ -196,7 +210,8 @@ async function joinAgain(attempt: Attempt, config: PatinaConfig): Promise<void> 
     throw new PatinaError("SIGNER_REFUSED", `another host has taken the name ${node}; ${fix}`);
   }
   const before = boot.ipsOf(config);
-  const { keys, grant, ips } = await requestJoin(attempt, node, (ip) => ({
+  const again = { ...attempt, proxy: config.uplink?.proxy };
+  const { keys, grant, ips } = await requestJoin(again, node, (ip) => ({
     ...addressesOf(ip),
     ...(config.uplink === undefined && { "gossip.addr": config.gossip.addr }),
     ...(config.global && { "global.gossip.addr": config.global.gossip.addr }),
@@ -214,18 +229,19 @@ async function joinAgain(attempt: Attempt, config: PatinaConfig): Promise<void> 
   if (config.uplink !== undefined) await boot.saveLocalIp(dirname(config.uplink.cert_file), ips);
   rmSync(pendingFileOf(paths));
   await announceArrival(paths.configFile, grant);
-  print(`Joined again as ${node} at ${ips.certified}, with new keys.`);
+  print(`Joined again as ${node} ${placeOf(ips.certified)}, with new keys.`);
 }
 
 async function requestJoin(
-  { token, paths, signers, chosenIp, waiting }: Attempt,
+  { token, paths, signers, chosenIp, waiting, proxy }: Attempt,
   name: string,
   addressesAt: (ip: string) => ReturnType<typeof addressesOf>,
 ) {
   const pending = await readStateFile(pendingFileOf(paths), pendingJoin, { onDamage: "ignore" });
   const keys = pending?.tokenId === token.id ? pending.keys : await files.generateHostKeys();
+  const route = token.isOutboundOnly ? { outbound_only: true, proxy } : undefined;
   const joinAt = async (address: string, signal: AbortSignal) => {
-    const connection = { address, localAddress: chosenIp, signal };
+    const connection = { address, localAddress: chosenIp, route, signal };
     const { authority, localAddress } = await fetchAuthority(connection, token.pin);
     // The keys are stored before they are used, because only the same keys can use the token again.
     await writePrivately(pendingFileOf(paths), JSON.stringify({ tokenId: token.id, keys }));
@@ -233,6 +249,7 @@ async function requestJoin(
       token: { id: token.id, secret: token.secret, terms: token.terms },
       name,
       canBeRestricted: true,
+      canBeOutboundOnly: true,
       ...files.keyRequestsOf(keys, addressesAt(localAddress)),
     };
     const message = { path: "/v1/join", body, response: protocol.joinResponse };
@@ -240,9 +257,14 @@ async function requestJoin(
     const certified = ipOfHost(grant.host);
     // Behind NAT, the host cannot listen on the address that the signer has certified.
     const local = boot.isOwnAddress(certified) ? certified : localAddress;
-    return { keys, grant, ips: { local, certified } };
+    const used = route && proxyOf(splitHostPort(address), proxy)?.href;
+    return { keys, grant, ips: { local, certified }, proxy: used };
   };
-  return await boot.retry(() => trySigners(signers, joinAt, { isFinal }), waiting);
+  return await boot.retry(() => trySigners(signers, joinAt, { isFinal, route }), waiting);
+}
+
+function placeOf(ip: string): string {
+  return isOutboundOnly({ ip }) ? "in outbound-only mode" : `at ${ip}`;
 }
 
 /** Another signer may accept a request that one has postponed, does not know or cannot handle. */
@@ -257,17 +279,19 @@ function isFinal(error: unknown): boolean {
  */
 function waitingFor(token: JoinToken, { wait }: JoinOptions): Attempt["waiting"] {
   if (wait === undefined && termsOf(token)?.expireAfterMs === undefined)
-    return { waitMs: REFUSED_WAIT_MS, isTemporary: isRefused };
+    return { waitMs: REFUSED_WAIT_MS, isTemporary: (error) => isRefused(error, token) };
   const waitMs = wait === undefined ? boot.BOOT_WAIT_MS : boot.durationFlag("--wait", wait, 0);
   const isTemporary = (error: unknown): boolean =>
     isPending(error) || (isUnreachable(error) && statusesOf(error).every((one) => one >= 500));
   return { waitMs, isTemporary };
 }
 
-function isRefused(error: unknown): boolean {
+function isRefused(error: unknown, token: JoinToken): boolean {
   const { errors = [] } = isUnreachable(error) ? (error as PatinaError).details : {};
   const codes = (errors as Error[]).map(({ cause }) => (cause as NodeJS.ErrnoException)?.code);
-  return codes.includes("ECONNREFUSED") && statusesOf(error).length === 0;
+  // A signer resets the connections that exceed its limit for one address, which such hosts share.
+  const isLimited = token.isOutboundOnly === true && codes.includes("ECONNRESET");
+  return (codes.includes("ECONNREFUSED") || isLimited) && statusesOf(error).length === 0;
 }
 
 function isPending(error: unknown): boolean {

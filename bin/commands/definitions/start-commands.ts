@@ -98,6 +98,12 @@ function addTokenCommands(patina: Command): void {
     .addOption(
       roleOption("role of the new host", ["edge", "worker", "restricted"]).default("worker"),
     )
+    .addOption(
+      new Option("--outbound-only", "admit a restricted host that needs no inbound port")
+        .implies({ role: "restricted" })
+        .conflicts("addr"),
+    )
+    .option("--app <app...>", "add these apps to the grant of --name, or else of --pool")
     .option("--pool <pool>", "pool of the new restricted host, whose grant it gets")
     .option("--region <region>", "region of the new host (default: this host's region)")
     .option("--new-region", "with a cluster per region, create the region's CA")

@@ -8,6 +8,7 @@ import type { Logger } from "#base/logger.ts";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
 import { displacementText, type Displacements } from "#base/rows/displacements.ts";
 import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import type { ClusterView } from "../uplink/member/cluster-view.ts";
 import type { AddressStore, PlacedService } from "./address-store.ts";
 import type { Arrival } from "./arrival.ts";
@@ -68,7 +69,8 @@ export class AddressOwners {
       const isUsed = (await store.servicesOf([name])).some((one) => one.ip === formerIp);
       if (isUsed) results.push(await this.#displace(name, formerIp, name, true));
     }
-    if (!isLoopbackHost(ip)) results.push(await this.#displaceAt({ name, ip, gossipPort }));
+    if (!isLoopbackHost(ip) && !isOutboundOnly(arrival))
+      results.push(await this.#displaceAt({ name, ip, gossipPort }));
     if (results.includes(true)) await contact.awaitEdges();
   }
 

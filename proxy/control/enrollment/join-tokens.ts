@@ -16,6 +16,7 @@ import {
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import { hostPort, name } from "../../../replica/config-fields.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
 import { isRestricted, role, tokenId } from "./protocol.ts";
@@ -29,6 +30,8 @@ export interface JoinToken {
   readonly secret: string;
   /** The terms of a reusable token in JSON. Tokens of 0.3 and earlier have none. */
   readonly terms?: string | undefined;
+  /** Makes `patina join` use the forward proxy. The signer relies only on the terms. */
+  readonly isOutboundOnly?: boolean;
 }
 
 const tokenRecord = z.object({
@@ -74,7 +77,14 @@ export class TokenStore {
     const text = terms.isReusable ? JSON.stringify(terms) : undefined;
     const secret = text ? secretOf(authority, id, text) : randomBytes(24).toString("hex");
     await this.remember({ id, secretHash: hashOf(secret).toString("hex"), ...terms });
-    return encodeToken({ signer: terms.signer, pin: authority.pin, id, secret, terms: text });
+    return encodeToken({
+      signer: terms.signer,
+      pin: authority.pin,
+      id,
+      secret,
+      terms: text,
+      isOutboundOnly: isOutboundOnly(terms),
+    });
   }
 
   /** Returns the record of a token whose secret is correct, even if it has expired or was revoked. */
@@ -84,7 +94,8 @@ export class TokenStore {
   ): Promise<TokenRecord | null> {
     const { id, terms: text } = token;
     const hash = hashOf(token.secret);
-    if (text === undefined) {
+    // A host of 0.5 sends the empty line that precedes `OUTBOUND_ONLY`.
+    if (text === undefined || text === "") {
       const record = await this.find(id);
       const expected = record === null ? Buffer.alloc(32) : Buffer.from(record.secretHash, "hex");
       return timingSafeEqual(hash, expected) ? record : null;
@@ -135,8 +146,9 @@ export class TokenStore {
 }
 
 /** Formats a token as one word that needs no quoting in a shell. */
-export function encodeToken({ pin, id, secret, signer, terms }: JoinToken): string {
-  const text = terms === undefined ? signer : `${signer}\n${terms}`;
+export function encodeToken(token: JoinToken): string {
+  const { pin, id, secret, signer, terms = "" } = token;
+  const text = [signer, terms, token.isOutboundOnly ? OUTBOUND_ONLY : ""].join("\n").trimEnd();
   const body = Buffer.concat([Buffer.from(pin + id + secret, "hex"), Buffer.from(text)]);
   return PREFIX + Buffer.concat([body, checksumOf(body)]).toString("base64url");
 }
@@ -147,10 +159,17 @@ export function decodeToken(text: string): JoinToken | null {
   const bytes = Buffer.from(text.slice(PREFIX.length), "base64url");
   const body = bytes.subarray(0, -CHECKSUM_BYTES);
   if (!checksumOf(body).equals(bytes.subarray(-CHECKSUM_BYTES))) return null;
-  const [signer = "", terms] = body.toString("utf8", 50).split("\n");
+  const [signer = "", terms, mode] = body.toString("utf8", 50).split("\n");
   if (!hostPort.safeParse(signer).success) return null;
   const hex = (start: number, end: number): string => body.toString("hex", start, end);
-  return { pin: hex(0, 20), id: hex(20, 26), secret: hex(26, 50), signer, terms };
+  return {
+    pin: hex(0, 20),
+    id: hex(20, 26),
+    secret: hex(26, 50),
+    signer,
+    terms: terms || undefined,
+    ...(mode === OUTBOUND_ONLY && { isOutboundOnly: true }),
+  };
 }
 
 /** Returns the unverified terms in a token, or null if it has none. */
@@ -174,4 +193,5 @@ function checksumOf(body: Uint8Array): Buffer {
 }
 
 const PREFIX = "patina1_";
+const OUTBOUND_ONLY = "outbound";
 const CHECKSUM_BYTES = 3;

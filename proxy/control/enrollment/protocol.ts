@@ -119,6 +119,8 @@ export const joinRequest = z.object({
   global: keyRequest,
   /** Unset if the host runs 0.2 or earlier. */
   canBeRestricted: z.boolean().optional(),
+  /** Unset if the host runs 0.5 or earlier. */
+  canBeOutboundOnly: z.boolean().optional(),
 });
 export type JoinRequest = z.infer<typeof joinRequest>;
 

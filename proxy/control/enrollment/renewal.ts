@@ -193,11 +193,12 @@ async function requestRenewal<Response>(
   const hasIdentity = config.uplink !== undefined || ownRecordOf(own) !== null;
   const body: RenewRequest = { boot, servers: hasIdentity ? undefined : await serversOf(config) };
   const message = { path: "/v1/renew", body, response: schema };
+  const route = config.uplink;
   const renewAt = async (address: string, attempt: AbortSignal) => {
-    const connection = { address, authority, client, localAddress, signal: attempt };
+    const connection = { address, authority, client, localAddress, route, signal: attempt };
     return { signer: address, response: await callSigner(connection, message) };
   };
-  return await trySigners([...signers, ...known], renewAt, { isFinal: isRemoval, signal });
+  return await trySigners([...signers, ...known], renewAt, { isFinal: isRemoval, route, signal });
 }
 
 /** Returns what a signer needs to rebuild the record of a host whose certificates have no identity. */

@@ -23,7 +23,7 @@ export const ENROLLMENT_SERVICE: ControlService<Enrollment> = {
       enforcer,
       quicAddonPath,
       log,
-      restrictedObstacle: grants && ((name) => grants.obstacleTo(name)),
+      restrictedObstacle: grants && ((host) => grants.obstacleTo(host)),
       announce: async (arrival) => (await find(ADDRESSES_SERVICE)?.admit(arrival)) === true,
       reportSigner: signerReporter(context),
     });

@@ -4,21 +4,27 @@ import { lookup } from "node:dns/promises";
 import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
-import { isIP } from "node:net";
+import { isIP, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, type DetailedPeerCertificate } from "node:tls";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { connectOutbound, proxyOf } from "#base/net/outbound-socket.ts";
 import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import type { UplinkConfig } from "../../config/uplink-section.ts";
 import { signerNameOf } from "../../tls/host-verifier.ts";
 import { describeVersionMismatch } from "./ip-versions.ts";
 import { readBody } from "./message-body.ts";
 import { HOST_LIST_BYTES_MAX } from "./protocol.ts";
 import { parseJson } from "./record-files.ts";
 
+/** Decides whether connections use a forward proxy, which only those of an outbound-only host do. */
+type Route = Pick<UplinkConfig, "outbound_only" | "proxy"> | undefined;
+
 interface SignerConnection {
+  readonly route?: Route;
   readonly address: string;
   /** The CA that must have issued the signer's certificate. */
   readonly authority: X509Certificate;
@@ -34,10 +40,19 @@ interface SignerConnection {
  * address of the connection. The signer is not verified yet, so nothing is sent to it.
  */
 export async function fetchAuthority(
-  { address, localAddress, signal }: Pick<SignerConnection, "address" | "localAddress" | "signal">,
+  connection: Omit<SignerConnection, "authority">,
   pin: string,
 ): Promise<{ authority: X509Certificate; localAddress: string }> {
-  const options = { ...splitHostPort(address), localAddress, servername: signerNameOf(pin) };
+  const { address, localAddress, signal } = connection;
+  const tunnel = await openTunnel(connection).catch((error: unknown) => {
+    throw unreachable(address, error);
+  });
+  const options = {
+    ...tunnel,
+    ...splitHostPort(address),
+    localAddress,
+    servername: signerNameOf(pin),
+  };
   const socket = connect({ ...options, minVersion: "TLSv1.3", rejectUnauthorized: false });
   try {
     await once(socket, "secureConnect", { signal: withTimeout(signal) });
@@ -83,6 +98,7 @@ export async function trySigners<T>(
   addresses: readonly string[],
   attempt: (address: string, signal: AbortSignal) => Promise<T>,
   options: {
+    readonly route?: Route;
     readonly isFinal?: (error: unknown) => boolean;
     readonly signal?: AbortSignal | undefined;
   },
@@ -106,7 +122,7 @@ export async function trySigners<T>(
     done.abort();
   };
   const tryName = async (name: string): Promise<void> => {
-    const resolved = await resolveSigner(name).catch((error: unknown) => {
+    const resolved = await resolveSigner(name, options.route).catch((error: unknown) => {
       errors.push(unreachable(name, error));
       return [];
     });
@@ -157,9 +173,25 @@ async function stagger(
   await Promise.all(running);
 }
 
-async function resolveSigner(address: string): Promise<string[]> {
+function isProxied(address: string, route: Route): boolean {
+  return route?.outbound_only === true && proxyOf(splitHostPort(address), route.proxy) !== null;
+}
+
+/** Returns the TLS option for a connection through the forward proxy, or none for a direct one. */
+async function openTunnel({
+  address,
+  route,
+  signal,
+}: Omit<SignerConnection, "authority">): Promise<{ socket?: Socket }> {
+  if (!isProxied(address, route)) return {};
+  const options = { signal: withTimeout(signal), proxy: route?.proxy };
+  return { socket: await connectOutbound(splitHostPort(address), options) };
+}
+
+/** Leaves a name to the forward proxy, because a host behind one may be unable to resolve it. */
+async function resolveSigner(address: string, route: Route): Promise<string[]> {
   const { host, port } = splitHostPort(address);
-  if (isIP(host) !== 0) return [address];
+  if (isIP(host) !== 0 || isProxied(address, route)) return [address];
   return (await lookup(host, { all: true })).map((found) => joinHostPort(found.address, port));
 }
 
@@ -168,12 +200,13 @@ function withTimeout(signal: AbortSignal | undefined): AbortSignal {
 }
 
 async function post(
-  { address, authority, client, localAddress, signal }: SignerConnection,
+  { address, authority, client, localAddress, signal, route }: SignerConnection,
   { path, body }: { readonly path: string; readonly body: object },
 ): Promise<{ status: number; text: string }> {
   const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
   const outgoing = request({
     ...splitHostPort(address),
+    ...(await openTunnel({ address, route, signal })),
     path,
     method: "POST",
     headers: { "content-type": "application/json" },

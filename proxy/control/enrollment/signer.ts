@@ -8,6 +8,7 @@
 import { createHmac, type KeyObject, type X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import { keyOfSigningRequest } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import { SIGNERS_MAX, type SignerConfig } from "../../config/enrollment-sections.ts";
@@ -52,8 +53,10 @@ export interface SignerOptions extends IssuerOptions {
   readonly census?: ((directory: CaDirectory) => CensusOptions) | undefined;
   /** Returns the removals and revocations that the signing host has received from its peers. */
   readonly received?: (() => readonly RemovalStatement[]) | undefined;
-  /** Returns why the signing host's cluster cannot accept a new restricted host of this name, or null. */
-  readonly restrictedObstacle?: ((name: string) => Promise<string | null>) | undefined;
+  /** Returns why the signing host's cluster cannot accept a new restricted host, or null. */
+  readonly restrictedObstacle?:
+    | ((host: { name: string; ip: string }) => Promise<string | null>)
+    | undefined;
   /** Notifies the signing host's cluster of a host's new address. Must not reject. */
   readonly announce?: ((arrival: Arrival) => Promise<boolean>) | undefined;
 }
@@ -110,6 +113,8 @@ export class Signer {
         "the token is for a restricted host, which needs Patina 0.3 or later",
       );
     }
+    if (isOutboundOnly(token) && request.canBeOutboundOnly !== true)
+      return new Rejection(400, "an outbound-only host needs Patina 0.6 or later");
     const { role, region, pool, id: tokenId, expireAfterMs } = token;
     const address = token.ip === null ? { ip: sourceIp } : { ip: token.ip, isAssigned: true };
     const name = nameOf(token, request, (await this.directory.root()).current.keyPem);
@@ -296,7 +301,9 @@ export class Signer {
       const text = `no member has joined in the region ${host.region}; join an edge there first`;
       return new Rejection(STATUS_RETRY, text);
     }
-    const text = (await this.isOwnCluster(host)) && (await restrictedObstacle?.(host.name));
+    const text =
+      (await this.isOwnCluster(host)) &&
+      (await restrictedObstacle?.({ name: host.name, ip: ipOfHost(host) }));
     return text ? new Rejection(STATUS_RETRY, text) : null;
   }
 
@@ -373,7 +380,7 @@ export class Signer {
     this.census?.expectStart(host.name);
     const record = await this.#serially(async () => {
       const list = await this.hosts.list();
-      const isLatest = addressedAtMsOf(host) >= latestAt(ip, list);
+      const isLatest = isOutboundOnly({ ip }) || addressedAtMsOf(host) >= latestAt(ip, list);
       if (ip === formerIp && isLatest) return host;
       const moved = this.#addressed(host, ip, list);
       await this.hosts.add(moved);
@@ -404,6 +411,7 @@ export class Signer {
     const { announce } = this.#options;
     const gossipPort = isRestricted(host) ? null : splitHostPort(host.cluster.address).port;
     const arrival = { name: host.name, id: host.id, ip: ipOfHost(host), gossipPort, ...details };
+    if (isOutboundOnly(arrival) && details.isSuccessor !== true) return {};
     if (announce === undefined || !(await this.isOwnCluster(host))) return { arrival };
     return (await announce(arrival)) ? {} : { arrival };
   }

@@ -1,5 +1,5 @@
 /**
- * Finds the live edges that do not enforce grants. Every member that does responds to a direct message,
+ * Finds the live members that lack a feature, such as grants. A member that has it responds to a direct message,
  * and earlier releases ignore it. The result is not stored, because an edge can be rolled back.
  */
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
@@ -7,6 +7,9 @@ import { resendQuery } from "../edge-queries.ts";
 
 interface EdgePollOptions {
   readonly direct: DirectMessages;
+  readonly topic: "grants" | "outbound-only";
+  /** Whether this member has the feature. */
+  readonly isSupported: boolean;
   readonly listEdges: () => Promise<readonly { readonly id: string; readonly actorId: ActorId }[]>;
 }
 
@@ -17,9 +20,9 @@ export class EdgePoll {
   readonly stop: () => void;
 
   constructor(options: EdgePollOptions) {
-    const { direct } = (this.#options = options);
-    this.stop = direct.listen(TOPIC, (sender, [kind]) => {
-      if (kind === QUERY) direct.send(sender, TOPIC, Uint8Array.of(RESPONSE));
+    const { direct, topic, isSupported } = (this.#options = options);
+    this.stop = direct.listen(topic, (sender, [kind]) => {
+      if (kind === QUERY && isSupported) direct.send(sender, topic, Uint8Array.of(RESPONSE));
       else if (kind === RESPONSE && this.#polling !== null) this.#confirmed.add(sender);
     });
   }
@@ -33,14 +36,14 @@ export class EdgePoll {
   }
 
   async #poll(): Promise<string[]> {
-    const { direct, listEdges } = this.#options;
+    const { direct, topic, listEdges } = this.#options;
     let pending = await listEdges();
     const isUnconfirmed = (edge: { actorId: ActorId }) => !this.#confirmed.has(edge.actorId);
     const send = (): boolean => {
       // Nothing can be sent to this host itself or to an edge that is down.
       pending = pending
         .filter(isUnconfirmed)
-        .filter(({ actorId }) => direct.send(actorId, TOPIC, Uint8Array.of(QUERY)));
+        .filter(({ actorId }) => direct.send(actorId, topic, Uint8Array.of(QUERY)));
       return pending.length > 0;
     };
     await resendQuery({ pausesMs: PAUSES_MS, send });
@@ -54,7 +57,6 @@ export function edgeNames(edges: readonly string[]): string {
   return edges.slice(0, NAMES_MAX).join(", ") + more;
 }
 
-const TOPIC = "grants";
 const [QUERY, RESPONSE] = [0, 1];
 /** A query can be lost, and the first may have to open a connection to another continent. */
 const PAUSES_MS = [20, 80, 200, 400, 800, 1_500];

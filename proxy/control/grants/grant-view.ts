@@ -147,5 +147,5 @@ export class GrantView {
 
 const PING_MS = 1_500;
 const CHANGED = new RegExp(`${GRANT_PREFIX}(?:host|pool)/`);
-const MEMBERS =
+export const MEMBERS =
   "SELECT id, address, lower(actor_id) FROM patina_nodes WHERE kind IN ('edge', 'worker') ORDER BY id";

@@ -2,7 +2,8 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { identityColumn } from "#base/rows/grants.ts";
+import { identityColumn, NO_ADDRESS } from "#base/rows/grants.ts";
+import { MEMBERS } from "./grant-view.ts";
 import { Grants } from "./grants.ts";
 
 const HOST = { name: "r", region: "ams", pool: null, ip: "192.0.2.7" };
@@ -34,17 +35,28 @@ test("a member admits a known restricted host despite an old edge, and reports t
   expect(warnings).toEqual([expect.stringContaining("edge-2"), null]);
 });
 
+test("an outbound-only host cannot join until a member that already enforces grants also supports it", async () => {
+  const { grants, edge } = memberWith({ isKnown: false });
+  const host = { ...HOST, ip: NO_ADDRESS };
+  Object.assign(edge, { isUpgraded: true, lacks: "outbound-only" });
+  expect(await grants.admit(host)).toMatch(/do not support outbound-only.*: edge-2; upgrade/);
+  expect(await grants.obstacleTo(HOST)).toBeNull();
+  edge.lacks = "";
+  expect(await grants.obstacleTo(host)).toBeNull();
+});
+
 function memberWith({ isKnown }: { readonly isKnown: boolean }) {
-  const edge = { isUpgraded: false, isRunning: false };
-  let receive = (_sender: string, _payload: Uint8Array): void => undefined;
+  const edge = { isUpgraded: false, isRunning: false, lacks: "" };
+  type Handler = (sender: string, payload: Uint8Array) => void;
+  const handlers = new Map<string, Handler>();
   const direct = {
     members: () => ["e"],
-    listen: (_: string, handler: typeof receive) => {
-      receive = handler;
+    listen: (topic: string, handler: Handler) => {
+      handlers.set(topic, handler);
       return () => undefined;
     },
-    send: () => {
-      if (edge.isUpgraded) receive("e", Uint8Array.of(1));
+    send: (_: string, topic: string) => {
+      if (edge.isUpgraded && topic !== edge.lacks) handlers.get(topic)?.("e", Uint8Array.of(1));
       return true;
     },
   };
@@ -52,8 +64,12 @@ function memberWith({ isKnown }: { readonly isKnown: boolean }) {
     getObject: () => Promise.resolve(null),
     listObjects: () => Promise.resolve([{ id: "edge-2", kind: "edge", actorId: "e" }]),
     watchTable: () => Promise.resolve(null),
-    select: (_: string, [id]: unknown[]) =>
-      Promise.resolve(isKnown && String(id).endsWith("identity/r") ? [[identityColumn(HOST)]] : []),
+    select: (sql: string, [id]: unknown[]) =>
+      sql === MEMBERS
+        ? Promise.resolve([["edge-2", "", "e"]])
+        : Promise.resolve(
+            isKnown && String(id).endsWith("identity/r") ? [[identityColumn(HOST)]] : [],
+          ),
   };
   const pings = { ping: () => Promise.resolve(edge.isRunning ? "192.0.2.2:8787" : null) };
   const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });

@@ -7,6 +7,7 @@ import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import {
   identityColumn,
+  isOutboundOnly,
   type CheckedMachine,
   type Grant,
   type GrantKey,
@@ -16,12 +17,14 @@ import type { Replica } from "../../../replica/replica.ts";
 import { readEdges } from "../objects/drain/machine-drains.ts";
 import { edgeNames, EdgePoll } from "./edge-poll.ts";
 import { readGrantRow, writeGrantRow, type GrantReplica } from "./grant-rows.ts";
-import { GrantView } from "./grant-view.ts";
+import { GrantView, MEMBERS } from "./grant-view.ts";
 
 interface GrantsOptions {
   readonly replica: GrantReplica & Pick<Replica, "direct" | "pings" | "versions">;
   readonly synced: Promise<void>;
   readonly log: Logger;
+  /** The name of this member, if it is an edge whose relay is off. */
+  readonly edgeWithoutRelay?: string | undefined;
 }
 
 export class Grants {
@@ -29,6 +32,8 @@ export class Grants {
   readonly edges: EdgePoll;
   /** Receives the current warning about edges that ignore grants, or null if there are none. */
   onWarning: (message: string | null) => void = () => undefined;
+  readonly #outboundPoll: EdgePoll;
+  readonly #edgeWithoutRelay: string | undefined;
   readonly #log: Logger;
   readonly #view: GrantView;
   readonly #listeners = new Set<() => void>();
@@ -40,12 +45,25 @@ export class Grants {
   #unconfirmed: readonly string[] = [];
   #warning: string | null = null;
 
-  constructor({ replica, synced, log }: GrantsOptions) {
+  constructor({ replica, synced, log, edgeWithoutRelay }: GrantsOptions) {
     this.replica = replica;
     this.#log = log;
     this.edges = new EdgePoll({
       direct: replica.direct,
+      topic: "grants",
+      isSupported: true,
       listEdges: () => readEdges(replica.store),
+    });
+    this.#edgeWithoutRelay = edgeWithoutRelay;
+    this.#outboundPoll = new EdgePoll({
+      direct: replica.direct,
+      topic: "outbound-only",
+      isSupported: edgeWithoutRelay === undefined,
+      listEdges: async () =>
+        (await replica.store.select(MEMBERS, [])).map(([id, , actorId]) => ({
+          id: String(id),
+          actorId: String(actorId),
+        })),
     });
     const onChange = (): void => {
       for (const listener of this.#listeners) listener();
@@ -64,7 +82,7 @@ export class Grants {
     const [stored, column] = [await readGrantRow(this.replica, key), identityColumn(identity)];
     const obstacle = await (stored === column
       ? this.#nameObstacle(key.name)
-      : this.obstacleTo(key.name));
+      : this.obstacleTo(identity));
     if (obstacle !== null) return obstacle;
     await this.#follow();
     void this.#view.probeMemberAt(identity.ip);
@@ -72,9 +90,10 @@ export class Grants {
     return null;
   }
 
-  /** Returns why the cluster cannot accept a new restricted host of this name, or null if it can. */
-  async obstacleTo(name: string): Promise<string | null> {
-    const obstacle = await this.#nameObstacle(name);
+  /** Returns why the cluster cannot accept a new restricted host, or null if it can. */
+  async obstacleTo(host: Pick<RestrictedIdentity, "name" | "ip">): Promise<string | null> {
+    const obstacle = await this.#nameObstacle(host.name);
+    if (isOutboundOnly(host)) return obstacle ?? (await this.#outboundObstacle());
     const edges = obstacle === null ? await this.edges.unconfirmed() : [];
     if (edges.length === 0) return obstacle;
     return (
@@ -110,7 +129,17 @@ export class Grants {
     this.#isStopped = true;
     this.#maintenance?.stop();
     this.edges.stop();
+    this.#outboundPoll.stop();
     this.#view.stop();
+  }
+
+  async #outboundObstacle(): Promise<string | null> {
+    const members = [this.#edgeWithoutRelay ?? [], await this.#outboundPoll.unconfirmed()].flat();
+    if (members.length === 0) return null;
+    return (
+      `these members do not support outbound-only hosts, or do not respond: ${edgeNames(members)};` +
+      ' upgrade them to 0.6 or later, set relay.mode to "listen" or "on" on every edge, and try again'
+    );
   }
 
   async #nameObstacle(name: string): Promise<string | null> {

@@ -8,9 +8,11 @@ export const GRANTS_SERVICE: ControlService<GrantsState> = {
   routes: GRANT_ROUTES,
   needsMembership: true,
   describe: () => import("./operations.ts"),
-  start({ config, cluster, replica, synced, log }) {
+  start({ config, cluster, mode, replica, synced, log }) {
     if (cluster === "global" || config.uplink !== undefined) return null;
-    const grants = new Grants({ replica, synced, log });
+    const lacksRelay = mode === "edge" && config.relay.mode === "off";
+    const edgeWithoutRelay = lacksRelay ? config.replica.node : undefined;
+    const grants = new Grants({ replica, synced, log, edgeWithoutRelay });
     return { grants, stop: () => grants.stop() };
   },
 };

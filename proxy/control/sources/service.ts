@@ -22,7 +22,9 @@ export const SOURCES_SERVICE: ControlService = {
     }
     const { startSources } = await import("./sources.ts");
     const { publisher, addresses } = objects;
-    const certifiedIp = find(UPLINK_SERVICE)?.identity?.ip;
+    const certifiedIp = config.uplink?.outbound_only
+      ? "127.0.0.1"
+      : find(UPLINK_SERVICE)?.identity?.ip;
     return {
       stop: await startSources({
         config,

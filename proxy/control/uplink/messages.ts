@@ -25,6 +25,8 @@ export type HostMessage =
       readonly nonce: string;
       readonly instance: string;
       readonly hasRelay?: true;
+      /** See `CopyDetector`. */
+      readonly isCopy?: true;
     }
   /** `machine` is null for a delete. */
   | {
@@ -52,14 +54,26 @@ export interface HostProblem {
 }
 
 export type MemberMessage =
-  | ({ readonly kind: "offer"; readonly nonce: string; readonly member: string } & Offer)
+  | ({
+      readonly kind: "offer";
+      readonly nonce: string;
+      readonly member: string;
+      readonly canListRelays?: true;
+    } & Offer)
   | { readonly kind: "welcome"; readonly canReach?: boolean; readonly canCompare?: boolean }
   /** `differences` is null if the member cannot read its database. */
   | { readonly kind: "compared"; readonly seq: number; readonly differences: AppDifferences | null }
   /** `isCutOff` is true if the cluster has other members, and none has responded since the `reach`. */
   | { readonly kind: "reached"; readonly isCutOff: boolean }
   /** Precedes the end of the connection. */
-  | { readonly kind: "rejected"; readonly reason: string; readonly redirect?: string | undefined }
+  | {
+      readonly kind: "rejected";
+      readonly reason: string;
+      readonly redirect?: string | undefined;
+      readonly isDuplicate?: true;
+    }
+  /** Whether any edge can connect to the host's relay at this address. */
+  | { readonly kind: "relayTested"; readonly address: string; readonly isReachable: boolean }
   | {
       readonly kind: "cluster";
       readonly members: readonly MemberAddress[];
@@ -101,7 +115,13 @@ export function readHostMessage(value: unknown): HostMessage | null {
   switch (kind) {
     case "hello":
       return isToken(nonce) && isToken(instance)
-        ? { kind, nonce, instance, ...(value["hasRelay"] === true && { hasRelay: true }) }
+        ? {
+            kind,
+            nonce,
+            instance,
+            ...(value["hasRelay"] === true && { hasRelay: true }),
+            ...(value["isCopy"] === true && { isCopy: true }),
+          }
         : null;
     case "machine":
       return Number.isSafeInteger(seq) && isId(id) ? { kind, seq: Number(seq), id, machine } : null;

@@ -2,12 +2,10 @@
  * Single requests to a member on its uplink port, each on a separate connection. They have their own TLS
  * application protocol, so a member of 0.3 rejects the handshake. See docs/internals/uplink.md.
  */
-import { readFile } from "node:fs/promises";
-import { connect } from "node:tls";
-import { splitHostPort } from "#base/net/host-port.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import type { MemberAddress } from "./core/member-choice.ts";
 import { FrameSocket } from "./frame-socket.ts";
+import { type ClientFiles, connectToMember } from "./member-connection.ts";
 import { verifyMember } from "./member-verifier.ts";
 
 export const QUERY_PROTOCOL = "patina-query/1";
@@ -29,8 +27,6 @@ export interface QueryResponse {
   readonly removals?: readonly string[];
 }
 
-export type ClientFiles = Readonly<Record<"ca_file" | "cert_file" | "key_file", string>>;
-
 interface QueryOptions {
   readonly files: ClientFiles;
   readonly responseMs: number;
@@ -45,11 +41,8 @@ export async function queryMember(
   query: Query,
   { files, responseMs, signal, isRemoved = () => false }: QueryOptions,
 ): Promise<QueryResponse & { readonly pin: string }> {
-  const { ca_file, cert_file, key_file } = files;
-  const [ca, cert, key] = await Promise.all([ca_file, cert_file, key_file].map((f) => readFile(f)));
-  signal?.throwIfAborted();
-  const tls = { ca, cert, key, minVersion: "TLSv1.3" as const, ALPNProtocols: [QUERY_PROTOCOL] };
-  const socket = connect({ ...splitHostPort(address), ...tls });
+  const limit = AbortSignal.any([AbortSignal.timeout(CONNECT_MS), ...(signal ? [signal] : [])]);
+  const socket = await connectToMember(address, QUERY_PROTOCOL, { files, signal: limit });
   const { promise, resolve, reject } = Promise.withResolvers<unknown>();
   const frames = new FrameSocket<Query>(socket, () => {
     const frame = frames.read();

@@ -13,6 +13,7 @@ export class ConnectionGate {
   readonly #limits: Readonly<Record<"open" | "perSecond", Limit>>;
   readonly #open = new Tally();
   #recent = new Tally();
+  readonly #credited = new Set<string>();
   #windowStartMs = -Infinity;
 
   constructor(limits = { open: OPEN_MAX, perSecond: PER_SECOND_MAX }) {
@@ -24,12 +25,22 @@ export class ConnectionGate {
     if (nowMs - this.#windowStartMs >= 1_000) {
       this.#windowStartMs = nowMs;
       this.#recent = new Tally();
+      this.#credited.clear();
     }
     const { open, perSecond } = this.#limits;
     if (this.#open.reaches(open, ip) || this.#recent.reaches(perSecond, ip)) return false;
     this.#open.add(ip, 1);
     this.#recent.add(ip, 1);
     return true;
+  }
+
+  /**
+   * Exempts an authenticated host's connection from the rate of its address, which many hosts may share. Each
+   * host gets one exemption per second, and the total rate still applies.
+   */
+  credit(ip: string, host: string): void {
+    if (!this.#credited.has(host)) this.#recent.exempt(ip);
+    this.#credited.add(host);
   }
 
   leave(ip: string): void {
@@ -43,6 +54,11 @@ class Tally {
 
   reaches(limit: Limit, ip: string): boolean {
     return this.#total >= limit.total || (this.#byIp.get(ip) ?? 0) >= limit.perIp;
+  }
+
+  exempt(ip: string): void {
+    const count = this.#byIp.get(ip) ?? 0;
+    if (count > 0) this.#byIp.set(ip, count - 1);
   }
 
   add(ip: string, change: number): void {

@@ -12,10 +12,10 @@ interface Place {
   readonly port: number;
 }
 
-/** Returns the proxy that `HTTPS_PROXY` and `NO_PROXY` select, or null for a direct connection. */
-export function proxyOf({ host, port }: Place): URL | null {
+/** Returns the proxy that `HTTPS_PROXY`, or else `fallback`, and `NO_PROXY` select, or null for none. */
+export function proxyOf({ host, port }: Place, fallback?: string): URL | null {
   const url = URL.parse(`https://${joinHostPort(host, port)}`);
-  return url && URL.parse(proxyFor(url, process.env) ?? "");
+  return url && URL.parse(proxyFor(url, { HTTPS_PROXY: fallback, ...process.env }) ?? "");
 }
 
 /**
@@ -24,10 +24,13 @@ export function proxyOf({ host, port }: Place): URL | null {
  */
 export async function connectOutbound(
   place: Place,
-  { signal }: { readonly signal: AbortSignal },
+  {
+    signal,
+    proxy: fallback,
+  }: { readonly signal: AbortSignal; readonly proxy?: string | undefined },
 ): Promise<Socket> {
   signal.throwIfAborted();
-  const proxy = proxyOf(place);
+  const proxy = proxyOf(place, fallback);
   if (proxy !== null) return await openTunnel(proxy, joinHostPort(place.host, place.port), signal);
   const socket = connect({ host: place.host, port: place.port, noDelay: true });
   try {

@@ -3,14 +3,12 @@
  * chosen one.
  */
 import { randomInt, randomUUID } from "node:crypto";
-import { readFileSync } from "node:fs";
-import { connect, type TLSSocket } from "node:tls";
+import type { TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
-import { splitHostPort } from "#base/net/host-port.ts";
 import { createPrng } from "#base/prng.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import { MachineLoop } from "../../../../watchdog/machine-loop.ts";
-import type { UplinkConfig } from "../../../config/uplink-section.ts";
+import { CopyDetector } from "../core/copy-detector.ts";
 import {
   type ChoiceInput,
   type ChoiceOutput,
@@ -18,6 +16,7 @@ import {
   MemberChoice,
 } from "../core/member-choice.ts";
 import { FrameSocket } from "../frame-socket.ts";
+import { type ClientFiles, connectToMember } from "../member-connection.ts";
 import { verifyMember } from "../member-verifier.ts";
 import { type HostMessage, type MemberMessage, UPLINK_PROTOCOL } from "../messages.ts";
 
@@ -46,11 +45,13 @@ export interface LinkFailure {
 interface MemberLinksOptions {
   /** Returns whether the next member should send all removals. */
   readonly wantsRemovals: () => boolean;
-  readonly files: Pick<UplinkConfig, "ca_file" | "cert_file" | "key_file">;
+  readonly files: ClientFiles;
   readonly isRemoved: (pin: string) => boolean;
   /** Called when a member has accepted the host, and with null when that connection has ended. */
   readonly onLink: (link: Link | null) => void;
   readonly onMessage: (message: MemberMessage) => void;
+  /** Called when an outbound-only host is rejected because another agent keeps its lease. */
+  readonly onCopy: () => void;
   readonly onFailure: (failure: LinkFailure) => void;
 }
 
@@ -58,6 +59,9 @@ export class MemberLinks {
   readonly #options: MemberLinksOptions;
   readonly #loop: MachineLoop<ChoiceInput, ChoiceOutput>;
   readonly #links = new Map<number, Link>();
+  /** The links that have no socket yet. */
+  readonly #dials = new Map<number, AbortController>();
+  readonly #copy = new CopyDetector();
   readonly #instance = randomUUID();
   #welcomed: Link | null = null;
   #isStopped = false;
@@ -82,6 +86,7 @@ export class MemberLinks {
   async stop({ leave }: { readonly leave: boolean }): Promise<void> {
     this.#isStopped = true;
     this.#loop.stop();
+    for (const dial of this.#dials.values()) dial.abort("unused");
     const link = this.#welcomed;
     if (link !== null) {
       if (leave) link.frames.send({ kind: "leave" });
@@ -98,7 +103,8 @@ export class MemberLinks {
   }
 
   #perform(output: ChoiceOutput): void {
-    if (output.kind === "dial") return this.#dial(output.link, output.address);
+    if (output.kind === "dial") return void this.#dial(output.link, output.address);
+    if (output.kind === "close") this.#dials.get(output.link)?.abort(output.reason);
     const link = this.#links.get(output.link);
     if (link === undefined) return;
     if (output.kind === "use") {
@@ -106,6 +112,7 @@ export class MemberLinks {
         kind: "hello",
         nonce: link.offer?.nonce ?? "",
         instance: this.#instance,
+        ...(this.#copy.isCopy && { isCopy: true }),
         ...(this.#options.wantsRemovals() && { hasRelay: true }),
       });
       return;
@@ -115,17 +122,22 @@ export class MemberLinks {
     this.#drop(output.link);
   }
 
-  #dial(id: number, address: string): void {
+  async #dial(id: number, address: string): Promise<void> {
     const fail = (reason: string, rejection?: { redirect?: string | undefined }): void => {
       this.#options.onFailure({ address, reason, isRejection: rejection !== undefined });
       this.#drop(id);
       this.#run({ kind: "closed", link: id, redirect: rejection?.redirect });
     };
+    const { files, onCopy } = this.#options;
+    const { signal } = this.#dials.getOrInsert(id, new AbortController());
     let socket: TLSSocket;
     try {
-      socket = this.#connect(address);
+      socket = await connectToMember(address, UPLINK_PROTOCOL, { files, signal });
     } catch (error) {
-      return void setImmediate(fail, errorText(error));
+      if (signal.reason !== "unused") fail(signal.aborted ? "no response" : errorText(error));
+      return;
+    } finally {
+      this.#dials.delete(id);
     }
     const frames = new FrameSocket<HostMessage>(socket, () => {
       for (let frame = frames.read(); frame !== null; frame = frames.read()) {
@@ -134,6 +146,9 @@ export class MemberLinks {
         if (!isObject(frame.value)) continue;
         if (message.kind === "rejected") fail(message.reason, message);
         else this.#receive(id, link, message);
+        if (message.kind !== "rejected" || !message.isDuplicate || !files.outbound_only) continue;
+        this.#copy.rejected(performance.now());
+        if (this.#copy.isCopy) onCopy();
       }
     });
     const link: Link = { address, socket, frames, offer: null, pin: "" };
@@ -142,24 +157,12 @@ export class MemberLinks {
     socket.on("close", () => this.#links.has(id) && fail("the connection was closed"));
   }
 
-  /** Reads the files for each connection, because renewal replaces them. */
-  #connect(address: string): TLSSocket {
-    const { files } = this.#options;
-    const socket = connect({
-      ...splitHostPort(address),
-      ca: readFileSync(files.ca_file),
-      cert: readFileSync(files.cert_file),
-      key: readFileSync(files.key_file),
-      minVersion: "TLSv1.3",
-      ALPNProtocols: [UPLINK_PROTOCOL],
-    });
-    return socket.setNoDelay(true);
-  }
-
   #receive(id: number, link: Link, message: MemberMessage): void {
     if (message.kind === "offer") {
       const member = verifyMember(link.socket, this.#options.isRemoved);
       if (!member.ok) return void link.socket.destroy(new Error(member.error.message));
+      if (this.#options.files.outbound_only && message.canListRelays !== true)
+        return void link.socket.destroy(new Error(TOO_OLD));
       link.offer = message;
       link.pin = member.value.pin;
       this.#run({ ...message, link: id });
@@ -169,6 +172,7 @@ export class MemberLinks {
     } else if (message.kind === "welcome") {
       link.canReach = message.canReach === true;
       link.canCompare = message.canCompare === true;
+      this.#copy.accepted();
       this.#welcomed = link;
       this.#options.onLink(link);
     } else if (link === this.#welcomed) this.#options.onMessage(message);
@@ -184,4 +188,5 @@ export class MemberLinks {
   }
 }
 
+const TOO_OLD = "the member does not support outbound-only hosts; upgrade it to 0.6 or later";
 const CLOSE_MS = 1_000;

@@ -29,6 +29,8 @@ export class UplinkStatus {
   readonly #options: UplinkStatusOptions;
   #link: Link | null = null;
   #failure: (LinkFailure & { readonly atMs: number }) | null = null;
+  /** The address of this host's relay, while no edge can connect to it. */
+  #unreachableAt: string | null = null;
   #failures = new Repeats();
   #listener: (problems: readonly Problem[]) => void = () => undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -58,6 +60,7 @@ export class UplinkStatus {
 
   setLink(link: Link | null): void {
     this.#link = link;
+    this.#unreachableAt = null;
     this.#report();
     if (link === null) return;
     this.isRemoved = false;
@@ -84,6 +87,14 @@ export class UplinkStatus {
     this.#options.log.warn?.("uplink-failed", text, { address });
   }
 
+  relayTested({ address, isReachable }: { address: string; isReachable: boolean }): void {
+    const { log, node } = this.#options;
+    if (!isReachable && this.#unreachableAt === null)
+      log.warn?.("relay-not-reached", unreachableText(node, address), { address });
+    this.#unreachableAt = isReachable ? null : address;
+    this.changed();
+  }
+
   /** Schedules a report, which combines the changes of a burst. */
   changed(): void {
     this.#timer ??= setTimeout(() => this.#report(), REPORT_MS).unref();
@@ -100,6 +111,7 @@ export class UplinkStatus {
       ...(this.outage === null
         ? []
         : [`Changes on ${node} do not reach the cluster: ${this.outage}`]),
+      ...(this.#unreachableAt === null ? [] : [unreachableText(node, this.#unreachableAt)]),
       ...sender.rejections
         .entries()
         .map(([id, problem]) => `The machine ${id} was rejected: ${problem}`),
@@ -111,6 +123,13 @@ export class UplinkStatus {
       ({ kind: "source", severity, subject: node, message }) as const;
     this.#listener([...critical.map(problemOf("critical")), ...warnings.map(problemOf("warning"))]);
   }
+}
+
+function unreachableText(node: string, address: string): string {
+  return (
+    `No edge can connect to the relay of ${node} at ${address}. Allow or forward that TCP port, or join` +
+    " this host again with a token from patina join-token create --outbound-only, which needs no inbound port"
+  );
 }
 
 export const THROTTLED =

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
-import type { RestrictedIdentity } from "#base/rows/grants.ts";
+import { isOutboundOnly, type RestrictedIdentity } from "#base/rows/grants.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { type DirectMessages, STANDALONE_ADDRESS } from "../../../../replica/types.ts";
 import { decodeMessages } from "../../../../routing/autostart/autostart-message.ts";
@@ -72,6 +72,7 @@ export class Uplink {
     const { replica, log, metrics, stateFolder } = context;
     this.#context = context;
     this.identity = claimedIdentityOf(certificatesIn(config.cert_file)[0]);
+    if (this.identity !== undefined) assertMode(this.identity, context.config);
     this.#removals = new RemovalStore(stateFolder, log);
     this.#removals.watch(context.config, () => this.#links.closeRemoved());
     this.#removalUpkeep = every(
@@ -93,6 +94,7 @@ export class Uplink {
       isRemoved: (pin) => this.#removals.wasRemoved(pin),
       onLink: (link) => this.#setLink(link),
       onMessage: (message) => this.#receive(message),
+      onCopy: () => this.#onRelays((this.#relays = [])),
       onFailure: (failure) => this.#isStopped || this.status.failed(failure),
     });
     this.directory = new MemberDirectory({
@@ -276,6 +278,7 @@ export class Uplink {
     else if (message.kind === "reached") this.#onReached(message.isCutOff);
     else if (message.kind === "compared") this.apps.receive(message);
     else if (message.kind === "removals") void this.directory.addRemovals(message.removals);
+    else if (message.kind === "relayTested") this.status.relayTested(message);
     else if (message.kind === "retry") this.#sender.retry();
     else if (message.kind === "autostart")
       this.#onAutostart?.(message.edge, Buffer.from(JSON.stringify([message.message])));
@@ -289,6 +292,19 @@ export class Uplink {
       this.onSigners((this.signers = signerList.safeParse(message.signers).data ?? []));
     }
   }
+}
+
+/** Rejects a config with which no edge could reach the host. */
+function assertMode(
+  identity: RestrictedIdentity,
+  { uplink, relay }: ControlContext["config"],
+): void {
+  const isCertified = isOutboundOnly(identity);
+  if (isCertified ? uplink?.outbound_only && relay.mode === "on" : !uplink?.outbound_only) return;
+  const text = isCertified
+    ? 'this host has joined as an outbound-only host, so it needs uplink.outbound_only = true and relay.mode = "on"'
+    : "uplink.outbound_only: the host must first join again, with a token from patina join-token create --outbound-only";
+  throw new PatinaError("CONFIG_INVALID", text);
 }
 
 /** Rejects the database of a former member, which contains the whole cluster's secrets and machines. */

@@ -6,6 +6,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { Repeats } from "#base/repeats.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import { clientAddress } from "../../../sockets/core/client-address.ts";
@@ -23,6 +24,7 @@ import { findDifferences } from "./app-differences.ts";
 import { actorOfHost, type ClusterView, RESTRICTED_KIND } from "./cluster-view.ts";
 import {
   type Connection,
+  hasPriority,
   HostSession,
   isAtCertifiedAddress,
   reject,
@@ -87,7 +89,7 @@ export class CarriedHost {
 
   /** Rejects the connection and returns true if another agent of this host is in service. */
   rejectIfDuplicate(connection: Connection, instance: string): boolean {
-    const hello = { instance, isCertified: isAtCertifiedAddress(connection) };
+    const hello = { instance, isCertified: hasPriority(connection) };
     const member = this.#keeper.rivalOf(hello, performance.now());
     if (member !== null) this.#rejectDuplicate(connection, member);
     return member !== null;
@@ -96,7 +98,7 @@ export class CarriedHost {
   /** Starts a session and returns it, or rejects the connection. */
   open(connection: Connection, instance: string, rttMs: number): HostSession | null {
     const { quotas, grants, drain, sendToEdge, isCutOff, log } = this.#parts;
-    const isCertified = isAtCertifiedAddress(connection);
+    const isCertified = hasPriority(connection);
     const admission = this.#keeper.open({ instance, isCertified, rttMs }, performance.now());
     if (admission.kind !== "accepted") {
       if (admission.kind === "tooSoon") reject(connection, "the host has switched within a second");
@@ -247,7 +249,9 @@ export class CarriedHost {
       `another agent with the name and key of ${this.#name} uses the member` +
       ` ${holder?.name ?? member}; stop the copy, or join it under its own name`;
     const mayBeOriginal =
-      isAtCertifiedAddress(connection) || view.book.holders.get(this.#name)?.isCertified !== true;
+      isOutboundOnly(connection.identity) ||
+      isAtCertifiedAddress(connection) ||
+      view.book.holders.get(this.#name)?.isCertified !== true;
     this.#warn(
       "uplink-duplicate",
       `rejected ${from}: ${text}${mayBeOriginal ? `; ${MAY_BE_COPY}` : ""}`,
@@ -259,7 +263,7 @@ export class CarriedHost {
       atMs,
       sinceMs: atMs - before.atMs < COPY_MS ? before.sinceMs : atMs,
     };
-    reject(connection, text, holder?.address);
+    reject(connection, text, { redirect: holder?.address, isDuplicate: true });
   }
 
   #report({ id, status, problem }: UpdateResult): void {

@@ -33,6 +33,8 @@ export interface CarrierOptions extends CarrierParts, ClientEvidence {
   readonly onNewHost?: (host: CertifiedHost) => void;
   /** Returns the edges that have not been removed, whether or not they are up. */
   readonly listEdges: () => readonly NamedEdge[];
+  /** See `RelayReach.test`. */
+  readonly testRelay: (address: string) => Promise<boolean | null>;
   readonly listRemovals?: () => readonly Removal[];
   readonly listSigners?: () => readonly string[];
 }
@@ -76,18 +78,28 @@ export class Carrier {
       const hello = readHostMessage(frame.value);
       if (hello?.kind !== "hello" || hello.nonce !== nonce)
         return this.#reject(connection, "the first message is not a valid hello");
-      void this.#open(connection, hello.instance, performance.now() - sentMs).then((session) => {
-        if (session === null) return;
-        keep();
-        onReadable = () => session.read();
-        this.#sendCluster(session);
-        if (hello.hasRelay) this.#removals.set(session, { unsent: [], queued: new WeakSet() });
-        this.#queueRemovals(session);
-        session.read();
-      });
+      const { instance, isCopy } = hello;
+      void this.#open({ ...connection, isCopy }, instance, performance.now() - sentMs).then(
+        (session) => {
+          if (session === null) return;
+          keep();
+          onReadable = () => session.read();
+          this.#sendCluster(session);
+          if (hello.hasRelay) this.#removals.set(session, { unsent: [], queued: new WeakSet() });
+          this.#queueRemovals(session);
+          session.read();
+        },
+      );
     };
     const isNear = host.value.region === self.region.toLowerCase();
-    frames.send({ kind: "offer", nonce, member: self.node, isNear, isImpaired: isImpaired() });
+    frames.send({
+      kind: "offer",
+      nonce,
+      member: self.node,
+      isNear,
+      isImpaired: isImpaired(),
+      canListRelays: true,
+    });
   }
 
   /** Waits for a host's next pong. See `Location` in `addresses/host-contact.ts` for the result. */
@@ -173,6 +185,8 @@ export class Carrier {
       if (host.session === null) continue;
       connected += 1;
       this.#sendRemovals(host.session);
+      host.session.relayTestTicks -= 1;
+      if (host.session.relayTestTicks === 0) void this.#testRelay(host.session);
       if (this.#cluster !== clusterBefore) this.#sendCluster(host.session);
       // The offset spreads the hosts over the period.
       if ((this.#ticks + connected) % VERIFY_TICKS !== 0) continue;
@@ -255,6 +269,20 @@ export class Carrier {
     });
   }
 
+  /** Notifies a host whether the edges can reach its relay. The test is repeated until one can. */
+  async #testRelay(session: HostSession): Promise<void> {
+    const { identity, mirror, frames } = session.options;
+    if (isOutboundOnly(identity)) return;
+    // The grant check has confirmed that the endpoint has the host's own IP address.
+    const [address] = mirror.machines
+      .values()
+      .flatMap(({ services }) => services.flatMap(({ via }) => via?.split("@")[1] ?? []));
+    if (address === undefined) return void (session.relayTestTicks = NO_RELAY_TICKS);
+    const isReachable = await this.#options.testRelay(address);
+    if (isReachable !== null) frames.send({ kind: "relayTested", address, isReachable });
+    if (isReachable !== true) session.relayTestTicks = RETEST_TICKS;
+  }
+
   /** Includes the edges that are down, because the host may reach an edge that this member cannot. */
   #relays(): EdgeRelay[] {
     const { listEdges, view } = this.#options;
@@ -315,6 +343,8 @@ export class Carrier {
 }
 
 const REMOVALS_PER_MESSAGE = 100;
+const NO_RELAY_TICKS = 5;
+const RETEST_TICKS = 20;
 const VERIFY_TICKS = 60;
 const LOCATE_STEP_MS = 50;
 const WATCHED_TABLES = ["machines", "services", "checks"];

@@ -6,7 +6,7 @@ import { randomUUID, type X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { PatinaError } from "#base/errors.ts";
 import { addressValue } from "#base/net/network-set.ts";
-import { restrictedMachineId } from "#base/rows/grants.ts";
+import { isOutboundOnly, restrictedMachineId } from "#base/rows/grants.ts";
 import type { HostedMachine } from "#base/rows/hosted-machine.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../routing/autostart/autostart-message.ts";
@@ -32,6 +32,8 @@ export interface Connection {
   readonly frames: FrameSocket<MemberMessage>;
   readonly certificate: X509Certificate | undefined;
   readonly identity: CertifiedHost;
+  /** From the host's hello. */
+  readonly isCopy?: boolean | undefined;
 }
 
 export interface SessionOptions extends Connection {
@@ -61,6 +63,8 @@ export class HostSession {
   problems: readonly HostProblem[] = [];
   /** Number of pings that the host has responded to. */
   pongs = 0;
+  /** Seconds until the edges test the host's relay, which may still be starting. */
+  relayTestTicks = 5;
   #ping: { readonly nonce: string; readonly sentMs: number } | null = null;
   readonly #draining = new Set<string>();
   /** The machines whose grant has to be checked again. */
@@ -232,13 +236,20 @@ export function isAtCertifiedAddress({ socket, identity }: Connection): boolean 
   return addressValue(clientAddress(socket.remoteAddress ?? "")) === addressValue(identity.ip);
 }
 
+/** Returns the `isCertified` of a connection's lease. An outbound-only host may be at any address. */
+export function hasPriority(connection: Connection): boolean {
+  return isOutboundOnly(connection.identity)
+    ? connection.isCopy !== true
+    : isAtCertifiedAddress(connection);
+}
+
 /** Closes a connection after sending the reason, which the host logs and shows in its status. */
 export function reject(
   { socket, frames }: Pick<Connection, "socket" | "frames">,
   reason: string,
-  redirect?: string,
+  duplicate?: { readonly redirect: string | undefined; readonly isDuplicate: true },
 ): void {
-  frames.send({ kind: "rejected", reason, redirect });
+  frames.send({ kind: "rejected", reason, ...duplicate });
   // Closing with unread data would send a reset, which can discard the reason.
   socket.removeAllListeners("readable").end();
   const timer = setTimeout(() => socket.destroy(), LINGER_MS).unref();

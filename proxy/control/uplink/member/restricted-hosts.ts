@@ -18,7 +18,7 @@ import type { ControlContext } from "../../service.ts";
 import type { NamedEdge } from "../messages.ts";
 import { QUERY_PROTOCOL } from "../queries.ts";
 import type { Carrier } from "./carrier.ts";
-import type { ClientEvidence } from "./client-verifier.ts";
+import { type ClientEvidence, verifyRestrictedClient } from "./client-verifier.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { EdgeContact } from "./edge-contact.ts";
 import { createCutOffCheck } from "./cut-off.ts";
@@ -26,6 +26,7 @@ import { PresenceDriver } from "./presence-driver.ts";
 import type { QueryServer } from "./query-server.ts";
 import { UplinkListener } from "./uplink-listener.ts";
 import { RelayEntrance } from "./relay-entrance.ts";
+import { RelayReach } from "./relay-reach.ts";
 
 interface Parts {
   readonly grants: Grants;
@@ -52,6 +53,7 @@ export class RestrictedHosts {
   readonly #context: ControlContext;
   readonly #parts: Parts;
   readonly #contact: EdgeContact;
+  readonly #reach: RelayReach;
   readonly #presence: PresenceDriver | null;
   readonly #removals: RemovalStore;
   readonly #evidence: ClientEvidence = {
@@ -83,6 +85,7 @@ export class RestrictedHosts {
       onHost: (host) => this.#hostChanged(host),
     });
     this.#contact = new EdgeContact(replica.direct);
+    this.#reach = new RelayReach(replica);
     const members = {
       isUp: (member: ActorId) => this.#isMemberUp(member),
       rttMs: (member: ActorId) => (member === replica.actorId ? 0 : replica.rttMs(member)),
@@ -112,6 +115,10 @@ export class RestrictedHosts {
       entrance: config.relay.mode === "off" ? undefined : new RelayEntrance(config),
       files: { ...tls, ca_file: tls.ca_file },
       log,
+      identify: (socket) => {
+        const client = verifyRestrictedClient(socket.getPeerX509Certificate(), this.#evidence);
+        return client.ok ? client.value.name : null;
+      },
       onConnection: (...connection) =>
         void (
           connection[0].alpnProtocol === QUERY_PROTOCOL ? this.#loadQueries() : this.#load()
@@ -161,6 +168,7 @@ export class RestrictedHosts {
     this.#listener?.close();
     this.#removals.close();
     this.#contact.stop();
+    this.#reach.stop();
     this.view.stop();
   }
 
@@ -211,6 +219,11 @@ export class RestrictedHosts {
         isImpaired: () =>
           this.#contact.isLost || performance.now() - this.#writeFailedMs < IMPAIRED_MS,
         listEdges: () => this.#listPolledEdges(),
+        testRelay: (address) =>
+          this.#reach.test(
+            address,
+            this.#listEdges().flatMap(([, id]) => (this.#isMemberUp(id) ? id : [])),
+          ),
         listRemovals: () => this.#removals.all,
         listSigners: () => this.listSigners(),
         onNewHost: ({ name, ip }) => void this.onArrival({ name, ip, gossipPort: null }),

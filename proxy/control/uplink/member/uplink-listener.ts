@@ -18,6 +18,8 @@ export interface ListenerOptions {
   readonly log: Logger;
   /** Replaces `address` if the relay has the port. */
   readonly entrance?: RelayEntrance | undefined;
+  /** Returns the name of the restricted host at the other end, or null for any other client. */
+  readonly identify: (socket: TLSSocket) => string | null;
   /** Receives each connection after its handshake. Call `keep` to exempt it from the setup timeout. */
   readonly onConnection: (socket: TLSSocket, keep: () => void) => void;
 }
@@ -89,7 +91,11 @@ export class UplinkListener {
       finishSetup();
       this.#sockets.delete(socket);
     });
-    socket.once("secure", () => this.#options.onConnection(socket, finishSetup));
+    socket.once("secure", () => {
+      const host = this.#options.identify(socket);
+      if (host !== null) this.#gate.credit(ip, host);
+      this.#options.onConnection(socket, finishSetup);
+    });
   }
 
   /** Rereads the files at intervals, because renewal replaces them. A failure keeps the previous ones. */

@@ -92,7 +92,7 @@ export interface Place {
 /** The only host that can connect to a service's address. */
 export interface Via {
   readonly name: string;
-  /** The address of the host's relay. Without one, no other edge can reach the service. */
+  /** The address of the host's relay. Without one, other edges reach only an outbound-only host. */
   readonly relay: Place | undefined;
 }
 

@@ -177,6 +177,10 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     } else if (this.#output.isFlooded) this.close("HTTP2_FRAMES");
   }
 
+  hasAlternative(): boolean {
+    return this.#waiting.every(({ owner }) => owner?.hasAlternative?.() === true);
+  }
+
   upstreamUnreachable(): void {
     for (const { receiver } of this.session.streams) {
       if (receiver instanceof MachineStream) receiver.owner?.upstreamUnreachable?.();

@@ -1,10 +1,11 @@
 /** The edge's end of a relay session, from the TCP connect until its last stream has closed. */
 import { HandleSocket } from "../sockets/handle-socket.ts";
 import { KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";
-import { descriptorOf, type DialOptions } from "../upstream/dial.ts";
+import { descriptorOf, type DialOptions, type UpstreamSocket } from "../upstream/dial.ts";
 import type { SharedPath } from "../upstream/host-dialer.ts";
-import { rejectionOf, sendRequest, STOPPING_CODE } from "./protocol.ts";
-import { RelayConnection, type RelayRoute } from "./relay-connection.ts";
+import { HubConnection, type HubRoute } from "./outbound/hub-connection.ts";
+import { rejectionOf, requestTextOf, sendRequest, STOPPING_CODE } from "./protocol.ts";
+import { RelayConnection, type RelayRoute, type SessionStart } from "./relay-connection.ts";
 import { RelaySession, type SessionPeer, type SessionShare } from "./relay-session.ts";
 import { handOver, patienceMsOf, type ServiceDial } from "./service-dial.ts";
 import type { StreamHandle } from "./stream-handle.ts";
@@ -22,7 +23,7 @@ export class EdgeSession {
   #isRetired = false;
   readonly #owner: EdgeSessionOwner;
   readonly #share: SessionShare;
-  readonly #connection: RelayConnection;
+  readonly #connection: RelayConnection | HubConnection;
   readonly #createdAtMs = performance.now();
   #session: RelaySession | null = null;
   /** The dials without a response. Their handle is null until the handshake has finished. */
@@ -37,13 +38,22 @@ export class EdgeSession {
   /** Whether nothing has been received since a CONNECT request was sent. */
   #isUnanswered = false;
   #silenceTimer: NodeJS.Timeout | undefined;
+  /** The time of the PING since which nothing has been received. */
+  #pingedAtMs = Infinity;
+  #nextPingAtMs = 0;
 
-  constructor(route: RelayRoute, share: SessionShare, owner: EdgeSessionOwner) {
+  constructor(route: RelayRoute | HubRoute, share: SessionShare, owner: EdgeSessionOwner) {
     this.#owner = owner;
     this.#share = share;
-    const connection = new RelayConnection(route, (peer) => this.#start(peer, route));
+    const start: SessionStart = (peer, socket) => this.#start(peer, socket, route);
+    const connection =
+      "relay" in route ? new RelayConnection(route, start) : new HubConnection(route, start);
     this.#connection = connection;
     connection.onFailure = (code) => this.#handleLoss(this.isReady ? "RELAY_CLOSED" : code);
+    if (connection instanceof HubConnection) {
+      connection.onAbsent = () => this.#handleAbsentHost();
+      return;
+    }
     connection.onGreeting = (instance) => {
       const dials = [...this.#pending.keys()];
       this.#pending.clear();
@@ -84,7 +94,10 @@ export class EdgeSession {
     dial.events.cancel = () => {
       this.#remove(dial);
       const isLate = performance.now() - addedAtMs >= patienceMsOf(dial);
-      if (isLate && !this.isReady) dial.report("RELAY_UNREACHABLE");
+      if (isLate && !this.isReady)
+        dial.report(
+          this.#connection instanceof HubConnection ? "RELAY_NO_SESSION" : "RELAY_UNREACHABLE",
+        );
     };
     if (this.#session !== null) this.#request(dial, this.#session);
   }
@@ -101,15 +114,45 @@ export class EdgeSession {
   /** Retires the streams that have a large window, and have been idle since the previous call. */
   sweep(): void {
     for (const [{ events }, handle] of this.#open) {
-      if (!handle.wasUsed && handle.hasGrownWindow) events.onWindowIdle();
-      handle.wasUsed = false;
+      if (handle.passedBytes === 0 && handle.hasGrownWindow) events.onWindowIdle();
+      handle.passedBytes = 0;
     }
   }
 
-  #start(peer: SessionPeer, { buffer }: RelayRoute): DialOptions["onread"] {
+  /** Returns the descriptor of the TCP connection to the host, unless the hub has that connection. */
+  #descriptor(): number | undefined {
+    const connection = this.#connection;
+    return connection instanceof HubConnection ? undefined : descriptorOf(connection.socket);
+  }
+
+  /** Fails the dials that can use another machine. The others wait for the host until their timeout. */
+  #handleAbsentHost(): void {
+    for (const dial of this.#pending.keys())
+      if (dial.events.hasAlternative()) this.#fail(dial, "RELAY_NO_SESSION");
+    if (this.load === 0) this.retire();
+  }
+
+  /** Substitutes for `TcpState.unacknowledgedMs`, by sending the PINGs that a later call evaluates. */
+  #unansweredMs(): number {
+    const nowMs = performance.now();
+    if (this.#pingedAtMs === Infinity && nowMs >= this.#nextPingAtMs) {
+      this.#pingedAtMs = nowMs;
+      this.#nextPingAtMs = nowMs + PING_INTERVAL_MS;
+      this.#session?.engine.wakePeer();
+    }
+    const ageMs = nowMs - this.#pingedAtMs;
+    return ageMs > this.#connection.connectMs ? ageMs : -1;
+  }
+
+  #start(
+    peer: SessionPeer,
+    socket: UpstreamSocket,
+    { buffer }: RelayRoute | HubRoute,
+  ): DialOptions["onread"] {
     const session = new RelaySession({
       side: "edge",
-      socket: this.#connection.socket,
+      layer: this.#connection instanceof HubConnection ? "inner" : undefined,
+      socket,
       peer,
       share: this.#share,
       onUnfit: () => this.retire(),
@@ -119,6 +162,7 @@ export class EdgeSession {
     for (const dial of this.#pending.keys()) this.#request(dial, session);
     const callback = (length: number, bytes: Uint8Array): boolean => {
       this.#isUnanswered = false;
+      this.#pingedAtMs = Infinity;
       session.receive(bytes, length);
       return true;
     };
@@ -136,7 +180,7 @@ export class EdgeSession {
       else this.#fail(dial, this.#rejection ?? status);
     };
     this.#pending.set(dial, handle);
-    sendRequest(session.engine, handle.stream, dial.upstream);
+    sendRequest(session.engine, handle.stream, requestTextOf(dial.upstream));
     if (this.#isUnanswered || !this.isReady) return;
     this.#isUnanswered = true;
     this.#checkSilenceAfter(patienceMsOf(dial) + this.#connection.connectMs, 1);
@@ -158,16 +202,19 @@ export class EdgeSession {
   }
 
   #pathOf(dial: ServiceDial): SharedPath {
+    const hub = this.#connection instanceof HubConnection ? this.#connection : undefined;
     return {
-      descriptor: () => descriptorOf(this.#connection.socket),
+      unansweredMs: hub && (() => this.#unansweredMs()),
+      descriptor: () => this.#descriptor(),
       setKeepAlive: (seconds) => this.#setKeepAlive(dial, seconds),
       suspect: () => this.retire(true),
       abort: (cause) => {
         this.retire(true);
         // A late upgrade request is harmless, and the session's other tunnels may outlast the outage.
         if (dial.events.isTunnel) return;
-        const fd = descriptorOf(this.#connection.socket);
+        const fd = this.#descriptor();
         if (fd !== undefined) this.#share.sockets.tcp?.discardOnClose(fd);
+        hub?.discardUnsent();
         this.#session?.destroy(cause);
       },
     };
@@ -179,7 +226,7 @@ export class EdgeSession {
     if (seconds < KEEPALIVE_SECONDS) this.#awaiting.add(dial);
     else this.#awaiting.delete(dial);
     if (wasAwaiting === this.#awaiting.size > 0) return;
-    const fd = descriptorOf(this.#connection.socket);
+    const fd = this.#descriptor();
     if (fd !== undefined) this.#share.sockets.tcp?.setKeepAlive(fd, seconds);
   }
 
@@ -191,7 +238,7 @@ export class EdgeSession {
     const check = (): void => {
       if (!this.#isUnanswered || this.#silenceTimer !== timer) return;
       const { tcp } = this.#share.sockets;
-      const fd = descriptorOf(this.#connection.socket);
+      const fd = this.#descriptor();
       const ageMs = fd === undefined ? undefined : tcp?.unacknowledgedMs(fd);
       const roundsMax = SILENT_ROUNDS[ageMs === undefined ? "unknown" : "acknowledged"];
       if ((ageMs ?? -1) < waitMs / 2 && round < roundsMax) {
@@ -251,5 +298,6 @@ const CONNECT_JOIN_MS = 900;
 const HANDSHAKE_JOIN_MS = 5_000;
 /** Minimum interval between two notifications of all streams, which an untrusted host could repeat. */
 const STOP_NOTICE_MS = 100;
+const PING_INTERVAL_MS = 400;
 /** Unanswered waits after which a session is retired, if TCP's state is unknown or shows a live host. */
 const SILENT_ROUNDS = { unknown: 2, acknowledged: 5 };

@@ -6,6 +6,10 @@ export const HOST_FAILURES: Readonly<Record<string, readonly [text: string, reme
     "does not accept connections",
     "Start Patina there with `relay.mode` set, and allow TCP from this edge to that port in every firewall",
   ],
+  RELAY_NO_SESSION: [
+    "has no session to this edge",
+    "Run `patina status` on that host, allow TCP from it to this edge's gossip port, and check that this edge's `relay.mode` is not \"off\"",
+  ],
   RELAY_CLOSED: ["has closed the connection", "Run `patina status` on that host"],
   RELAY_PROTOCOL: [
     "is not running, although the port is open",

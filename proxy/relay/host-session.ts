@@ -4,6 +4,7 @@ import { HandleSocket } from "../sockets/handle-socket.ts";
 import type { ReadInto } from "../sockets/types.ts";
 import { requestOf, sendStatus, type Status, STOPPING_CODE } from "./protocol.ts";
 import { RelaySession, type RelaySessionOptions } from "./relay-session.ts";
+import type { StreamHandle } from "./stream-handle.ts";
 
 /** An edge's request for a service. Its socket is paused. */
 export interface ServiceRequest {
@@ -18,10 +19,14 @@ export interface ServiceRequest {
   readonly reject: (status: Status) => void;
 }
 
-interface HostSessionOptions extends Pick<RelaySessionOptions, "peer" | "share"> {
-  readonly socket: HandleSocket;
+interface HostSessionOptions extends Pick<
+  RelaySessionOptions,
+  "socket" | "peer" | "share" | "layer" | "onGoAway"
+> {
+  /** The default is to drain the session. */
+  readonly onUnfit?: RelaySessionOptions["onUnfit"];
   readonly onread: ReadInto;
-  readonly onRequest: (request: ServiceRequest) => void;
+  readonly onRequest: (request: ServiceRequest, handle: StreamHandle) => void;
 }
 
 export class HostSession {
@@ -30,20 +35,18 @@ export class HostSession {
   #lastId = 2 ** 31 - 1;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor({ socket, peer, share, onread, onRequest }: HostSessionOptions) {
+  constructor({ onread, onRequest, ...options }: HostSessionOptions) {
     const session: RelaySession = (this.#session = new RelaySession({
       side: "host",
-      socket,
-      peer,
-      share,
       onUnfit: () => this.leave(false),
+      ...options,
       onGoAwayAcknowledged: () => this.#finish(),
       onStream: (handle, fields) => {
         const stream = new HandleSocket(handle, onread);
         handle.flushesOnReset = true;
         stream.readsAfterReset = true;
         stream.pause();
-        onRequest({
+        const request: ServiceRequest = {
           socket: stream,
           isStream: true,
           text: requestOf(fields),
@@ -55,11 +58,19 @@ export class HostSession {
             sendStatus(session.engine, handle.stream, status);
             stream.destroy();
           },
-        });
+        };
+        onRequest(request, handle);
       },
     }));
-    socket.divertTo = (bytes) => session.receive(bytes, bytes.length);
-    socket.on("close", () => clearTimeout(this.#timer));
+    options.socket.on("close", () => clearTimeout(this.#timer));
+  }
+
+  receive(bytes: Uint8Array, length: number): void {
+    this.#session.receive(bytes, length);
+  }
+
+  ping(): void {
+    this.#session.engine.wakePeer();
   }
 
   /**

@@ -8,6 +8,11 @@ export const RELAY_METRICS: readonly MetricDeclaration[] = [
     type: "gauge",
   },
   {
+    name: "patina_relay_outbound_sessions",
+    help: "Open sessions between outbound-only hosts and edges, at either end.",
+    type: "gauge",
+  },
+  {
     name: "patina_relay_opened_total",
     help: "Connections that the relay has opened to this host's services.",
     type: "counter",

@@ -18,6 +18,8 @@ import type { Stream } from "../http2/core/stream.ts";
 
 /** The TLS server name that distinguishes this protocol and its version from the uplink on the same port. */
 export const RELAY_SERVER_NAME = "v1.relay.patina.invalid";
+/** The TLS server name with which an outbound-only host dials an edge. */
+export const OUTBOUND_SERVER_NAME = "v1.outbound.patina.invalid";
 
 /** Each failure is also the cause that the edge logs. Version 0.5 sends the index, and announces a stop with `RELAY_CLOSED`. */
 export const STATUSES = [
@@ -59,12 +61,12 @@ export function createFieldBlock(): FieldBlock {
   return new FieldBlock({ bytesMax: FIELD_BYTES_MAX, linesMax: 16 });
 }
 
-export function sendRequest(session: Session, stream: Stream, service: NamedService): void {
-  sendFields(session, stream, {
-    ":method": "CONNECT",
-    ":authority": `${RELAY_SERVER_NAME}:443`,
-    "patina-service": requestTextOf(service),
-  });
+export function sendRequest(session: Session, stream: Stream, text: string): void {
+  sendFields(session, stream, requestFieldsOf(text));
+}
+
+export function requestFieldsOf(text: string): Record<string, string> {
+  return { ":method": "CONNECT", ":authority": `${RELAY_SERVER_NAME}:443`, "patina-service": text };
 }
 
 /** Returns the text of a CONNECT request. Any other request yields a text that matches no service. */
@@ -79,8 +81,12 @@ export function sendStatus(session: Session, stream: Stream, status: Status): vo
 }
 
 export function statusOf(fields: FieldBlock): string {
-  if (valueOf(fields, ":status") === "200") return "OK";
-  const text = valueOf(fields, "patina-status");
+  return statusFrom((name) => valueOf(fields, name));
+}
+
+export function statusFrom(readField: (name: string) => string): string {
+  if (readField(":status") === "200") return "OK";
+  const text = readField("patina-status");
   return STATUSES.find((status) => status === text && status !== "OK") ?? "RELAY_PROTOCOL";
 }
 

@@ -29,7 +29,7 @@ export interface RelayRoute {
 }
 
 /** Takes the socket over for a session, and returns the receiver of its bytes. */
-type SessionStart = (peer: SessionPeer) => DialOptions["onread"];
+export type SessionStart = (peer: SessionPeer, socket: UpstreamSocket) => DialOptions["onread"];
 
 export class RelayConnection {
   readonly socket: UpstreamSocket;
@@ -113,7 +113,7 @@ export class RelayConnection {
     if (socket instanceof HandleSocket) socket.requireCloseNotify();
     const fd = descriptorOf(socket);
     if (fd !== undefined) sockets.tcp?.setKeepAlive(fd, KEEPALIVE_SECONDS);
-    if (onSession !== undefined) this.#reader = onSession(peer);
+    if (onSession !== undefined) this.#reader = onSession(peer, socket);
     else if (this.#request !== null) socket.write(this.#request);
   }
 

@@ -6,6 +6,7 @@ import { setCondition } from "#base/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { placeText } from "#base/rows/service-via.ts";
+import { isOutboundService } from "../../routing/table/service-place.ts";
 import type { Place, Via } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { type WindowLimit } from "../http2/window-lease.ts";
@@ -16,13 +17,11 @@ import type { Upstream } from "../upstream/types.ts";
 import { HOST_FAILURES } from "./failures.ts";
 import { HandshakePacer } from "./handshake-pacer.ts";
 import { LocalTargets } from "./local-targets.ts";
-import type { RelayRoute } from "./relay-connection.ts";
+import { probeHost } from "./outbound/hub-client.ts";
 import { RelayPeers } from "./relay-peers.ts";
 import { SessionShare } from "./relay-session.ts";
 import { laneOf } from "./service-dial.ts";
 import { SessionPool } from "./session-pool.ts";
-
-type RelayHost = Pick<RelayRoute, "name" | "relay">;
 
 interface RelayDialerOptions {
   readonly config: PatinaConfig;
@@ -35,6 +34,7 @@ interface RelayDialerOptions {
 
 export class RelayDialer implements HostDialer {
   readonly #ownName: string;
+  readonly #stateFolder: string;
   readonly #log: Logger;
   readonly #targets: LocalTargets;
   readonly #peers: RelayPeers | null = null;
@@ -48,6 +48,7 @@ export class RelayDialer implements HostDialer {
 
   constructor({ config, stateFolder, log, windows, onProgress }: RelayDialerOptions) {
     this.#ownName = config.replica.node;
+    this.#stateFolder = stateFolder;
     this.#log = log;
     this.#targets = new LocalTargets(config, stateFolder);
     this.#windows = windows;
@@ -66,11 +67,16 @@ export class RelayDialer implements HostDialer {
     return name === this.#ownName ? this.#targets.resolve(upstream) : relay;
   }
 
+  probeSession({ via, machineId }: Upstream): Promise<number | null> | null {
+    return via && isOutboundService(via, machineId) ? probeHost(this.#stateFolder, via.name) : null;
+  }
+
   dial(upstream: Upstream, options: DialOptions, events: HostDial): void {
-    const { name } = upstream.via as Via;
+    const host = upstream.via as Via;
     const [hop, peers] = [this.firstHopOf(upstream), this.#peers];
-    if (hop === null) return events.onFailure("RELAY_FORBIDDEN");
-    if (name === this.#ownName) {
+    if (hop === null && !isOutboundService(host, upstream.machineId))
+      return events.onFailure("RELAY_FORBIDDEN");
+    if (hop !== null && host.name === this.#ownName) {
       // The certificate must have the published address, which behind NAT is not the dialled one.
       const tls = options.tls && {
         ...options.tls,
@@ -79,10 +85,9 @@ export class RelayDialer implements HostDialer {
       return events.onSocket(dial({ ...options, tls, upstream: hop }));
     }
     if (peers === null) {
-      this.#report({ name, relay: hop }, "RELAY_NO_CERTIFICATE");
+      this.#report(host, "RELAY_NO_CERTIFICATE");
       return events.onFailure("RELAY_NO_CERTIFICATE");
     }
-    const host = { name, relay: hop };
     this.#poolOf(host, peers, options).open({
       upstream,
       options,
@@ -99,21 +104,29 @@ export class RelayDialer implements HostDialer {
     this.#peers?.close();
   }
 
-  #poolOf(host: RelayHost, peers: RelayPeers, { sockets, oneWayMs }: DialOptions): SessionPool {
-    return this.#hosts.getOrInsertComputed(`${host.name}@${placeText(host.relay)}`, () => {
+  #poolOf(
+    { name, relay }: Via,
+    peers: RelayPeers,
+    { sockets, oneWayMs }: DialOptions,
+  ): SessionPool {
+    return this.#hosts.getOrInsertComputed(relay ? `${name}@${placeText(relay)}` : name, () => {
       const { share, buffer } = (this.#shared ??= {
         share: new SessionShare(sockets, this.#windows),
         buffer: Buffer.allocUnsafeSlow(STREAM_BYTES),
       });
-      const route = { ...host, sockets, peers, oneWayMs, buffer };
+      const route = relay
+        ? { name, relay, sockets, peers, oneWayMs, buffer }
+        : { name, stateFolder: this.#stateFolder, buffer };
       return new SessionPool({ route, share, pacer: this.#pacer, sessionsMin: this.#sessionsMin });
     });
   }
 
-  #report({ name, relay }: RelayHost, code: string): void {
+  #report({ name, relay }: Via, code: string): void {
     const text = HOST_FAILURES[code]?.[0];
     const message =
-      text === undefined ? null : `the relay of ${name} at ${placeText(relay)} ${text}`;
+      text === undefined
+        ? null
+        : `the relay of ${name}${relay ? ` at ${placeText(relay)}` : ""} ${text}`;
     setCondition(this.#log, "relay-unreachable", message, { host: name });
   }
 

@@ -32,6 +32,7 @@ export interface RelaySetup {
 
 interface OpenOptions extends Partial<Upstream> {
   readonly isTunnel?: boolean;
+  readonly hasAlternative?: boolean;
   readonly serverName?: string;
 }
 
@@ -95,7 +96,7 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
 }
 
 /** Forwards TCP connections, and applies faults to those that exist at the time. */
-class FaultyPath {
+export class FaultyPath {
   readonly server = createServer({ allowHalfOpen: true, noDelay: true });
   readonly #pairs: (readonly [edge: Socket, host: Socket])[] = [];
 
@@ -145,7 +146,12 @@ async function startApp(
 async function openLink(
   platform: Platform,
   options: { sockets: Sockets; hosts: RelayDialer },
-  { isTunnel = false, serverName = "127.0.0.1", ...upstream }: Upstream & OpenOptions,
+  {
+    isTunnel = false,
+    hasAlternative = false,
+    serverName = "127.0.0.1",
+    ...upstream
+  }: Upstream & OpenOptions,
 ) {
   const connection = new UpstreamConnection({
     ...options,
@@ -167,6 +173,7 @@ async function openLink(
   connection.owner = {
     relayDraining,
     appId: upstream.appId,
+    hasAlternative: () => hasAlternative,
     isAwaitingResponse: false,
     upstreamConnected: () => opening.resolve("connected"),
     upstreamBytes: (bytes, start, end) => {
@@ -187,7 +194,7 @@ async function openLink(
   return { connection, result, received, relayDraining, exchange, ending: ending.promise };
 }
 
-async function listen(server: Server): Promise<Place> {
+export async function listen(server: Server): Promise<Place> {
   await once(server.listen({ host: "127.0.0.1", port: 0, backlog: 4_096 }), "listening");
   return { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
 }

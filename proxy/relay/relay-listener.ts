@@ -13,10 +13,18 @@ import { ownListenersOf } from "../listeners/own-listeners.ts";
 import type { HandleSocket } from "../sockets/handle-socket.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import { LocalTargets } from "./local-targets.ts";
+import type { EdgeLinks } from "./outbound/edge-links.ts";
+import { Hub } from "./outbound/hub.ts";
 import { RelayPeers } from "./relay-peers.ts";
 import { RelayServer, type RelayServerOptions } from "./relay-server.ts";
 import { SocketPipe } from "./socket-pipe.ts";
-import { RELAY_LISTENING, SERVICES_PUBLISHED, SERVICES_WANTED, UPLINK_ENTRANCE } from "./topics.ts";
+import {
+  EDGES_LISTED,
+  RELAY_LISTENING,
+  SERVICES_PUBLISHED,
+  SERVICES_WANTED,
+  UPLINK_ENTRANCE,
+} from "./topics.ts";
 
 interface RelayListenerOptions extends Pick<
   RelayServerOptions,
@@ -40,6 +48,10 @@ export class RelayListener {
   readonly #server: RelayServer;
   readonly #address: Place;
   readonly #findUplink: (ip: string) => Promise<{ path: string; header: string }>;
+  /** Set on an edge once an outbound-only host has connected. */
+  #hub: Hub | undefined;
+  /** Set on an outbound-only host, which has no port. */
+  #links: EdgeLinks | undefined;
   #stopAccepting: (() => void) | undefined;
   #retry: NodeJS.Timeout | undefined;
   #isStopped = false;
@@ -64,11 +76,17 @@ export class RelayListener {
         return isMachineHost?.(published.host) === false || own.listenerAt(place) ? null : place;
       },
       onOther: (socket, first) => this.#forwardToUplink(socket, first),
+      onOutbound:
+        mode === "edge"
+          ? (...host) =>
+              (this.#hub ??= new Hub({ ...options, server: this.#server })).accept(...host)
+          : undefined,
     });
   }
 
   /** Listens once the services are known. Resolves with the reasons why the first attempt has failed. */
   async start(): Promise<string[]> {
+    const isOutbound = this.#options.config.uplink?.outbound_only === true;
     await new Promise<void>((resolve) => {
       this.#bus.subscribe(SERVICES_PUBLISHED, (list) => {
         this.#server.services.apply(list);
@@ -76,21 +94,24 @@ export class RelayListener {
       });
       this.#bus.publish(SERVICES_WANTED, null);
     });
-    return await this.#listen();
+    return await (isOutbound ? this.#dialEdges() : this.#listen());
   }
 
   /**
    * Leaves the port to a successor, and resolves when the remaining streams have ended or have been reset at
    * the deadline. It may be called again with an earlier deadline.
    */
-  async retire(deadlineMs: number): Promise<void> {
+  async retire(limitMs: number): Promise<void> {
+    const untilMs = performance.now() + limitMs;
+    if (this.#links !== undefined) await this.#links.handOver(limitMs / 2);
+    const deadlineMs = Math.max(0, untilMs - performance.now());
     this.#closePort();
     const expiry = setInterval(() => this.#peers.closeExpired(), EXPIRY_MS);
     // WebSockets get a close frame shortly before they would be reset.
     const noticeMs = Math.min(deadlineMs / 2, NOTICE_MS);
-    const notify = (): void => void this.#server.drain(noticeMs, { isStopping: true });
+    const notify = (): void => void this.#drainRetired(noticeMs, { isStopping: true });
     const notice = setTimeout(notify, deadlineMs - noticeMs);
-    await this.#server.drain(deadlineMs, { isStopping: false });
+    await this.#drainRetired(deadlineMs, { isStopping: false });
     clearInterval(expiry);
     clearTimeout(notice);
     this.#close();
@@ -101,13 +122,26 @@ export class RelayListener {
    * no other process can serve this host's apps. The streams that are left by then get a short time.
    */
   async stop(deadlineMs: number, hostStopped?: Promise<void>): Promise<void> {
-    await Promise.all([this.#server.drain(deadlineMs, { isStopping: true }), hostStopped]);
+    await Promise.all([
+      this.#server.drain(deadlineMs, { isStopping: true }),
+      hostStopped,
+      this.#hub?.whenUnused(deadlineMs),
+    ]);
     this.#closePort();
     await this.#server.drain(Math.min(deadlineMs, LAST_STREAMS_MS), { isStopping: true });
     this.#close();
   }
 
+  async #drainRetired(deadlineMs: number, how: { readonly isStopping: boolean }): Promise<void> {
+    await Promise.all([
+      this.#server.drain(deadlineMs, how),
+      this.#hub?.retire(deadlineMs, how),
+      this.#links?.whenClosed(deadlineMs),
+    ]);
+  }
+
   #closePort(): void {
+    this.#links?.leave();
     this.#isStopped = true;
     clearTimeout(this.#retry);
     this.#stopAccepting?.();
@@ -115,8 +149,21 @@ export class RelayListener {
   }
 
   #close(): void {
+    this.#hub?.close();
+    this.#links?.close();
     this.#peers.close();
     this.#bus.close();
+  }
+
+  async #dialEdges(): Promise<string[]> {
+    const { EdgeLinks } = await import("./outbound/edge-links.ts");
+    if (this.#isStopped) return [];
+    const links = new EdgeLinks({ ...this.#options, peers: this.#peers, server: this.#server });
+    this.#links = links;
+    this.#bus.subscribe(EDGES_LISTED, (list) => links.apply(list));
+    this.#bus.publish(SERVICES_WANTED, null);
+    this.#bus.serve(RELAY_LISTENING, () => null);
+    return (this.problems = []);
   }
 
   async #listen(): Promise<string[]> {

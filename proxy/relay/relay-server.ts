@@ -21,11 +21,13 @@ import type {
   TlsTrust,
 } from "../sockets/types.ts";
 import { readClientHello } from "../tls/core/client-hello.ts";
+import type { Host } from "../tls/host-verifier.ts";
 import { HandshakePacer } from "./handshake-pacer.ts";
 import { HostSession, type ServiceRequest } from "./host-session.ts";
 import {
   encodeRejection,
   type NamedService,
+  OUTBOUND_SERVER_NAME,
   readRequest,
   RELAY_SERVER_NAME,
   REPLY_BYTES,
@@ -46,6 +48,8 @@ export interface RelayServerOptions {
   readonly connectionsMax: number;
   /** Receives each connection of another protocol, with the bytes that have been read from it. */
   readonly onOther: (socket: HandleSocket, first: Buffer) => void;
+  /** Receives each authenticated connection of an outbound-only host. Only an edge sets it. */
+  readonly onOutbound?: ((socket: HandleSocket, peer: Host, ip: string) => void) | undefined;
   readonly metrics: MetricWriter;
   /** Called after a counter in `metrics` has increased. */
   readonly onCount?: () => void;
@@ -57,6 +61,8 @@ type Leave = (isStopping: boolean) => void;
 
 export class RelayServer {
   readonly services = new PublishedServices();
+  readonly share: SessionShare;
+  readonly onread: ReadInto;
   readonly #options: RelayServerOptions;
   readonly #instance = randomBytes(REPLY_BYTES - 1);
   readonly #gate = new ConnectionGate(GATE_LIMITS);
@@ -65,24 +71,24 @@ export class RelayServer {
   readonly #ipByEdge = new Map<string, string>();
   /** Every open connection and stream. */
   readonly #leaveBySocket = new Map<HandleSocket, Leave>();
-  readonly #share: SessionShare;
   readonly #countByApp = new Map<string, number>();
   readonly #tlsByTrust = new WeakMap<TlsTrust, [TlsServer, TlsCertificate[]]>();
+  readonly #outboundTlsByTrust = new WeakMap<TlsTrust, [TlsServer, TlsCertificate[]]>();
   readonly #rejections = new Repeats();
-  readonly #onread: ReadInto;
   #handshakes = 0;
   #authenticated = 0;
+  #outboundCount = 0;
 
   constructor(options: RelayServerOptions) {
     this.#options = options;
     const { shared } = new ReadBuffers();
-    this.#onread = { buffer: () => shared, callback: () => true };
+    this.onread = { buffer: () => shared, callback: () => true };
     const windows = FairLimit.own(WINDOW_BYTES_MAX / WINDOW_UNIT_BYTES, 1 / 2);
-    this.#share = new SessionShare(options.sockets, windows);
+    this.share = new SessionShare(options.sockets, windows);
   }
 
   accept(handle: SocketHandle): void {
-    const socket = new HandleSocket(handle, this.#onread);
+    const socket = new HandleSocket(handle, this.onread);
     const ip = clientAddress(socket.remoteAddress ?? "");
     const finishSetup = this.#beginSetup(socket, ip);
     if (finishSetup === null) return socket.destroy();
@@ -97,15 +103,23 @@ export class RelayServer {
       first: NO_BYTES,
       refused: () => undefined,
       done: ({ name }, first) => {
-        if (name !== RELAY_SERVER_NAME) {
+        const isOutbound = name === OUTBOUND_SERVER_NAME;
+        if (name !== RELAY_SERVER_NAME && !isOutbound) {
           finishSetup();
           return this.#options.onOther(socket, first);
         }
-        this.#scheduleHandshake(socket, { ip, first }, () => {
-          if (this.#authenticate(socket, ip)) finishSetup();
+        this.#scheduleHandshake(socket, { ip, first, isOutbound }, () => {
+          if (isOutbound ? this.#admitOutbound(socket, ip) : this.#authenticate(socket, ip))
+            finishSetup();
         });
       },
     });
+  }
+
+  /** Serves a stream that an authenticated edge has opened on a session of this outbound-only host. */
+  serveInnerSession(stream: HandleSocket, peer: SessionPeer): HostSession {
+    this.#countAuthenticated(stream);
+    return this.#serveSession(stream, peer, "inner");
   }
 
   /**
@@ -158,14 +172,14 @@ export class RelayServer {
 
   #scheduleHandshake(
     socket: HandleSocket,
-    { ip, first }: { readonly ip: string; readonly first: Buffer },
+    { ip, first, isOutbound }: Readonly<{ ip: string; first: Buffer; isOutbound: boolean }>,
     onSecure: () => void,
   ): void {
     const start = (): void => {
       if (socket.destroyed) return;
       socket.divertTo = null;
       this.#options.peers.onProgress();
-      const [server, certificates] = this.#currentTls();
+      const [server, certificates] = this.#currentTls(isOutbound);
       const handshake = { first, certificates, resumptionScope: "", isAcmeChallenge: false };
       socket.secure(server, handshake, onSecure);
     };
@@ -176,25 +190,53 @@ export class RelayServer {
     this.#pacer.schedule(ip, start);
   }
 
-  #currentTls(): [TlsServer, TlsCertificate[]] {
+  #currentTls(isOutbound: boolean): [TlsServer, TlsCertificate[]] {
     const { peers, sockets } = this.#options;
-    return this.#tlsByTrust.getOrInsertComputed(peers.tls.current.trust as TlsTrust, (trust) => [
+    const cache = isOutbound ? this.#outboundTlsByTrust : this.#tlsByTrust;
+    return cache.getOrInsertComputed(peers.tls.current.trust as TlsTrust, (trust) => [
       sockets.createTlsServer({
         minVersion: "TLSv1.3",
         speaksHttp2: true,
         clientAuthorities: Buffer.from(trust.authorities),
+        // A restricted host's certificate chains to nothing, so only `admit` can verify it.
+        acceptsAnyClient: isOutbound,
       }),
       [trust.certificate as TlsCertificate],
     ]);
   }
 
+  #admitOutbound(socket: HandleSocket, ip: string): boolean {
+    const { peers, onOutbound, connectionsMax } = this.#options;
+    const peer = peers.admit(socket, socket.peerCertificate()?.der);
+    if (peer?.role !== "restricted" || socket.alpnProtocol !== "h2" || onOutbound === undefined)
+      this.#logRejection(ip, "outbound-only host");
+    // The other half is reserved for this edge's own services.
+    else if (this.#outboundCount >= connectionsMax / 2) this.#reportFull("outbound-only hosts");
+    else {
+      this.#outboundCount += 1;
+      socket.on("close", () => (this.#outboundCount -= 1));
+      this.#countAuthenticated(socket);
+      this.#leaveBySocket.delete(socket);
+      socket.requireCloseNotify();
+      onOutbound(socket, peer, ip);
+      return true;
+    }
+    this.#countFailure();
+    socket.destroy();
+    return false;
+  }
+
+  #logRejection(ip: string, role: string): void {
+    const times = this.#rejections.count(performance.now());
+    const text = `the relay rejected ${ip}, whose certificate is not that of a current ${role}`;
+    if (times > 0) this.#options.log.warn?.("relay-rejected", text, { times });
+  }
+
   #authenticate(socket: HandleSocket, ip: string): boolean {
-    const { peers, log, connectionsMax } = this.#options;
+    const { peers, connectionsMax } = this.#options;
     const peer = peers.admit(socket, socket.peerCertificate()?.der);
     if (peer?.role !== "edge") {
-      const times = this.#rejections.count(performance.now());
-      const text = `the relay rejected ${ip}, whose certificate is not that of a current edge`;
-      if (times > 0) log.warn?.("relay-rejected", text, { times });
+      this.#logRejection(ip, "edge");
       return this.#rejectConnection(socket, "RELAY_REJECTED");
     }
     if (this.#authenticated >= connectionsMax)
@@ -208,13 +250,14 @@ export class RelayServer {
     return true;
   }
 
-  #serveSession(socket: HandleSocket, peer: SessionPeer): void {
+  #serveSession(socket: HandleSocket, peer: SessionPeer, layer?: "inner"): HostSession {
     const { peers, connectionsMax } = this.#options;
     const session = new HostSession({
+      layer,
       socket,
       peer,
-      share: this.#share,
-      onread: this.#onread,
+      share: this.share,
+      onread: this.onread,
       onRequest: (request) => {
         peers.onProgress();
         if (this.#authenticated >= connectionsMax)
@@ -224,6 +267,8 @@ export class RelayServer {
       },
     });
     this.#track(socket, (isStopping) => session.leave(isStopping));
+    socket.divertTo = (bytes) => session.receive(bytes, bytes.length);
+    return session;
   }
 
   /** Serves an edge of version 0.5, or a probe. */

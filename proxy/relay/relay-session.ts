@@ -39,12 +39,14 @@ export interface SessionPeer {
 
 export interface RelaySessionOptions {
   readonly side: "edge" | "host";
+  /** Set for an outbound-only host, whose outer session has TLS and carries an inner one in each stream. */
+  readonly layer?: "outer" | "inner" | undefined;
   /** The caller passes its reads to `receive`. */
   readonly socket: UpstreamSocket;
   readonly peer: SessionPeer;
   readonly share: SessionShare;
   /** Called when the session is old or congested, so that new streams should use another one. */
-  readonly onUnfit: () => void;
+  readonly onUnfit: (cause: "age" | "congestion") => void;
   /** Called on a host for each new stream. The fields are valid only during the call. */
   readonly onStream?: (handle: StreamHandle, fields: FieldBlock) => void;
   readonly onGoAway?: (code: number) => void;
@@ -69,7 +71,7 @@ export class RelaySession implements SessionOwner, StreamCarrier {
   #closeTimer: NodeJS.Timeout | undefined;
 
   constructor(options: RelaySessionOptions) {
-    const { side, socket, peer, share } = (this.#options = options);
+    const { side, layer, socket, peer, share } = (this.#options = options);
     this.windows = share.windows;
     this.engine = new Session({
       role: side === "edge" ? "client" : "server",
@@ -81,14 +83,17 @@ export class RelaySession implements SessionOwner, StreamCarrier {
       // A restricted host is not trusted, so the frame budgets apply to it.
       isPeerEdge: peer.role !== "restricted",
     });
-    this.#output = new SessionSocket({ session: this.engine, socket, isTls: true });
+    this.#output = new SessionSocket({ session: this.engine, socket, isTls: layer !== "inner" });
     const fd = descriptorOf(socket);
     if (fd !== undefined) share.sockets.tcp?.limitUnsent(fd, UNSENT_BYTES_MAX);
     socket.on("drain", () => this.#output.drained());
     socket.on("end", () => socket.destroy());
     socket.on("close", () => this.#handleClose());
     // A certificate is normally renewed long before it expires, so the successor gets the new one.
-    const ageMs = Math.min(AGE_MAX_MS, (peer.expiresAtMs - Date.now()) / 2);
+    const ageMs = Math.min(
+      layer === "outer" ? OUTER_AGE_MAX_MS : AGE_MAX_MS,
+      (peer.expiresAtMs - Date.now()) / 2,
+    );
     this.#ageTimer = this.#checkAgeAfter(ageMs * (1 - AGE_JITTER * Math.random()));
     this.engine.start();
   }
@@ -207,7 +212,7 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     return setTimeout(() => {
       const isSlow = this.writtenBytes - before < CONGESTION.slowBytes;
       if (!this.#options.socket.writableNeedDrain) this.#congestionTimer = undefined;
-      else if (isSlow || round === CONGESTION.roundsMax) this.#options.onUnfit();
+      else if (isSlow || round === CONGESTION.roundsMax) this.#options.onUnfit("congestion");
       else this.#congestionTimer = this.#checkCongestion(round + 1);
     }, CONGESTION.roundMs).unref();
   }
@@ -215,7 +220,7 @@ export class RelaySession implements SessionOwner, StreamCarrier {
   #checkAgeAfter(delayMs: number): NodeJS.Timeout {
     const check = (): void => {
       if (this.closeIfExpired()) return;
-      this.#options.onUnfit();
+      this.#options.onUnfit("age");
       const leftMs = this.#options.peer.expiresAtMs - Date.now();
       this.#ageTimer = this.#checkAgeAfter(Math.min(leftMs + 1, AGE_MAX_MS));
     };
@@ -244,5 +249,7 @@ const UNSENT_BYTES_MAX = 65_536;
 const CONGESTION = { roundMs: 1_000, roundsMax: 3, slowBytes: 2 * 2 ** 20 };
 /** Replacing a session verifies both certificates again. The jitter spreads the handshakes. */
 const AGE_MAX_MS = 3_600_000;
+/** One WebSocket keeps a replaced outer session open, and an edge accepts only a few from each host. */
+const OUTER_AGE_MAX_MS = 7 * 24 * AGE_MAX_MS;
 const AGE_JITTER = 0.25;
 const CLOSE_WAIT_MS = 5_000;

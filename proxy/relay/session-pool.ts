@@ -8,12 +8,13 @@
 import { EdgeSession, type EdgeSessionOwner } from "./edge-session.ts";
 import type { HandshakePacer } from "./handshake-pacer.ts";
 import { LegacyHost } from "./legacy-host.ts";
+import type { HubRoute } from "./outbound/hub-connection.ts";
 import type { RelayConnection, RelayRoute } from "./relay-connection.ts";
 import type { SessionShare } from "./relay-session.ts";
 import { isSameKindOfLane, type ServiceDial } from "./service-dial.ts";
 
 interface SessionPoolOptions {
-  readonly route: RelayRoute;
+  readonly route: RelayRoute | HubRoute;
   readonly share: SessionShare;
   readonly pacer: HandshakePacer;
   /** Number of sessions to keep while the host is in use. */
@@ -24,14 +25,18 @@ export class SessionPool implements EdgeSessionOwner {
   readonly #options: SessionPoolOptions;
   /** The sessions that accept new streams. */
   readonly #sessions = new Set<EdgeSession>();
-  readonly #legacy: LegacyHost;
+  /** Null for an outbound-only host. */
+  readonly #legacy: LegacyHost | null = null;
   #usedAtMs = 0;
   #lostAtMs = -Infinity;
 
   constructor(options: SessionPoolOptions) {
     this.#options = options;
+    const { route, pacer } = options;
+    if (!("relay" in route)) return;
     this.#legacy = new LegacyHost({
-      ...options,
+      route,
+      pacer,
       onDialEnded: (dial, code) => this.dialEnded(dial, code),
       reconnect: () => void (this.#sessions.size === 0 && this.#connect()),
     });
@@ -39,7 +44,7 @@ export class SessionPool implements EdgeSessionOwner {
 
   open(dial: ServiceDial): void {
     this.#usedAtMs = performance.now();
-    if (this.#legacy.isActive) this.#legacy.open(dial, true);
+    if (this.#legacy?.isActive) this.#legacy.open(dial, true);
     else this.#choose(dial.lane).add(dial);
   }
 
@@ -48,7 +53,7 @@ export class SessionPool implements EdgeSessionOwner {
     for (const session of this.#sessions) if (session.checkUsable(nowMs)) session.sweep();
     const unused = [...this.#sessions].filter(({ load }) => load === 0);
     const isUsed = unused.length < this.#sessions.size;
-    if (isUsed || this.#legacy.hasUsers) this.#usedAtMs = nowMs;
+    if (isUsed || this.#legacy?.hasUsers) this.#usedAtMs = nowMs;
     if (this.#sessions.size > this.#countWanted()) unused.at(-1)?.retire();
     else if (isUsed) this.#refill();
     return nowMs - this.#usedAtMs < IDLE_MS;
@@ -57,7 +62,7 @@ export class SessionPool implements EdgeSessionOwner {
   /** Closes each connection as soon as it carries nothing. */
   close(): void {
     for (const session of this.#sessions) session.retire();
-    this.#legacy.close();
+    this.#legacy?.close();
   }
 
   dialEnded(dial: ServiceDial, code: string): void {
@@ -81,8 +86,8 @@ export class SessionPool implements EdgeSessionOwner {
   }
 
   foundLegacyHost(connection: RelayConnection, instance: string, dials: ServiceDial[]): void {
-    this.#legacy.adopt(connection, instance);
-    for (const dial of dials) this.#legacy.open(dial, false);
+    this.#legacy?.adopt(connection, instance);
+    for (const dial of dials) this.#legacy?.open(dial, false);
   }
 
   #choose(lane: string): EdgeSession {
@@ -121,6 +126,8 @@ export class SessionPool implements EdgeSessionOwner {
   #countWanted(): number {
     let usedCount = 0;
     for (const { load } of this.#sessions) if (load > 0) usedCount += 1;
+    // A session through the hub needs no handshake, so a spare one would save nothing.
+    if (!("relay" in this.#options.route)) return usedCount;
     return Math.min(SESSIONS_MAX, Math.max(this.#options.sessionsMin, usedCount + 1));
   }
 

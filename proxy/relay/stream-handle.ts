@@ -40,8 +40,8 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
   onResponse: ((status: string) => void) | null = null;
   /** Whether a reset ends a pause, so that a reader that never resumes cannot keep the stream open. */
   flushesOnReset = false;
-  /** Set whenever bytes pass in either direction. */
-  wasUsed = false;
+  /** Number of bytes sent and received since the session's owner has last reset this counter. */
+  passedBytes = 0;
 
   readonly #carrier: StreamCarrier;
   readonly #sender: BodySender;
@@ -95,7 +95,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
 
   write(bytes: Uint8Array): number {
     if (this.#isReset) return BROKEN_PIPE;
-    this.wasUsed = true;
+    this.passedBytes += bytes.length;
     this.#carrier.writtenBytes += bytes.length;
     this.#isWriting = !this.#sender.send(bytes as Buffer, 0, bytes.length, false);
     return this.#isWriting ? WRITE_PENDING : 0;
@@ -133,7 +133,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
   }
 
   dataReceived(bytes: Uint8Array, { start, end }: DataRange, isLast: boolean): void {
-    this.wasUsed = true;
+    this.passedBytes += end - start;
     this.#received.push(bytes, start, end);
     if (isLast) this.#input = "ending";
     this.#carrier.schedule(this);

@@ -8,6 +8,20 @@ export interface ServiceList {
   readonly byMachine: ReadonlyMap<string, readonly NamedService[]>;
 }
 
+export interface EdgeAddress {
+  readonly name: string;
+  /** The `IP:PORT` of the edge's relay. */
+  readonly address: string;
+}
+
+export interface EdgeList {
+  readonly edges: readonly EdgeAddress[];
+  /** Identifies the run of the agent, as in its lease. */
+  readonly instance: string;
+}
+
+/** The edges that an outbound-only host dials. `SERVICES_WANTED` also requests this list. */
+export const EDGES_LISTED = eventTopic<EdgeList>("relay-edges");
 /** The services to which the relay may connect. */
 export const SERVICES_PUBLISHED = eventTopic<ServiceList>("relay-services");
 /** The relay thread has started, and needs a complete list. */

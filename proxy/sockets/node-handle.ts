@@ -24,6 +24,16 @@ export class NodeHandle implements SocketHandle {
     this.#handle = handle;
   }
 
+  /** Takes the handle of a Unix socket that has no buffered bytes. It cannot be reset, and has no address. */
+  static takeFrom(socket: Socket): NodeHandle {
+    const internal = socket as unknown as { _handle: StreamHandle | null };
+    const handle = internal._handle as StreamHandle;
+    handle.readStop();
+    internal._handle = null;
+    socket.destroy();
+    return new NodeHandle(handle);
+  }
+
   start(owner: HandleOwner): void {
     this.#owner = owner;
     if (this.#stream === null) this.#listen();

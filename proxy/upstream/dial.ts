@@ -66,7 +66,7 @@ export function secureInside(
     write: (bytes: Buffer, _encoding, done) => void outer.write(bytes, () => done()),
     final: (done) => outer.end(() => done()),
   });
-  const socket = secure({ ...tcpOptionsOf(options.upstream), socket: stream }, tls, options);
+  const socket = secureStream(stream, tls, options);
   let hasEnded = false;
   outer.on("end", () => {
     hasEnded = true;
@@ -76,12 +76,17 @@ export function secureInside(
     if (!hasEnded) socket.destroy(Object.assign(new Error("reset"), { code: "ECONNRESET" }));
   });
   socket.on("close", () => outer.destroy());
-  socket.on("data", (bytes: Buffer) => options.onread.callback(bytes.length, bytes));
   const callback = (length: number, bytes: Uint8Array): boolean => {
     if (!stream.push(Buffer.copyBytesFrom(bytes, 0, length))) outer.pause();
     return true;
   };
   return { socket, onread: { buffer: () => undefined, callback } };
+}
+
+/** Starts TLS on a connected Node stream. */
+export function secureStream(stream: Duplex, tls: UpstreamTls, options: DialOptions): Socket {
+  const socket = secure({ ...tcpOptionsOf(options.upstream), socket: stream }, tls, options);
+  return socket.on("data", (bytes: Buffer) => options.onread.callback(bytes.length, bytes));
 }
 
 /** Returns the file descriptor of a socket's TCP connection, or undefined if it is closed or emulated. */

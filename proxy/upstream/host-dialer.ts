@@ -6,6 +6,11 @@ import type { Upstream } from "./types.ts";
 export interface HostDialer {
   /** Returns the place that this edge connects to, or null if there is none that it may use. */
   firstHopOf(upstream: Upstream): Place | null;
+  /**
+   * Pings an outbound-only host, and resolves with the round-trip time, or with null if it does not respond.
+   * Returns null for any other host.
+   */
+  probeSession(upstream: Upstream): Promise<number | null> | null;
   /** Calls either `onSocket` or `onFailure`, possibly before it returns. */
   dial(upstream: Upstream, options: DialOptions, events: HostDial): void;
 }
@@ -18,6 +23,8 @@ export interface HostDial {
   /** Set by the dialer while the attempt waits behind other handshakes with a host of 0.5. It then calls `onWaitEnded`. */
   isWaiting?: boolean;
   readonly onWaitEnded: () => void;
+  /** Returns whether the request can use another host instead of waiting for this one to connect. */
+  readonly hasAlternative: () => boolean;
   /** `path` is set if the socket is a stream of a session. */
   readonly onSocket: (socket: UpstreamSocket, path?: SharedPath) => void;
   /** Replaces `DialOptions.onConnect` if a relay has connected to the service. */
@@ -34,6 +41,8 @@ export interface HostDial {
 /** One stream's access to the TCP connection that it shares with others. */
 export interface SharedPath {
   descriptor(): number | undefined;
+  /** Replaces `TcpState.unacknowledgedMs` if another process has the TCP connection. */
+  readonly unansweredMs?: (() => number) | undefined;
   /** Requests a keepalive interval. The shortest one of all streams applies. */
   setKeepAlive(seconds: number): void;
   /** Makes new streams use another connection, because this one is unresponsive. */

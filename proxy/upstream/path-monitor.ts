@@ -13,7 +13,8 @@
  * If the probes succeed instead, a NAT or firewall has probably forgotten the connection. Read-only requests
  * then soon move to a new one. The others wait until packet loss can no longer explain the missing ACK.
  *
- * Without the addon, TCP's state is unknown. Step 2 then starts when gossip reports the host as down.
+ * Without the addon, TCP's state is unknown. Step 2 then starts when gossip reports the host as down. For an
+ * outbound-only host, pings on its session replace both TCP's state and the new connections.
  */
 import { connect } from "node:net";
 import { connectOptionsOf } from "#base/rows/service-via.ts";
@@ -94,6 +95,9 @@ export class PathMonitor {
 
   #probe(upstream: Upstream, probes: PathProbes, startedAtMs: number): void {
     const { via, rttMs } = upstream;
+    const ping = this.#dialer?.probeSession(upstream);
+    if (ping)
+      return void ping.then((ms) => this.#record(upstream, probes, startedAtMs, ms ?? TIMED_OUT));
     const hop = via === undefined ? upstream : this.#dialer?.firstHopOf(upstream);
     if (!hop) return void probes.finish(startedAtMs, false);
     // Probes bypass the emulated delay. Without adding it, a distant upstream would measure 0 ms.
@@ -103,13 +107,7 @@ export class PathMonitor {
       if (socket.destroyed && code === TIMED_OUT) return;
       clearTimeout(timer);
       socket.destroy();
-      if (code === null) {
-        this.router.connectRtt(upstream, performance.now() - dialledAtMs);
-        this.hosts.refute(upstream, this.watches.nowMs);
-      }
-      if (!probes.finish(startedAtMs, code === null)) return;
-      this.router.connectFailed(upstream, code as string);
-      this.onUnreachable(upstream);
+      this.#record(upstream, probes, startedAtMs, code ?? performance.now() - dialledAtMs);
     };
     // Timers run before I/O. Defer the probe's timeout, so that a connect that succeeded while this
     // thread was busy is noticed first.
@@ -119,6 +117,23 @@ export class PathMonitor {
     ).unref();
     socket.on("connect", () => finish(null));
     socket.on("error", (error: NodeJS.ErrnoException) => finish(error.code ?? "EUNKNOWN"));
+  }
+
+  /** `result` is a probe's round-trip time, or the code of its failure. */
+  #record(
+    upstream: Upstream,
+    probes: PathProbes,
+    startedAtMs: number,
+    result: number | string,
+  ): void {
+    const isReachable = typeof result === "number";
+    if (isReachable) {
+      this.router.connectRtt(upstream, result);
+      this.hosts.refute(upstream, this.watches.nowMs);
+    }
+    if (!probes.finish(startedAtMs, isReachable)) return;
+    this.router.connectFailed(upstream, result as string);
+    this.onUnreachable(upstream);
   }
 }
 
@@ -206,7 +221,8 @@ export class ConnectionWatch implements DeadlineEntry {
    */
   #unacknowledgedMs(): number {
     const { router, tcp } = this.#monitor;
-    const { fd, upstream } = this.#connection;
+    const { fd, upstream, sharedPath } = this.#connection;
+    if (sharedPath?.unansweredMs !== undefined) return sharedPath.unansweredMs();
     if (tcp !== undefined && fd !== undefined) return tcp.unacknowledgedMs(fd);
     return router.isHostDown(upstream) ? Infinity : -1;
   }

@@ -134,6 +134,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.#hostDial = {
       isTunnel,
       onWaitEnded: () => this.owner?.upstreamDialing?.(),
+      hasAlternative: () => this.owner?.hasAlternative?.() === true,
       onSocket: (socket, path) => {
         this.#hostDial = null;
         this.sharedPath = path;

@@ -15,6 +15,8 @@ export interface UpstreamOwner {
   readonly isAwaitingResponse: boolean;
   /** Called when a link that was `isWaitingToDial` starts to connect. */
   upstreamDialing?(): void;
+  /** Returns whether a failed connect would be retried on a healthy machine of another host. */
+  hasAlternative?(): boolean;
   /** The TCP connect succeeded; `connectMs` is how long it took. */
   upstreamConnected(connectMs: number): void;
   /** Called with received HTTP/1.1 bytes, which are valid only during the call. */

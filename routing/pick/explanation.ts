@@ -11,7 +11,7 @@ import type { Candidates } from "../table/candidates/candidates.ts";
 import type { Rows } from "../table/records/rows.ts";
 import type { RouteParts } from "../table/app-routes.ts";
 import { isHttp, isRoutableState, type MachineRow, type ServiceRow } from "../table/table-rows.ts";
-import { parseServicePlace } from "../table/service-place.ts";
+import { isOutboundService, parseServicePlace } from "../table/service-place.ts";
 
 interface ExplainedTable {
   readonly rows: Rows;
@@ -180,7 +180,9 @@ function addressProblem(
   }
   const { via } = place;
   if (via !== undefined && via.name !== candidates.ownNodeId)
-    return via.relay ? null : `its socket is on ${via.name}, whose relay.mode is not "on"`;
+    return via.relay || isOutboundService(via, machineId)
+      ? null
+      : `its socket is on ${via.name}, whose relay.mode is not "on"`;
   const listener = ownListenerAt(place, candidates.own);
   return (
     listener &&

@@ -1,6 +1,7 @@
 /** Parses the `address` column of a service, including the forms of `base/rows/service-via.ts`. */
+import { restrictedHostOf } from "#base/rows/grants.ts";
 import { socketPathOf, splitVia } from "#base/rows/service-via.ts";
-import type { Place, ServicePlace } from "../types.ts";
+import type { Place, ServicePlace, Via } from "../types.ts";
 import { parseAddress } from "./table-rows.ts";
 
 /** Returns null if the column is invalid. A Unix socket is invalid without its host. */
@@ -12,6 +13,11 @@ export function parseServicePlace(column: string): ServicePlace | null {
   const relay = endpoint === undefined ? undefined : parseAddress(endpoint);
   if (name === undefined || place === null || relay === null) return null;
   return { ...place, via: { name, relay } };
+}
+
+/** Returns whether a service is on an outbound-only host. No other restricted host may omit its relay's address. */
+export function isOutboundService({ name, relay }: Via, machineId: string): boolean {
+  return relay === undefined && restrictedHostOf(machineId) === name;
 }
 
 /** Parses `IP:PORT` or `unix:PATH`. */

@@ -1,9 +1,11 @@
 /** `patina relay check`: tests this edge's connections to the relays of all hosts. */
 import { PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import { joinVia, placeText, type ServiceTarget } from "#base/rows/service-via.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../proxy/relay/failures.ts";
+import { probeHost } from "../../../proxy/relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../proxy/relay/relay-peers.ts";
 import { probeRelay } from "../../../proxy/relay/relay-probe.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
@@ -30,6 +32,14 @@ export async function check(options: ObjectOptions): Promise<void> {
   const log = createLogger({ level: "warn", nowMs: Date.now, write: (line) => remark(line) });
   const peers = new RelayPeers(config, stateFolderOf(config), log);
   const test = async (host: Host) => {
+    if (isOutboundOnly({ ip: host.address })) {
+      const isAlive = (await probeHost(stateFolderOf(config), host.id)) !== null;
+      return {
+        host: host.id,
+        address: "outbound-only",
+        error: isAlive ? null : "RELAY_NO_SESSION",
+      };
+    }
     const relay = await relayOf(host, config.relay.port, options);
     const error = relay ? await probeRelay({ peers, name: host.id, relay }) : "RELAY_UNREACHABLE";
     return { host: host.id, address: relay ? placeText(relay) : host.address, error };

@@ -76,13 +76,8 @@ async function probeMachine(
   const tls = machineTls(edge, route, candidate);
   const tlsFor = (host: string) =>
     tls && withServerName(tls, { host, serverName: candidate.serverName });
-  if (via?.relay !== undefined && via.name !== edge.config.replica.node)
-    return await probeThroughRelay(
-      edge,
-      candidate,
-      { ...via, relay: via.relay },
-      tlsFor(candidate.address.host),
-    );
+  if (via !== undefined && via.name !== edge.config.replica.node)
+    return await probeThroughRelay(edge, candidate, via, tlsFor(candidate.address.host));
   const address = via
     ? new LocalTargets(edge.config, edge.stateFolder).resolve(candidate.address)
     : candidate.address;

@@ -3,12 +3,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
 import { credentialFilesOf } from "../../relay/relay-peers.ts";
-import { RELAY_LISTENING } from "../../relay/topics.ts";
+import {
+  type EdgeList,
+  EDGES_LISTED,
+  RELAY_LISTENING,
+  SERVICES_WANTED,
+} from "../../relay/topics.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import { HOST_POLICIES, identifyHost } from "../../tls/host-verifier.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
 import { objectKey, type Publisher } from "../objects/publisher.ts";
 import type { ControlContext, ServiceHooks } from "../service.ts";
+import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { followServices } from "./service-feed.ts";
 import { watchAddressOwners } from "./address-bindings.ts";
 
@@ -33,6 +39,7 @@ export async function startRelay(
     await followServices(context, parts);
     await watchAddressOwners(context, parts);
   }
+  if (config.uplink?.outbound_only === true) followEdges(context, bus, signal);
   const awaitRelay = bus.caller(RELAY_LISTENING, LISTEN_MS);
   const applyUntilDone = async (): Promise<void> => {
     while (!signal.aborted) {
@@ -49,6 +56,20 @@ export async function startRelay(
   };
   void applyUntilDone();
   return { stop: () => stopping.abort() };
+}
+
+/** Sends the relay of an outbound-only host the edges to dial. */
+function followEdges({ find }: ControlContext, bus: ThreadBus, signal: AbortSignal): void {
+  const uplink = find(UPLINK_SERVICE);
+  let list: EdgeList | undefined;
+  const send = (): void => {
+    if (list !== undefined && !signal.aborted) bus.publish(EDGES_LISTED, list);
+  };
+  bus.subscribe(SERVICES_WANTED, send);
+  uplink?.watchRelays((edges) => {
+    list = { edges, instance: uplink.instance };
+    send();
+  });
 }
 
 function assertCertified({ config }: ControlContext): void {

@@ -338,6 +338,12 @@ export class Attempts {
     return hasAttempt && !this.#wasRepeated && this.#mayBeDuplicated();
   }
 
+  /** Returns whether a failed connect would be retried on a healthy machine of another host. */
+  hasAlternative(): boolean {
+    const hasAttempt = this.#attemptsUsed < this.#parts.settings.sizes.attemptsMax;
+    return hasAttempt && this.#hasHealthyHostBesides(this.#record.upstream as Upstream);
+  }
+
   #mayBeDuplicated(): boolean {
     return isSafe(this.#record.methodId) && !this.#upload.hasBody && !this.#hasMoved();
   }

@@ -32,6 +32,7 @@ async function sendRequest(connectTotalMs: number) {
     ports: [await stack.deadPort(), await stack.deadPort()],
     times: { connectMs: 50, connectTotalMs },
     hosts: {
+      probeSession: () => null,
       firstHopOf: (upstream) => upstream,
       dial: (_upstream, _options, events) =>
         void dials.push(Object.assign(events, { isWaiting: true })),

@@ -88,6 +88,10 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#attempts.startConnectTimeout();
   }
 
+  hasAlternative(): boolean {
+    return this.#attempts.hasAlternative();
+  }
+
   upstreamConnected(connectMs: number): void {
     const { record, parts } = this.#exchange;
     // A retransmitted SYN can reach the next owner of the address of a machine that has left service.

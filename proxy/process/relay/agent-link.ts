@@ -9,7 +9,12 @@ import type { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
 import { processConditions } from "../../../watchdog/process-conditions.ts";
 import type { PatinaConfig } from "../../config/config.ts";
-import { SERVICES_PUBLISHED, SERVICES_WANTED, UPLINK_ENTRANCE } from "../../relay/topics.ts";
+import {
+  EDGES_LISTED,
+  SERVICES_PUBLISHED,
+  SERVICES_WANTED,
+  UPLINK_ENTRANCE,
+} from "../../relay/topics.ts";
 import { PEER_SEEN, PEER_SUPERSEDED } from "../../removals/peer-topics.ts";
 import { REMOVAL_ADDED } from "../../removals/removal-store.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
@@ -71,6 +76,8 @@ export class AgentLink {
           isComplete: message.isComplete,
           byMachine: new Map(message.byMachine),
         });
+      case "edges":
+        return this.#bus.publish(EDGES_LISTED, message);
       case "peerSuperseded":
         return this.#bus.publish(PEER_SUPERSEDED, message.pin);
       case "removal":

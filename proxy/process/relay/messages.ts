@@ -8,6 +8,7 @@ import type { LogLevel } from "#base/logger.ts";
 import type { MetricLabels } from "#base/shared-memory/metric-slots.ts";
 import type { Place } from "../../../routing/types.ts";
 import type { NamedService } from "../../relay/protocol.ts";
+import type { EdgeList } from "../../relay/topics.ts";
 
 /** The response of the topic `UPLINK_ENTRANCE`. */
 export interface UplinkEntrance {
@@ -26,6 +27,7 @@ export type ToRelay =
       readonly isComplete: boolean;
       readonly byMachine: readonly (readonly [string, readonly NamedService[]])[];
     }
+  | ({ readonly kind: "edges" } & EdgeList)
   | { readonly kind: "peerSuperseded"; readonly pin: string }
   | { readonly kind: "removal"; readonly directory: string; readonly text: string }
   /** The response to `findUplink`. */

@@ -12,6 +12,7 @@ import type { RelayNotice } from "../../../watchdog/relay-messages.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { RELAY_METRICS } from "../../relay/metrics.ts";
 import {
+  EDGES_LISTED,
   RELAY_LISTENING,
   SERVICES_PUBLISHED,
   SERVICES_WANTED,
@@ -62,6 +63,7 @@ export class RelayProcessHandle {
       if (isComplete) this.#sendHost();
       send({ kind: "services", isComplete, byMachine: [...byMachine] });
     });
+    bus.subscribe(EDGES_LISTED, (list) => send({ kind: "edges", ...list }));
     bus.subscribe(PEER_SUPERSEDED, (pin) => send({ kind: "peerSuperseded", pin }));
     bus.subscribe(REMOVAL_ADDED, (removal) => send({ kind: "removal", ...removal }));
     void this.#listeners?.follow(0, () => this.#sendHost(), new AbortController().signal);

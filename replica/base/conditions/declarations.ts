@@ -66,6 +66,23 @@ const DECLARATIONS = {
     subject: "host",
     lastsMs: 60_000,
   },
+  "relay-edge-unreachable": {
+    severity: "problem",
+    label: "RELAY",
+    kind: "traffic",
+    meaning: "An outbound-only host has no session to an edge, and receives none of its requests",
+    remedy:
+      "Allow TCP to that address in every firewall and proxy, and check that the edge runs with `relay.mode` set",
+    subject: "edge",
+  },
+  "relay-hub-failed": {
+    severity: "error",
+    label: "RELAY",
+    kind: "edge-fault",
+    meaning: "The edge cannot use the Unix socket through which it reaches outbound-only hosts",
+    remedy: "Make the state directory writable, and keep its path shorter than 98 bytes",
+    lastsMs: 60_000,
+  },
   "relay-not-listening": {
     severity: "error",
     label: "RELAY",

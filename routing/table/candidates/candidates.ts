@@ -10,6 +10,7 @@
 import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
 import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
 import { isSocketPlace } from "#base/rows/service-via.ts";
+import { isOutboundService } from "../service-place.ts";
 import type { OwnListener, OwnAddresses, EdgeLocation } from "../../types.ts";
 import { isDormant } from "../../autostart/autostart-states.ts";
 import type { TableAutostart } from "../../autostart/table-autostart.ts";
@@ -386,7 +387,12 @@ export class Candidates {
       return false;
     }
     if (this.isOutside(service) || this.hostAddresses.excludes(service, this.#own)) return false;
-    if (via !== undefined && via.name !== this.ownNodeId) return via.relay !== undefined;
+    if (via !== undefined && via.name !== this.ownNodeId) {
+      const machine = memory.words[service + SERVICE.machine] as number;
+      return (
+        via.relay !== undefined || isOutboundService(via, this.#parts.rows.machines.id(machine))
+      );
+    }
     if (port === 0 || !this.#ownPorts.has(port)) return true;
     const place = readPlace(memory, service + SERVICE.address);
     const listener = place === null ? null : ownListenerAt(place, this.#own);

@@ -62,7 +62,7 @@ export class MemberLinks {
   /** The links that have no socket yet. */
   readonly #dials = new Map<number, AbortController>();
   readonly #copy = new CopyDetector();
-  readonly #instance = randomUUID();
+  readonly instance = randomUUID();
   #welcomed: Link | null = null;
   #isStopped = false;
 
@@ -111,7 +111,7 @@ export class MemberLinks {
       link.frames.send({
         kind: "hello",
         nonce: link.offer?.nonce ?? "",
-        instance: this.#instance,
+        instance: this.instance,
         ...(this.#copy.isCopy && { isCopy: true }),
         ...(this.#options.wantsRemovals() && { hasRelay: true }),
       });

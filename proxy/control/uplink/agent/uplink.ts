@@ -137,6 +137,11 @@ export class Uplink {
     listener(this.#edges);
   }
 
+  /** Identifies this run of the agent in its lease. */
+  get instance(): string {
+    return this.#links.instance;
+  }
+
   /**
    * Calls `listener` with the edges that an outbound-only host must dial, whenever a member sends them. The
    * last list stays valid without a member. A copy of the host is never accepted, so it dials no edge.

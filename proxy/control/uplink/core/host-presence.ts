@@ -17,6 +17,8 @@ export interface MemberView {
   readonly isUp: (member: string) => boolean;
   /** Returns the round-trip time from here to a member, or null if it has not been measured. */
   readonly rttMs: (member: string) => number | null;
+  /** Returns the round-trip time of an outbound-only host's session to this edge, if it has one. */
+  readonly sessionRttMs?: (host: string) => number | undefined;
 }
 
 interface Presence {
@@ -48,7 +50,8 @@ export class HostPresence {
     presence.isDown = isDown;
     // The path through the member is an upper bound. An edge lowers it when it connects to a machine.
     const toMemberMs = isDown ? null : members.rttMs(lease.member);
-    const rttMs = toMemberMs === null ? null : toMemberMs + lease.rttMs;
+    const rttMs =
+      members.sessionRttMs?.(host) ?? (toMemberMs === null ? null : toMemberMs + lease.rttMs);
     if (rttMs !== null && Math.abs(rttMs - (presence.rttMs ?? Infinity)) > Math.max(rttMs / 4, 1)) {
       presence.rttMs = rttMs;
       outputs.push({ kind: "rtt", host, rttMs });

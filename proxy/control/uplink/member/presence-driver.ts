@@ -5,6 +5,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { acceptsConnection } from "#base/net/tcp-probe.ts";
 import { displacementProblem, parseDisplacements } from "#base/rows/displacements.ts";
+import { listHostSessions, probeHost } from "../../../relay/outbound/hub-client.ts";
 import { machineHostTest } from "../../../table-builder/guards.ts";
 import { readGrantRow } from "../../grants/grant-rows.ts";
 import type { ControlContext } from "../../service.ts";
@@ -14,7 +15,7 @@ import { parseServicePlace } from "../../../../routing/table/service-place.ts";
 
 type PresenceContext = Pick<
   ControlContext,
-  "config" | "replica" | "log" | "metrics" | "reportHost"
+  "config" | "replica" | "log" | "metrics" | "reportHost" | "stateFolder"
 >;
 
 export class PresenceDriver {
@@ -22,11 +23,27 @@ export class PresenceDriver {
   readonly #view: ClusterView;
   readonly #members: MemberView;
   readonly #presence = new HostPresence();
+  #sessionRttByHost = new Map<string, number>();
+  #isPolling = false;
 
   constructor(context: PresenceContext, view: ClusterView, members: MemberView) {
     this.#context = context;
     this.#view = view;
-    this.#members = members;
+    this.#members = { ...members, sessionRttMs: (host) => this.#sessionRttByHost.get(host) };
+  }
+
+  /** Sends the leases to this edge's relay, and reads the distances of the outbound-only hosts. */
+  async pollSessions(): Promise<void> {
+    const { config, stateFolder } = this.#context;
+    if (this.#isPolling || config.relay.mode === "off") return;
+    this.#isPolling = true;
+    const leases = Array.from(
+      this.#view.book.holders,
+      ([host, { instance }]) => [host, instance] as const,
+    );
+    const sessions = await listHostSessions(stateFolder, leases);
+    this.#sessionRttByHost = new Map(sessions.map(({ host, rttMs }) => [host, rttMs]));
+    this.#isPolling = false;
   }
 
   review(host: string): void {
@@ -43,7 +60,7 @@ export class PresenceDriver {
   }
 
   async #probe(host: string): Promise<void> {
-    const { replica, config, log, metrics } = this.#context;
+    const { replica, config, log, metrics, stateFolder } = this.#context;
     const sql =
       "SELECT s.address FROM patina_machines m JOIN patina_services s ON s.machine_id = m.id" +
       ` WHERE m.node_id = ? AND m.state = 'started' ORDER BY random() LIMIT ${ADDRESSES_MAX}`;
@@ -57,7 +74,9 @@ export class PresenceDriver {
         .flatMap((target) =>
           target.via ? (target.via.relay ?? []) : isAllowed(target.host) ? target : [],
         );
-      const isReachable = (await Promise.all(targets.map(acceptsConnection))).includes(true);
+      const isReachable =
+        (await probeHost(stateFolder, host)) !== null ||
+        (await Promise.all(targets.map(acceptsConnection))).includes(true);
       const result = isReachable ? "reachable" : "unreachable";
       metrics.counter("patina_restricted_probes_total", { result }).add();
       this.#presence.probed(host, isReachable);

@@ -182,6 +182,7 @@ export class RestrictedHosts {
   #tick(): void {
     const { holders } = this.view.book;
     if (holders.size === 0 && this.#carrier === null) return;
+    void this.#presence?.pollSessions();
     for (const host of holders.keys()) this.#presence?.review(host);
     // Before the first sync no host is admitted, so none may be declared down either.
     if (this.#carrier === null || !this.#hasSynced) return;

@@ -1,4 +1,5 @@
 /** Runs a restricted host against two edges, which are also its members. The tests share one cluster. */
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { get as httpGet, type IncomingMessage } from "node:http";
@@ -125,13 +126,11 @@ test("a restricted host withholds the machine of an app whose file has an access
   const apps = [{ id: "sleepy", settings: { ip_allow: ["10.0.0.0/8"] } }];
   writeFileSync(file, JSON.stringify({ apps, machines }));
   await until("the status shows why", async () =>
-    (await patina(host, "status")).includes("machines/g is not published"),
+    (await patina(host, "status")).includes("the app sleepy is closed"),
   );
   expect(await list(host, "machines")).toEqual(["m"]);
   const isShownOn = async (member: TestHost) =>
-    /From the restricted host r: .*machines\/g is not published/.test(
-      await patina(member, "status"),
-    );
+    /From the restricted host r: .*the app sleepy is closed/.test(await patina(member, "status"));
   for (const member of [a, b]) await until("the member shows why", () => isShownOn(member));
   writeFileSync(file, JSON.stringify({ machines }));
   await hasMachines("r~g", "r~m");
@@ -153,11 +152,57 @@ test("a restricted host's file source publishes its machines, and reports hostna
   await until("the status lists both problems", async () => {
     const status = await patina(host, "status");
     return (
-      /apps\/one was not published: a restricted/.test(status) &&
-      status.includes("hostnames/file.test")
+      status.includes("patina apps set --create one maintenance=true") &&
+      status.includes("patina hostnames add file.test --app one")
     );
   });
   writeFileSync(file, '{ "machines": [] }');
+  await hasMachines("r~m");
+});
+
+test("the commands in a restricted host's status open its site when they are pasted on a member", async () => {
+  const file = join(host.folder, "objects", "site.json");
+  const { services } = machine.document("one") as { services: { address: string }[] };
+  const { address } = services[0]!;
+  const secret = 'it\'s $(echo a) `echo b` \\ "c" !d';
+  const site = {
+    hostnames: ["site.test", "*.site.test"],
+    tls: "off",
+    backends: [address, { name: "admin", address }],
+    routes: [{ match: { path_prefix: "/admin" }, to: { service: "admin" } }],
+    ip_allow: ["127.0.0.0/8"],
+    basic_auth: ["alice:$2b$10$gsriOL5LPD1sPQqsw7rvEe1I6prTXH7JFMdBI7itnPs60yHENqIJG"],
+    forward_auth: `http://${address}/check`,
+    auth_paths: "/admin",
+    body_timeout_ms: "1h",
+    compression: true,
+    rate_limits: [{ requests: 1000, window_ms: "1s" }],
+    request_headers: { "X-Secret": secret, "X-Gone": null, "X-Word": "null" },
+    error_pages: { 404: "@first\nsecond \u202E" },
+  };
+  writeFileSync(file, JSON.stringify({ sites: [site] }));
+  const fixes = async () => (await patina(host, "status")).match(/(?<=fix: )patina apps.*/g) ?? [];
+  await expect
+    .poll(() => patina(host, "status"), { timeout: 20_000 })
+    .toContain("--app site.test:auth");
+  await until("the status has both apps' commands", async () => (await fixes()).length === 2);
+  await until("the member shows the problem", async () =>
+    (await patina(a, "status")).includes("site.test is closed"),
+  );
+  expect(await patina(a, "status")).not.toContain("$2b$");
+
+  const script = [String.raw`patina() { printf '%s\0' "$@"; echo; }`, ...(await fixes())].join(
+    "\n",
+  );
+  for (const line of execFileSync("sh", ["-c", script], { encoding: "utf8" }).trim().split("\n"))
+    await patina(a, ...line.split("\0").slice(0, -1));
+  await b.routes("site.test", "m");
+  await expect.poll(fixes, { timeout: 20_000 }).toEqual([]);
+  expect(JSON.parse(await patina(a, "apps", "show", "site.test", "--json"))).toMatchObject({
+    default_service: "web",
+    settings: { request_headers: { "x-secret": secret } },
+  });
+  writeFileSync(file, '{ "sites": [] }');
   await hasMachines("r~m");
 });
 

@@ -33,6 +33,16 @@ export async function set(options: SetOptions): Promise<void> {
   await changeEach(options, (key) => setOne(key, options));
 }
 
+/** Adds apps to each grant, and keeps its other apps and its networks. */
+export async function add(options: GrantOptions & { readonly app: string[] }): Promise<void> {
+  await changeEach(options, async (key) => {
+    const apps = await extendGrant(key, options.app, options);
+    if (options.json !== true) print(`The ${key.kind} ${key.name} may serve ${apps.join(", ")}`);
+    if (key.kind === "host") await checkHost(key.name, options);
+    return { apps };
+  });
+}
+
 /** Continues after a rejected change, so that a misspelled name does not keep other hosts' grants valid. */
 async function changeEach(
   options: GrantOptions,

@@ -27,6 +27,9 @@ export function addGrantCommands(patina: Command): void {
       "addresses that the machines may have (default: only the host's own)",
     )
     .action(async (_options, command: Command) => (await load()).set(command.optsWithGlobals()));
+  addChange("add", "add apps to the grant of a host or pool")
+    .requiredOption("--app <app...>", "further apps whose machines it may publish")
+    .action(async (_options, command: Command) => (await load()).add(command.optsWithGlobals()));
   addChange("rm", "revoke the grant of a host or pool").action(async (_options, command: Command) =>
     (await load()).remove(command.optsWithGlobals()),
   );

@@ -4,16 +4,17 @@ import { SCENARIO_NAMES, type ScenarioName } from "./scenarios.ts";
 import type { WindowResult } from "./scoring.ts";
 
 export const STACK_LABELS = {
-  patina: "Patina",
-  relay: "Patina with the relay",
+  patina: "Patina without the relay",
+  relay: "Patina",
+  released: "Patina 0.5",
   traefik: "Consul + Traefik",
   haproxy: "Consul + HAProxy",
 } as const;
 export type StackName = keyof typeof STACK_LABELS;
 export const STACK_NAMES = Object.keys(STACK_LABELS) as StackName[];
 export const RIVAL_NAMES: readonly StackName[] = ["traefik", "haproxy"];
-/** The stacks that the targets and the README compare. They all connect to machines without encryption. */
-export const COMPARED_NAMES: readonly StackName[] = ["patina", ...RIVAL_NAMES];
+/** The stacks that the targets and the README compare. `relay` has the defaults of `patina init --secure`. */
+export const COMPARED_NAMES: readonly StackName[] = ["relay", ...RIVAL_NAMES];
 
 const UNITS = {
   failed: "",

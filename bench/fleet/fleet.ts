@@ -4,13 +4,16 @@
  *
  * Flags: --rival patina,relay,traefik,haproxy and --scenario steady,deploy,crash,slow,silent,cut-off select a
  * part. --apps N (default 1000) sets the number of apps, and --seconds N (default 15) the time after a fault.
+ * The stack `released` is the previous release with the relay, and runs only if --rival names it.
  */
 import { join } from "node:path";
 import { describeMissingRequirements } from "../../tests/network/lab/sandbox.ts";
+import { RELEASES } from "../../tests/support/earlier-tree.ts";
 import { findRivals } from "../proxy/installed.ts";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
 import { selectNames } from "../support/name-flags.ts";
 import { startSandboxed } from "../support/sandboxed-script.ts";
+import { buildBundle } from "./bundle.ts";
 import {
   addTargets,
   FIGURES,
@@ -50,7 +53,9 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   if (!(windowMs >= 1_000 && windowMs <= 600_000))
     throw new Error("--seconds must be from 1 to 600");
   const scenarios = selectNames(flags, "scenario", SCENARIO_NAMES);
-  const wanted = selectNames(flags, "rival", STACK_NAMES);
+  const wanted = selectNames(flags, "rival", STACK_NAMES).filter(
+    (name) => name !== "released" || flags.has("rival"),
+  );
   const missing = describeMissingRequirements();
   if (missing !== null) throw new Error(missing);
   const rivals = wanted.filter((name) => RIVAL_NAMES.includes(name));
@@ -77,7 +82,11 @@ async function measureStack(context: BenchContext, stack: StackName, plan: Plan)
   const startMs = performance.now();
   const progress = (text: string): void =>
     context.progress(`${stack}, ${((performance.now() - startMs) / 1_000).toFixed(0)} s: ${text}`);
-  await using script = await startSandboxed(STACK_LABELS[stack], [RUN_STACK, stack, String(apps)]);
+  await using files = new AsyncDisposableStack();
+  const commit = stack === "released" ? RELEASES["0.5"] : undefined;
+  const env = RIVAL_NAMES.includes(stack) ? {} : await buildBundle(files, commit);
+  const command = [RUN_STACK, stack, String(apps)];
+  await using script = await startSandboxed(STACK_LABELS[stack], command, env);
   progress("serves all apps");
   const sample: Record<string, number> = {};
   for (const scenario of plan.scenarios) {

@@ -28,6 +28,7 @@ export interface WindowRequest {
 const STARTERS = {
   patina: startPatina,
   relay: startPatinaWithRelay,
+  released: startPatinaWithRelay,
   traefik: startTraefik,
   haproxy: startHaproxy,
 };

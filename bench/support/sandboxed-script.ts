@@ -11,9 +11,13 @@ interface SandboxedScript extends AsyncDisposable {
 export async function startSandboxed(
   label: string,
   script: readonly string[],
+  env: Readonly<Record<string, string>> = {},
 ): Promise<SandboxedScript> {
   const [program, ...args] = sandboxCommand([process.execPath, ...script]);
-  const child = spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] });
+  const child = spawn(program, args, {
+    env: { ...process.env, ...env },
+    stdio: ["pipe", "pipe", "inherit"],
+  });
   const closed = new Promise((resolve) => child.once("close", resolve));
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   const read = async (): Promise<unknown> => {

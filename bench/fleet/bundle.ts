@@ -1,0 +1,24 @@
+/** Builds the bundled code of Patina's packages, so that the benchmark measures what users install. */
+import { execFile } from "node:child_process";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { rootFolder } from "../../bin/setup/paths.js";
+import { buildEarlierEdge } from "../proxy/earlier-edge.ts";
+
+/**
+ * Bundles a commit, or by default the working tree, and returns the environment in which the lab's hosts run it.
+ * The bundle is removed with the stack.
+ */
+export async function buildBundle(
+  stack: AsyncDisposableStack,
+  commit?: string,
+): Promise<Record<string, string>> {
+  const { code, env } =
+    commit === undefined ? { code: rootFolder, env: {} } : await buildEarlierEdge(commit, stack);
+  const bundle = join(code, `.test-bundle-fleet-${process.pid}`);
+  stack.defer(() => rmSync(bundle, { recursive: true, force: true }));
+  const args = [join(code, "bin", "dev", "dev.js"), "bundle", bundle];
+  await promisify(execFile)(process.execPath, args, { env: { ...process.env, ...env } });
+  return { ...env, PATINA_TEST_BUNDLE: bundle };
+}

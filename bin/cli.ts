@@ -81,9 +81,12 @@ if (import.meta.main) {
 /** Runs the command given by `argv` (in the format of `process.argv`) and returns its exit code. */
 export async function main(argv: readonly string[]): Promise<number> {
   try {
-    // Commander's help command would ignore the names after the first one.
-    const isNestedHelp = argv[2] === "help" && argv.length > 4;
-    await program().parseAsync(isNestedHelp ? [...argv.toSpliced(2, 1), "--help"] : [...argv]);
+    // Commander's help command would ignore flags, and the names after the first one.
+    const listsAll = argv.includes("--all");
+    const isRewritten = argv[2] === "help" && (listsAll || argv.length > 4);
+    await program({ listsAll }).parseAsync(
+      isRewritten ? [...argv.toSpliced(2, 1), "--help"] : [...argv],
+    );
     return 0;
   } catch (error) {
     // Commander has already printed its message. `--help` and `--version` exit with 0.
@@ -131,8 +134,8 @@ function hintFor(code: string): string {
     : "";
 }
 
-/** Builds the Commander program with all of Patina's commands. */
-export function program(): Command {
+/** Builds the Commander program with all of Patina's commands. Its help names them all only with `listsAll`. */
+export function program({ listsAll = false } = {}): Command {
   const patina = new Command("patina")
     .description(
       "Patina is an HTTP reverse proxy that routes each request to the nearest available" +
@@ -142,12 +145,12 @@ export function program(): Command {
     .version(version(), "-V, --version", "print the version")
     .helpOption("-h, --help", "show help")
     // As in Corrosion, these flags may appear before or after the command.
-    .option("-c, --config <file>", "config file (default: patina.toml, here or in /etc/patina)")
+    .option("-c, --config <file>", "config file (default: patina.toml in . or /etc/patina)")
     .option("--api-addr <host:port>", "address of the replica's HTTP API (default: api.addr)")
-    .option("--api-ca <file>", "connect to the API over HTTPS and trust this CA certificate")
+    .option("--api-ca <file>", "connect to the API over HTTPS, and trust this CA")
     .option("--db-path <file>", "path to the database (default: db.path)")
     .option("--admin-path <socket>", "path to the admin socket (default: admin.path)")
-    .option("--global", "use the edge's replica in the global cluster instead of the regional one")
+    .option("--global", "use the edge's replica in the global cluster")
     .configureHelp({ showGlobalOptions: true })
     .exitOverride()
     .showHelpAfterError("(run patina --help for a list of commands and flags)")
@@ -188,7 +191,7 @@ export function program(): Command {
   addCheckpointCommands(patina);
   addDbCommands(patina);
   addToolingCommands(patina);
-  organizeHelp(patina);
+  organizeHelp(patina, listsAll);
   expandPathFlags(patina);
   warnAboutIgnoredArguments(patina);
   return patina;

@@ -3,7 +3,7 @@ import { type Command, Help } from "commander";
 import { program } from "../../bin/cli.ts";
 import { COMMAND_GROUPS } from "../../bin/commands/definitions/help.ts";
 
-/** Returns the global flags, followed by one section of commands for each group in `patina --help`. */
+/** Returns the global flags, followed by one section of commands for each group in `patina help --all`. */
 export function commandReference(): string {
   const patina = program();
   const flags = patina.options.map((option) =>

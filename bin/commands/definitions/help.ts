@@ -1,7 +1,8 @@
-/** Groups the commands in `patina --help` by task and adds examples to the common commands. */
+/** Groups the commands in `patina help --all` by task and adds examples to the common commands. */
 import { type Command, Help } from "commander";
+import { formatOverview } from "./overview.ts";
 
-/** Top-level commands by heading, in the order in which `patina --help` lists them. */
+/** Top-level commands by heading, in the order in which `patina help --all` lists them. */
 export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
   "Run Patina:": ["proxy", "demo", "respond", "check", "run", "agent", "reload", "upgrade"],
   "Set up a cluster:": [
@@ -167,13 +168,13 @@ const EXAMPLES: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Applies `COMMAND_GROUPS` and `EXAMPLES`. Call it after all commands have been added. */
-export function organizeHelp(patina: Command): void {
+export function organizeHelp(patina: Command, listsAll: boolean): void {
   for (const [heading, names] of Object.entries(COMMAND_GROUPS)) {
     for (const name of names) findCommand(patina, name).helpGroup(heading);
   }
   for (const [path, examples] of Object.entries(EXAMPLES)) {
-    const lines = examples.flatMap(wrapExample);
-    findCommand(patina, path).addHelpText("after", ["", "Examples:", ...lines].join("\n"));
+    const text = ["", "Examples:", ...examples.flatMap(wrapExample)].join("\n");
+    if (path !== "" || listsAll) findCommand(patina, path).addHelpText("after", text);
   }
   patina.commandsGroup("Get help:").helpCommand("help [command]", "show help for a command");
 
@@ -185,6 +186,7 @@ export function organizeHelp(patina: Command): void {
       new Help().visibleCommands(command).toSorted((a, b) => position(a) - position(b)),
     groupItems: (_defined, visible, headingOf) => Map.groupBy(visible, headingOf),
     subcommandTerm: (command) => command.name(),
+    ...(!listsAll && { formatHelp: formatOverview }),
   });
   fitHelp(patina);
 }

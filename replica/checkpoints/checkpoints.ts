@@ -24,11 +24,11 @@ import { packCheckpoint, readManifest, unpackCheckpoint } from "./checkpoint-fil
 import {
   checkpointName,
   isStoreUrl,
-  openTarget,
   type CheckpointTarget,
   type StoredCheckpoint,
   type TargetLocation,
 } from "./checkpoint-target.ts";
+import { openTarget } from "./open-target.ts";
 import { checkpointError } from "./errors.ts";
 import type { Manifest } from "./manifest.ts";
 

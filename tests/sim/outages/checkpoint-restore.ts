@@ -4,7 +4,7 @@
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { openTarget } from "../../../replica/checkpoints/checkpoint-target.ts";
+import { openTarget } from "../../../replica/checkpoints/open-target.ts";
 import {
   chooseCheckpoint,
   restoreCheckpoint,

@@ -20,6 +20,7 @@ import {
 } from "./config-fields.ts";
 
 export { gossipSection, type GossipConfig } from "./config-gossip.ts";
+import { BRAKE_DEFAULTS } from "./core/brake/brake.ts";
 
 /** The `[db]` section: where and how the replica stores its state. */
 export const dbSection = z.strictObject({
@@ -213,7 +214,7 @@ const brake = z
   .strictObject({
     enabled: z
       .boolean()
-      .default(true)
+      .default(BRAKE_DEFAULTS.isEnabled)
       .describe(
         "Enables the write rate limit, which caps how many changed rows per second are" +
           " broadcast for each replica that writes. It applies both to this replica's changes" +
@@ -223,7 +224,7 @@ const brake = z
     rows_per_second_min: z
       .number()
       .min(0.1, "0.1 or more")
-      .default(50)
+      .default(BRAKE_DEFAULTS.rowsPerSecondMin)
       .describe(
         "Lower bound of the write rate limit, in rows per second. The limit adapts to four" +
           " times a replica's average write rate over the last ten minutes. A higher value lets" +
@@ -233,7 +234,7 @@ const brake = z
     rows_per_second_max: z
       .number()
       .min(0.1, "0.1 or more")
-      .default(200)
+      .default(BRAKE_DEFAULTS.rowsPerSecondMax)
       .describe(
         "Upper bound of the write rate limit. Raise it on a host that regularly updates" +
           " thousands of machines.",

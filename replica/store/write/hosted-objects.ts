@@ -1,6 +1,14 @@
 /**
  * Writes the rows of a restricted host, which has no replica in the cluster, as local transactions. Each
  * write states the wanted result and changes nothing if the rows already match, so it can be repeated.
+ *
+ * Besides its machines, a host has these rows in `nodes`. A registration has no address, so that column holds
+ * a record instead:
+ *
+ *     row                                        `address`
+ *     the host                                   the host's address
+ *     the registration of a member's actor       that member's lease on the host
+ *     the registration of the host's own actor   the host's signed identity
  */
 import type Database from "better-sqlite3";
 import { restrictedMachineId } from "#base/rows/grants.ts";
@@ -61,17 +69,11 @@ export class HostedObjects {
     ts: bigint,
   ): { commit: LocalCommit | null } {
     const { objects } = this.#context.parts();
-    const { actorId } = this.#context.ledger;
-    const id = registrationToId({ actorId, nodeId: host });
     const commit = this.#context.write(ts, () => {
-      objects.register(actorId, this.#writer(host));
-      this.#prepare(SET_LEASE).run({ id, lease });
+      this.#register(this.#context.ledger.actorId, host, lease);
       if (node === null) return;
       objects.put("nodes", node, this.#writer(host));
-      if (identity === null) return;
-      objects.register(node.actorId, this.#writer(host));
-      const identityId = registrationToId({ actorId: node.actorId, nodeId: host });
-      this.#prepare(SET_LEASE).run({ id: identityId, lease: identity });
+      if (identity !== null) this.#register(node.actorId, host, identity);
     });
     return { commit };
   }
@@ -81,6 +83,13 @@ export class HostedObjects {
     // The first character of an ID is ASCII.
     const [from, to] = [restrictedMachineId(host, ""), restrictedMachineId(host, "\u{80}")];
     return this.#prepare(IDS).pluck().all({ from, to }) as string[];
+  }
+
+  /** Registers an actor as a writer for a host, and stores a lease or an identity in that row. */
+  #register(actorId: NodeDocument["actorId"], host: string, record: string): void {
+    this.#context.parts().objects.register(actorId, this.#writer(host));
+    const id = registrationToId({ actorId, nodeId: host });
+    this.#prepare(SET_REGISTRATION_RECORD).run({ id, record });
   }
 
   #writer(host: string) {
@@ -137,8 +146,8 @@ const DELETE_PARTS = [
 ];
 const SET_UPDATED_AT =
   "UPDATE patina_machines SET updated_at = :atMs WHERE id = :id AND updated_at IS NOT :atMs";
-const SET_LEASE =
-  "UPDATE patina_nodes SET address = :lease WHERE id = :id AND address IS NOT :lease";
+const SET_REGISTRATION_RECORD =
+  "UPDATE patina_nodes SET address = :record WHERE id = :id AND address IS NOT :record";
 const IDS = `SELECT id FROM patina_machines WHERE id > :from AND id < :to
   UNION SELECT machine_id FROM patina_services WHERE machine_id > :from AND machine_id < :to
   UNION SELECT machine_id FROM patina_checks WHERE machine_id > :from AND machine_id < :to`;

@@ -1,6 +1,21 @@
 /**
  * Builds a DFA that reads a text backwards, and reports at each position which character instructions can
  * still lead to a match. A backtracker that follows only those never returns to an earlier position.
+ *
+ * For example, `^(a+)(ab)$` has three character instructions: the `a` of the loop, the second `a`, and `b`.
+ * Reading "aaab" from its end gives the instructions from which the rest of the text matches:
+ *
+ *     position   rest     instructions
+ *     3          "b"      `b`
+ *     2          "ab"     the second `a`
+ *     1          "aab"    the `a` of the loop
+ *     0          "aaab"   the `a` of the loop
+ *
+ * An unguided backtracker would let the loop consume "aaa", fail, and return. The guide excludes the loop at
+ * position 2, so the first attempt already captures "aa" and "ab".
+ *
+ * The DFA is built from the program with every link reversed. It starts at the `match` instruction, and the
+ * assertions for a start and for an end exchange their meanings.
  */
 import type { Assertion } from "./assertions.ts";
 import { type CharacterSet, characterSetOf } from "./character-sets.ts";
@@ -29,13 +44,18 @@ export function* buildGuide({ instructions }: Program, budget: { work: number })
   return dfa;
 }
 
-/** Returns the most steps of a guided search, which tries each way from one character to the next. */
+/**
+ * Returns an upper bound on the steps of a guided search in a text of `length` characters. After each character,
+ * the search visits at most the instructions that it can reach without consuming another one. A character
+ * instruction outside a loop causes that work once, and the costliest one in a loop can cause it at every position.
+ */
 export function countGuidedSteps(
   { instructions, start }: Program,
   length: number,
   budget: { work: number },
 ): number {
-  let [once, repeated] = [0, 0];
+  let once = 0;
+  let repeated = 0;
   const add = (first: Instruction, isRepeated: boolean): void => {
     const reached = new Set([first]);
     for (const { op, next, other } of reached)

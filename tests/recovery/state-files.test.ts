@@ -1,6 +1,13 @@
-import { mkdirSync, mkdtempDisposableSync, readdirSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempDisposableSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { inspect } from "node:util";
 import { describe, expect, test } from "vitest";
 import { withCode } from "#base/errors.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
@@ -78,7 +85,7 @@ const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
   ["bridges.json", readRecordedBridges, { value: [] }],
   ["former-addresses.json", readFormerIps, { value: [] }],
   ["app-versions.json", (at) => new VersionsFile(at).read(), { value: new Map() }],
-  ["startup.json", readStartup, { value: null }],
+  ["startup.json", (at) => claimStateFolder(at) ?? readStartup(at), { value: null }],
   ["upgrade.json", readUpgradeReport, { value: null }],
   [
     "supervisor.json",
@@ -100,6 +107,30 @@ describe.each([
     writeFileSync(path, text);
     expect(await outcomeOf(read, directory.path)).toEqual(expected);
   });
+});
+
+/** Valid contents of the files whose damage has the same result as their absence. Each contains `IP`. */
+const IP = "192.0.2.99";
+const VALID_CONTENTS: Readonly<Record<string, (lock: string) => unknown>> = {
+  "members.json": () => [`${IP}:8787`],
+  "uplink-members.json": () => [{ address: `${IP}:8787`, isNear: true }],
+  "signers.json": () => [`${IP}:8790`],
+  "bridges.json": () => [{ name: "apps", network: `${IP}/32` }],
+  "former-addresses.json": () => [IP],
+  "app-versions.json": () => ({ shop: [IP] }),
+  "startup.json": () => ({ supervisor: process.pid, text: IP, elapsedMs: 1 }),
+  "upgrade.json": () => ({ outcome: "failed", reason: IP, pid: 1 }),
+  "supervisor.json": (owner) => ({ owner, version: "1", hash: IP }),
+};
+
+test.each(Object.entries(VALID_CONTENTS))("a valid %s is read", async (name, contentsOf) => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-state-"));
+  claimStateFolder(directory.path);
+  const lock = readFileSync(join(directory.path, "supervisor.lock"), "utf8");
+  writeFileSync(join(directory.path, name), JSON.stringify(contentsOf(lock)));
+  const [, read] = FILES.find(([one]) => one === name)!;
+  const { value } = await outcomeOf(read, directory.path);
+  expect(inspect(value, { depth: null })).toContain(IP);
 });
 
 async function outcomeOf(read: Reader, directory: string): Promise<Outcome> {

@@ -45,6 +45,7 @@ import { bench as budget } from "./proxy/budget.ts";
 import { bench as proxy } from "./proxy/proxy.ts";
 import { publish, PUBLISH_USAGE } from "./publish/publish.ts";
 import { bench as purge } from "./purge.ts";
+import { bench as outbound } from "./outbound/outbound.ts";
 import { bench as relay } from "./relay/relay.ts";
 import { bench as restricted } from "./restricted-hosts.ts";
 import { bench as quic } from "./quic.ts";
@@ -78,6 +79,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   network,
   "new-edge": newEdge,
   observability,
+  outbound,
   platform,
   proxy,
   purge,

@@ -4,9 +4,8 @@
  *     npm run bench -- relay [--parts pooled,connect,trips,neighbour,burst,download,loss]
  */
 import { join } from "node:path";
-import { describeMissingRequirements } from "../../tests/network/lab/sandbox.ts";
-import type { Bench, BenchContext, Sample } from "../support/measure.ts";
-import { startSandboxed } from "../support/sandboxed-script.ts";
+import type { Bench } from "../support/measure.ts";
+import { runLab } from "./lab-runs.ts";
 
 const PARTS = ["pooled", "connect", "trips", "neighbour", "burst", "download", "loss"] as const;
 export type Part = (typeof PARTS)[number];
@@ -78,21 +77,10 @@ export const bench: Bench = {
   figures: Object.values(FIGURES),
   defaultRuns: 3,
   canRepeatRuns: true,
-  run,
+  run: (context) =>
+    runLab(context, {
+      script: join(import.meta.dirname, "run-lab.ts"),
+      parts: PARTS,
+      figures: FIGURES,
+    }),
 };
-
-async function* run({ stack, flags }: BenchContext): AsyncIterable<Sample> {
-  const missing = describeMissingRequirements();
-  if (missing !== null) throw new Error(missing);
-  const parts = flags.get("parts")?.split(",") ?? PARTS;
-  if (parts.some((part) => !PARTS.includes(part as Part)))
-    throw new Error(`--parts accepts ${PARTS.join(", ")}`);
-  const script = [join(import.meta.dirname, "run-lab.ts"), ...parts];
-  const lab = stack.use(await startSandboxed("the lab", script));
-  for (;;) {
-    const results = (await lab.request(null)) as Results;
-    yield Object.fromEntries(
-      Object.entries(results).map(([key, value]) => [FIGURES[key as keyof Results].name, value]),
-    );
-  }
-}

@@ -6,15 +6,21 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Pool } from "undici";
-import { Host, type HostName, PORTS } from "../../tests/network/lab/host.ts";
-import { run } from "../../tests/network/lab/namespace.ts";
+import { type Host, PORTS } from "../../tests/network/lab/host.ts";
 import { Network } from "../../tests/network/lab/network.ts";
-import { assertInSandbox, SANDBOX_DIRECTORY } from "../../tests/network/lab/sandbox.ts";
+import { assertInSandbox } from "../../tests/network/lab/sandbox.ts";
 import { startSecureCluster } from "../../tests/network/lab/secure-cluster.ts";
 import { until } from "../../tests/support/request-fixture.ts";
 import { startCpuMeter, waitUntilQuiet } from "../proxy/process-tree.ts";
 import { percentile } from "../support/measure.ts";
-import { childrenOf } from "../support/process-figures.ts";
+import {
+  createHost,
+  type Load,
+  requestAtRate,
+  supervisorOf,
+  timeDownload,
+  timeRequest,
+} from "./lab-tools.ts";
 import type { Part, Results } from "./relay.ts";
 
 const MODES = ["direct", "relayed"] as const;
@@ -32,7 +38,6 @@ const LOADS = {
   closing: { rate: 100, count: 150 },
   large: { rate: 20, count: 20 },
 };
-type Load = typeof LOADS.pooled;
 const PARTS: Record<Part, () => Promise<Results>> = {
   pooled: measurePooled,
   connect: measureConnects,
@@ -59,8 +64,11 @@ const PARTS: Record<Part, () => Promise<Results>> = {
 
 assertInSandbox();
 const network = await Network.create(1);
-const edge = await createHost("ams-edge1");
-const [near, far] = [await createHost("ams-worker1"), await createHost("iad-worker1")];
+const edge = await createHost(network, "ams-edge1");
+const [near, far] = [
+  await createHost(network, "ams-worker1"),
+  await createHost(network, "iad-worker1"),
+];
 await network.delay([edge, near], [far], ROUND_TRIP_MS);
 // The standby would otherwise warm up during the measurements, and its CPU time would count.
 await startSecureCluster([edge, near, far], ({ isEdge, ip }) =>
@@ -115,7 +123,9 @@ async function measureLoss(): Promise<Results> {
   await network.partition([edge], [far], { protocol: "tcp", percent: LOSS.percent });
   const { direct, relayed } = await inBothModes(async (mode) => {
     // The download leaves its slow start first.
-    const timesMs = sleep(1_000).then(() => requestAtRate(`${mode}-pooled-iad`, LOSS));
+    const timesMs = sleep(1_000).then(() =>
+      requestAtRate(LOSS, () => request(`${mode}-pooled-iad`)),
+    );
     await download(mode, timesMs);
     return percentile(await timesMs, 0.99);
   });
@@ -124,26 +134,8 @@ async function measureLoss(): Promise<Results> {
 }
 
 /** Downloads from the distant host on a new connection until `end` resolves, and returns the rate in MB/s. */
-async function download(mode: Mode, end: Promise<unknown>): Promise<number> {
-  const startMs = performance.now();
-  const headers = { host: `${mode}-closing-iad.test` };
-  const { statusCode, body } = await burstPool.request({
-    method: "GET",
-    path: "/endless",
-    headers,
-  });
-  if (statusCode !== 200) throw new Error(`the download has the status ${statusCode}`);
-  let [bytes, endMs] = [0, 0];
-  const stop = (): void => void (endMs = performance.now());
-  void end.then(stop, stop);
-  for await (const chunk of body) {
-    if (endMs > 0) break;
-    bytes += (chunk as Buffer).length;
-  }
-  if (endMs === 0) throw new Error("the download has ended early");
-  // The packets in transit would delay the next measurement.
-  await sleep(1_000);
-  return bytes / 1_000 / (endMs - startMs);
+function download(mode: Mode, end: Promise<unknown>): Promise<number> {
+  return timeDownload(burstPool, `${mode}-closing-iad`, end);
 }
 
 async function countBurstFailures(mode: Mode): Promise<number> {
@@ -193,18 +185,8 @@ async function measureLatency(apps: string, { rounds, burst }: { rounds: number;
 /** Returns the CPU time per request of all of the edge's processes, and of the near agent's. */
 async function measureCpu(app: string, load: Load, path?: string) {
   const [readEdge, readAgent] = [startCpuMeter(edgePid), startCpuMeter(agentPid)];
-  await requestAtRate(app, load, path);
+  await requestAtRate(load, () => request(app, path));
   return { edgeMs: readEdge() / load.count, agentMs: readAgent() / load.count };
-}
-
-/** Returns the duration of each request in milliseconds. */
-async function requestAtRate(app: string, { rate, count }: Load, path?: string): Promise<number[]> {
-  const requests: Promise<number>[] = [];
-  for (const startMs = performance.now(); requests.length < count; await sleep(1)) {
-    const due = Math.min(count, ((performance.now() - startMs) * rate) / 1_000);
-    while (requests.length < due) requests.push(request(app, path));
-  }
-  return await Promise.all(requests);
 }
 
 async function inBothModes<T>(task: (mode: Mode) => Promise<T>): Promise<Record<Mode, T>> {
@@ -212,23 +194,8 @@ async function inBothModes<T>(task: (mode: Mode) => Promise<T>): Promise<Record<
 }
 
 /** Returns the request's duration in milliseconds. A failure ends the benchmark. */
-async function request(app: string, path = "/", client = pool): Promise<number> {
-  const [startMs, headers] = [performance.now(), { host: `${app}.test` }];
-  const { statusCode, body } = await client.request({ method: "GET", path, headers });
-  await body.arrayBuffer();
-  if (statusCode !== 200) throw new Error(`${app} responded with ${statusCode}`);
-  return performance.now() - startMs;
-}
-
-async function createHost(name: HostName): Promise<Host> {
-  const [attachment, directory] = [await network.attach(name), join(SANDBOX_DIRECTORY, name)];
-  return new Host({ name, attachment, directory, hasGlobalCluster: false });
-}
-
-/** Must be called while Patina is the only program on the host. */
-async function supervisorOf({ namespace }: Host): Promise<number> {
-  const pids = (await run(["ip", "netns", "pids", namespace.name])).split("\n").map(Number);
-  return childrenOf(process.pid).find((pid) => pids.includes(pid))!;
+function request(app: string, path = "/", client = pool): Promise<number> {
+  return timeRequest(client, app, path);
 }
 
 /** Publishes each of the machine's ports in both modes, as the app `MODE-KIND-REGION`. */

@@ -34,6 +34,7 @@ test.each([
   ["/srv/web.sock", { gossip, routing: { socket_directories: ["/srv/"] } }, true],
   ["/srv/web.sock", {}, true],
   ["/state/admin.sock", {}, false],
+  ["/state/hub0.sock", {}, false],
 ])("the socket %s with the config %j is allowed: %s", (host, config, isAllowed) => {
   expect(targetsOf(config).resolve({ host, port: 0 }) !== null).toBe(isAllowed);
 });

@@ -134,7 +134,8 @@ export class LocalTargets {
         ? null
         : "a site can publish the dashboard only if api.authz.bearer-token is set";
     }
-    const isAdmin = dirname(path) === this.#stateFolder && /(?:admin|dashboard)\.sock$/.test(path);
+    const isAdmin =
+      dirname(path) === this.#stateFolder && /(?:admin|dashboard|hub\d)\.sock$/.test(path);
     if (isAdmin || path === admin.path || path === sources.docker?.socket)
       return `${path} is a socket that controls this host`;
     // Any member can write a row that names this host, so rows alone must not open its sockets.

@@ -8,7 +8,7 @@ export const RELAY_METRICS: readonly MetricDeclaration[] = [
     type: "gauge",
   },
   {
-    name: "patina_relay_outbound_sessions",
+    name: "patina_relay_outbound_connections",
     help: "Open sessions between outbound-only hosts and edges, at either end.",
     type: "gauge",
   },

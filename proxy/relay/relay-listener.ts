@@ -158,7 +158,14 @@ export class RelayListener {
   async #dialEdges(): Promise<string[]> {
     const { EdgeLinks } = await import("./outbound/edge-links.ts");
     if (this.#isStopped) return [];
-    const links = new EdgeLinks({ ...this.#options, peers: this.#peers, server: this.#server });
+    const { config, metrics, log } = this.#options;
+    const links = new EdgeLinks({
+      metrics,
+      log,
+      proxy: config.uplink?.proxy,
+      peers: this.#peers,
+      server: this.#server,
+    });
     this.#links = links;
     this.#bus.subscribe(EDGES_LISTED, (list) => links.apply(list));
     this.#bus.publish(SERVICES_WANTED, null);

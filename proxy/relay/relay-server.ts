@@ -213,6 +213,7 @@ export class RelayServer {
     // The other half is reserved for this edge's own services.
     else if (this.#outboundCount >= connectionsMax / 2) this.#reportFull("outbound-only hosts");
     else {
+      this.#gate.credit(ip, peer.name);
       this.#outboundCount += 1;
       socket.on("close", () => (this.#outboundCount -= 1));
       this.#countAuthenticated(socket);

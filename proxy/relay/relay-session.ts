@@ -103,7 +103,10 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     this.#willSettle = true;
     this.engine.receive(bytes, { start: 0, end: length }, performance.now());
     this.#settle();
-    if (!this.engine.isClosed && !this.#output.isFlooded) return;
+    // An outer session has few streams, and an untrusted host can open many such sessions.
+    const isFlooded =
+      this.#options.layer === "outer" ? this.#output.isBacklogged : this.#output.isFlooded;
+    if (!this.engine.isClosed && !isFlooded) return;
     this.#output.writeLast();
     this.destroy();
   }

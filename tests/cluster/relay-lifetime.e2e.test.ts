@@ -1,23 +1,32 @@
 /** Kills, freezes, upgrades and stops the processes of hosts whose apps are reached through the relay. */
+import { once } from "node:events";
 import { appendFileSync } from "node:fs";
+import { createServer } from "node:http2";
+import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { stateFolderOf } from "../../bin/config/config-file.ts";
 import { metricsAddressOf } from "../../proxy/config/host-role.ts";
+import { listHostSessions } from "../../proxy/relay/outbound/hub-client.ts";
 import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 let hosts: RelayHosts;
 
 beforeAll(async () => {
-  hosts = await RelayHosts.create("worker", "restricted");
+  hosts = await RelayHosts.create("worker", "restricted", "outbound");
   const env = { PATINA__WATCHDOG__STEADY_MS: "2000" };
-  await Promise.all([hosts.start("worker", { env }), hosts.start("restricted")]);
+  await Promise.all([
+    hosts.start("worker", { env }),
+    hosts.start("restricted"),
+    hosts.start("outbound"),
+  ]);
 }, 120_000);
 
 afterAll(() => hosts.close(), 120_000);
 
-test.each(["worker", "restricted"])(
-  "killing the agent of a %s host loses nothing",
+test.each(["worker", "restricted", "outbound"])(
+  "killing the agent of the %s host loses nothing",
   async (host) => {
     await expectNoLoss(host, async () => {
       const readyBefore = hosts.count(host, "edge-ready");
@@ -68,11 +77,7 @@ test("a reload and an upgrade lose nothing, and the old relays exit when their s
     expect(hosts.count("worker", "upgrade-done")).toBe(2);
     expect(hosts.pidsOf("worker", "relay-main").length).toBeGreaterThan(1);
   });
-  await until(
-    "one relay is left",
-    () => hosts.pidsOf("worker", "relay-main").length === 1,
-    WAIT_MS,
-  );
+  await untilOneRelay("worker");
 });
 
 test("a stalled relay is replaced, and the agent exports the metrics of its replacement", async () => {
@@ -114,6 +119,72 @@ test("a stopping host accepts requests while either relay has a download, and en
   expect((await supervisor.ending).code).toBe(0);
   expect(hosts.count("worker", "relay-drain-timeout")).toBe(0);
 });
+
+test("an outbound-only host serves an HTTP/2 app, which explain and relay check reach", async () => {
+  const app = createServer(({ httpVersion }, response) => response.end(httpVersion));
+  await once(app.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => void app.close());
+  const address = `127.0.0.1:${(app.address() as AddressInfo).port}`;
+  const services = [{ name: "web", address, protocol: "h2c" }];
+  await hosts.put("first", "hostnames/outbound.test", { app: "outbound" });
+  await hosts.put("outbound", "machines/outbound", { app: "outbound", state: "started", services });
+  await expect.poll(() => hosts.request("outbound"), { timeout: WAIT_MS }).toBe("2.0");
+  const { stdout } = await hosts.platform.run(
+    "first",
+    "explain",
+    "http://outbound.test",
+    "--probe",
+  );
+  expect(stdout).toMatch(/session\s+from\s+127.*accepts\s+connections/s);
+  expect((await hosts.platform.run("first", "relay", "check")).stdout).toMatch(
+    /outbound-only +ready/,
+  );
+});
+
+test("upgrading an outbound-only host loses nothing", async () => {
+  await expectNoLoss("outbound", async () => {
+    await hosts.platform.succeed("outbound", "upgrade");
+    await until("the new relay is connected", async () => (await countSessions()) === 2, WAIT_MS);
+  });
+  await untilOneRelay("outbound");
+});
+
+test("upgrading an edge loses no request to an outbound-only host", async () => {
+  await hosts.serve("outbound");
+  const download = await hosts.open("outbound", "/download");
+  const stopTraffic = hosts.startTraffic("outbound");
+  await hosts.platform.succeed("first", "upgrade");
+  expect(await download.finish()).toBe("start end");
+  await untilOneRelay("first");
+  expect(await stopTraffic()).toEqual(["ok"]);
+});
+
+test("an edge reaches an outbound-only host again after its process or its relay is killed", async () => {
+  await hosts.serve("outbound");
+  for (const entry of ["edge-main", "relay-main"] as const) {
+    const [pid = NaN] = hosts.pidsOf("first", entry);
+    process.kill(pid, "SIGKILL");
+    await until("the process has exited", () => !hosts.pidsOf("first", entry).includes(pid));
+    await expect.poll(() => hosts.request("outbound"), { timeout: WAIT_MS }).toBe("ok");
+  }
+});
+
+test("removing an outbound-only host closes its session", async () => {
+  await hosts.serve("outbound");
+  const download = await hosts.open("outbound", "/download");
+  await hosts.platform.succeed("first", "hosts", "remove", "outbound");
+  expect(await download.ended).toBe("cut");
+  expect(await countSessions()).toBe(0);
+});
+
+async function countSessions(): Promise<number> {
+  const [report] = await listHostSessions(stateFolderOf(hosts.platform.config("first")));
+  return report?.sessions ?? 0;
+}
+
+async function untilOneRelay(host: string): Promise<void> {
+  await until("one relay is left", () => hosts.pidsOf(host, "relay-main").length === 1, WAIT_MS);
+}
 
 /** Keeps requests, a download, an event stream and a WebSocket running through `disturb`. */
 async function expectNoLoss(host: string, disturb: () => Promise<void>): Promise<void> {

@@ -101,8 +101,8 @@ export class RelayHosts {
     await once(server.listen(0, "127.0.0.1"), "listening");
     onTestFinished(() => server.close().closeAllConnections());
     const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
-    await this.#put("first", `hostnames/${host}.test`, { app: host });
-    await this.#put(host, `machines/${host}`, {
+    await this.put("first", `hostnames/${host}.test`, { app: host });
+    await this.put(host, `machines/${host}`, {
       app: host,
       state: "started",
       services: [{ name: "web", address }],
@@ -174,7 +174,7 @@ export class RelayHosts {
     await this.platform[Symbol.asyncDispose]();
   }
 
-  async #put(host: string, path: string, document: object): Promise<void> {
+  async put(host: string, path: string, document: object): Promise<void> {
     const { port } = splitHostPort(String(this.platform.config(host).api.addr));
     const options = { method: "PUT", body: JSON.stringify(document) };
     const { status, text } = await send(port, `/v1/${path}`, options);

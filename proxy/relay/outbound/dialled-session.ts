@@ -14,6 +14,8 @@ import { type HostStatus, SILENCE_MAX_MS, STREAM_KINDS } from "./messages.ts";
 export interface DialParts {
   readonly peers: RelayPeers;
   readonly server: Pick<RelayServer, "share" | "onread" | "serveInnerSession">;
+  /** The value of `uplink.proxy`. */
+  readonly proxy?: string | undefined;
   readonly status: () => HostStatus;
 }
 
@@ -51,6 +53,7 @@ export class DialledSession {
     this.closed = runEdgeConnection({
       edge,
       peers,
+      proxy: parts.proxy,
       sockets: server.share.sockets,
       signal: this.#closing.signal,
       onread: { buffer: server.onread.buffer, callback },

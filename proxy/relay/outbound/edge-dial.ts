@@ -19,6 +19,7 @@ interface EdgeDial {
   readonly edge: EdgeAddress;
   readonly sockets: Sockets;
   readonly peers: RelayPeers;
+  readonly proxy: string | undefined;
   /** Closes the connection at any stage. */
   readonly signal: AbortSignal;
   readonly onread: DialOptions["onread"];
@@ -28,9 +29,9 @@ interface EdgeDial {
 
 /** Resolves when the connection has closed, and rejects if it has failed. */
 export async function runEdgeConnection(parts: EdgeDial): Promise<void> {
-  const { edge, sockets, peers, signal, onread, onVerified } = parts;
+  const { edge, sockets, peers, proxy, signal, onread, onVerified } = parts;
   const upstream = splitHostPort(edge.address);
-  const tunnel = proxyOf(upstream) && (await connectOutbound(upstream, { signal }));
+  const tunnel = proxyOf(upstream, proxy) && (await connectOutbound(upstream, { signal, proxy }));
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   const tls = { ...peers.tls.current, serverName: OUTBOUND_SERVER_NAME };
   const options: DialOptions = {

@@ -85,7 +85,7 @@ export class EdgeLinks {
       if (link.sessions.size === 0 && !listed.has(link)) this.#all.delete(link);
     }
     const accepted = this.#sessions().filter(({ acceptedAtMs }) => acceptedAtMs < Infinity);
-    this.#options.metrics.gauge("patina_relay_outbound_sessions").set(accepted.length);
+    this.#options.metrics.gauge("patina_relay_outbound_connections").set(accepted.length);
     if (this.#isRetiring && !listed.values().some(({ isNeeded }) => isNeeded))
       this.#handedOver.resolve();
   }

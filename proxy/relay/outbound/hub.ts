@@ -66,7 +66,7 @@ export class Hub {
         if (cause === "age" || !isCrowded) session.dismiss();
       },
     });
-    const gauge = metrics.gauge("patina_relay_outbound_sessions");
+    const gauge = metrics.gauge("patina_relay_outbound_connections");
     gauge.set((this.#sessionCount += 1));
     socket.on("close", () => {
       gauge.set((this.#sessionCount -= 1));

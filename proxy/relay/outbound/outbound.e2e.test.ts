@@ -90,7 +90,7 @@ test("aborting a request closes the silent session", async () => {
   await probeHost(stateFolder, "home");
   await untilSessions(0);
   request.connection.abort(false);
-  await until("the session has closed", () => edge.read("outbound_sessions") === 0, 15_000);
+  await until("the session has closed", () => edge.read("outbound_connections") === 0, 15_000);
   expect(await tunnel.ending).toBe("ECONNRESET");
 });
 
@@ -140,7 +140,7 @@ test("a copy of a host gets no connection until it holds the lease", async () =>
   await untilSessions(1);
   await listHostSessions(stateFolder, [["home", "a"]]);
   const copy = startHost({ instance: "b" });
-  await until("the copy is connected", () => copy.read("outbound_sessions") === 1);
+  await until("the copy is connected", () => copy.read("outbound_connections") === 1);
   await open();
   expect([original.read("opened_total"), copy.read("opened_total")]).toEqual([1, 0]);
   await listHostSessions(stateFolder, [["home", "b"]]);
@@ -153,7 +153,7 @@ test("a host closes its session to an edge that has left the list", async () => 
   const { links } = startHost();
   await untilSessions(1);
   links.apply({ instance: "a", edges: [] });
-  await until("the session has closed", () => edge.read("outbound_sessions") === 0);
+  await until("the session has closed", () => edge.read("outbound_connections") === 0);
 });
 
 test.each([
@@ -220,7 +220,7 @@ test("an edge bounds a host's sessions, and keeps that of the lease's holder", a
   await listHostSessions(stateFolder, [["home", "a"]]);
   for (let count = 0; count < 30; count += 1) await dialRaw(peers, port);
   expect(await link.exchange("hi")).toBe("hi");
-  expect(edge.read("outbound_sessions")).toBe(24);
+  expect(edge.read("outbound_connections")).toBe(24);
 });
 
 /** Connects with a host's certificate, and waits for the edge's first frames. */

@@ -10,22 +10,35 @@ export async function startSecureCluster(
   keysOf: (host: Host) => string[] = () => [],
 ): Promise<void> {
   const [signer, ...others] = hosts as [Host, ...Host[]];
-  const start = async (host: Host, command: readonly string[]): Promise<void> => {
-    mkdirSync(host.directory, { mode: 0o700 });
-    const keys = [...managementKeys(host), ...keysOf(host)].map((key) => `--set=${key}`);
-    await runCommand(host, [...command, `--name=${host.name}`, `--addr=${host.ip}`, ...keys]);
-    host.startPatina();
-    await until(`${host.name} is ready`, () => host.isReady());
-  };
+  const start = (host: Host, command: readonly string[]): Promise<void> =>
+    setUpHost(host, [...command, `--addr=${host.ip}`], keysOf(host));
   const layout = signer.global === null ? [] : ["--cluster-per-region"];
   await start(signer, ["init", "--secure", `--region=${signer.region}`, ...layout]);
   for (const host of others) {
     const isFirst = hosts.find(({ region }) => region === host.region) === host;
     const flags = [`--role=${host.isEdge ? "edge" : "worker"}`, `--region=${host.region}`];
     if (isFirst && signer.global !== null) flags.push("--new-region");
-    const output = await runCommand(signer, ["join-token", "create", ...flags]);
-    await start(host, ["join", /patina1_\S+/.exec(output)?.[0] ?? output]);
+    await start(host, ["join", await createToken(signer, flags)]);
   }
+}
+
+/** Joins and starts an outbound-only host that may publish one app. */
+export async function joinOutboundOnly(signer: Host, host: Host, app: string): Promise<void> {
+  const flags = ["--outbound-only", `--name=${host.name}`, `--app=${app}`];
+  await setUpHost(host, ["join", await createToken(signer, flags)], []);
+}
+
+async function createToken(signer: Host, flags: readonly string[]): Promise<string> {
+  const output = await runCommand(signer, ["join-token", "create", ...flags]);
+  return /patina1_\S+/.exec(output)?.[0] ?? output;
+}
+
+async function setUpHost(host: Host, command: readonly string[], keys: string[]): Promise<void> {
+  mkdirSync(host.directory, { mode: 0o700 });
+  const settings = [...managementKeys(host), ...keys].map((key) => `--set=${key}`);
+  await runCommand(host, [...command, `--name=${host.name}`, ...settings]);
+  host.startPatina();
+  await until(`${host.name} is ready`, () => host.isReady());
 }
 
 function managementKeys({ managementIp: ip, isEdge }: Host): string[] {

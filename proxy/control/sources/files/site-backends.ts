@@ -42,10 +42,13 @@ export function servicesOf(backends: unknown, name = MAIN_SERVICE): Fields[] {
 
 export function machinesOf(group: BackendGroup, { app, node }: SiteOwner): SiteObject[] {
   const { name, services, check, path, isList } = group;
+  // Adding or removing a named backend must not give another service's address to a running machine.
+  const rankOf = (service: Fields): number => Number(service["name"] !== MAIN_SERVICE);
+  const numbered = services.toSorted((one, other) => rankOf(one) - rankOf(other));
   return services.map((service, at) => ({
     kind: "machines",
     value: {
-      id: machineIdOf(node, "site", `${name}:${at + 1}`),
+      id: machineIdOf(node, "site", `${name}:${numbered.indexOf(service) + 1}`),
       app,
       state: "started",
       services: [service],

@@ -111,7 +111,7 @@ export class NeededMachines {
   }
 }
 
-export function isSiteMachine({ kind, id }: Origin): boolean {
+export function isSiteMachine({ kind, id }: Pick<Origin, "kind" | "id">): boolean {
   return kind === "machines" && id.includes(":site:");
 }
 

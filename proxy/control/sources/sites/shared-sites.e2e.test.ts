@@ -74,6 +74,8 @@ class Host {
       ...(await this.fixture.ids("apps")),
       ...(await this.#machines()).map((one) => `${one.appId}/${one.services[0]?.name}`),
     ];
+    if (present.includes(`${id}/api`) && !(await this.servingApp())?.defaultService)
+      needed.push("a default service");
     return needed.filter((one) => !present.includes(one));
   }
 
@@ -329,6 +331,67 @@ test.each(ADDITIONS)("%s has a machine whenever a site's settings use it", async
   a.write(3);
   expect([await settle(), await a.machineHosts()]).toEqual(["3 3", ["a"]]);
   expect(await a.fixture.ids("apps")).not.toContain(`${app()}:auth`);
+});
+
+test("a named backend exists whenever a rule uses it, and never without the default service", async () => {
+  const added = {
+    backends: [{ name: "api", address: "192.0.2.9:4000" }, "192.0.2.1:80"],
+    routes: [{ match: { path_prefix: "/api" }, to: { service: "api" } }],
+  };
+  await publishOn(a, b);
+  afterMerge = async (host) => expect(await host.missing()).toEqual([]);
+  for (const [version, fields] of [
+    [2, added],
+    [3, {}],
+  ] as const)
+    for (const host of [a, b]) {
+      host.write(version, fields);
+      expect(await settle()).toBe(`${version} ${version}`);
+    }
+  expect([(await a.servingApp())?.defaultService, await a.machineHosts()]).toEqual([
+    null,
+    ["a", "b"],
+  ]);
+});
+
+test("deleting a copy whose first hostname has changed returns its hostnames to the other copy", async () => {
+  await publishOn(a, b);
+  b.write(1, { hostnames: [`new.${app()}`, app()] });
+  await settle();
+  afterMerge = async (host) => expect(await host.missing()).toEqual([]);
+  b.delete();
+  expect([await settle(), await c.machineHosts()]).toEqual(["1 1", ["a"]]);
+  expect(await c.fixture.base.backend.get("hostnames", app())).toMatchObject({
+    appId: app(),
+    nodeId: "a",
+  });
+});
+
+test("a deleted copy with a new first hostname and a new access rule stays until the other copy has both", async () => {
+  const hostnames = [`new.${app()}`, app()];
+  await publishOn(a, b);
+  b.write(2, { hostnames });
+  await settle();
+  afterMerge = async (host) => {
+    expect(await host.missing()).toEqual([]);
+    expect((await host.servingApp())?.settings).toContain("10.2.");
+  };
+  b.delete();
+  await settle();
+  expect(b.fixture.currentProblems.join()).toContain("with other access rules");
+  a.write(2, { hostnames });
+  expect([await settle(), await c.machineHosts()]).toEqual(["", ["a"]]);
+});
+
+test("a site adopts an app from its own host's API only if it repeats the app's settings", async () => {
+  await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: { ip_allow: "10.9.0.0/16" } });
+  await publishOn(a);
+  expect([await settle(), await a.machineHosts()]).toEqual(["9", []]);
+  expect(a.fixture.currentProblems).toEqual([expect.stringContaining("would replace ip_allow")]);
+  a.write(9);
+  expect(await settle()).toBe("9 9");
+  a.write(2);
+  expect(await settle()).toBe("2 2");
 });
 
 test("a hostname that is added with an auth server is not published before the access rule", async () => {

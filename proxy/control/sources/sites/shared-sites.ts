@@ -20,8 +20,11 @@ import type { AppDocument, StoredObject } from "../../../../replica/store/write/
 import type { Origin } from "../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../objects/publisher.ts";
 import type { Wanted } from "../source-update.ts";
+import { findApiConflict } from "./api-apps.ts";
+import { DefaultServices } from "./default-services.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { isSiteMachine, NeededMachines } from "./needed-machines.ts";
+import { ReturnedHostnames } from "./returned-hostnames.ts";
 import { formerOf, isDeclaring, roleOf } from "./site-role.ts";
 import {
   definitionsIn,
@@ -30,6 +33,7 @@ import {
   readSiteStates,
   settingsDigestOf,
   type SiteDefinition,
+  type SitesReview,
   type SiteState,
 } from "./site-states.ts";
 import { StagedChanges } from "./staged-changes.ts";
@@ -45,21 +49,14 @@ interface SharedSitesOptions {
 
 /** The state of the file source at the start of a pass. */
 export interface SitesPass {
-  readonly wanted: ReadonlyMap<string, Wanted>;
+  /** The review may replace a site's app with an intermediate version. */
+  readonly wanted: Map<string, Wanted>;
   /** Returns the objects that this host has published or taken over, and does not declare. */
   readonly findObsolete: () => readonly Origin[];
   /** The apps that two of this host's files define differently. */
   readonly ambiguous: readonly Wanted[];
   /** Whether each file has been read, successfully or not. */
   readonly isRead: boolean;
-}
-
-export interface SitesReview {
-  /** The keys of the objects that the reconciler must neither write nor remove. */
-  readonly skipped: Set<string>;
-  readonly problems: string[];
-  /** The value of `performance.now()` at which a skipped object needs another pass, or Infinity. */
-  dueMs: number;
 }
 
 /** One site during one pass. */
@@ -79,6 +76,8 @@ export class SharedSites {
   readonly #needed: NeededMachines;
   readonly #staged: StagedChanges;
   readonly #moved: MovedHostnames;
+  readonly #returned: ReturnedHostnames;
+  readonly #defaults: DefaultServices;
   /** The time since which a site has needed each machine that this host no longer declares. */
   #neededSinceMs = new Map<string, number>();
   /** The sites of the last pass in which all files had been read. Null before the first such pass. */
@@ -95,6 +94,8 @@ export class SharedSites {
     this.#publisher = options.publisher;
     this.#needed = new NeededMachines(options.publisher, options.store);
     this.#staged = new StagedChanges(options.publisher);
+    this.#returned = new ReturnedHostnames(options.publisher, options.store);
+    this.#defaults = new DefaultServices(options.publisher);
     this.#moved = new MovedHostnames(options.publisher);
   }
 
@@ -107,6 +108,7 @@ export class SharedSites {
     await this.#assignOwners(pass, definitions, review);
     review.problems.push(...(await this.#moved.takeOver(wanted)));
     try {
+      await this.#defaults.add(wanted, review);
       const { delayed, dueMs } = await this.#staged.review({
         definitions: [...definitions.values()].filter(
           ({ app }) => !review.skipped.has(objectKey("apps", app.document.id)),
@@ -127,6 +129,8 @@ export class SharedSites {
     const [before, nowMs, obsolete] = [this.#neededSinceMs, this.#options.nowMs(), findObsolete()];
     this.#neededSinceMs = new Map();
     try {
+      await this.#defaults.keep(wanted, review);
+      if (this.#options.isCurrent()) await this.#returned.review(wanted, obsolete, review);
       for (const { origin, siteId, appId, dueMs } of await this.#needed.review(wanted, obsolete)) {
         const key = objectKey("machines", origin.id);
         review.skipped.add(key);
@@ -188,7 +192,12 @@ export class SharedSites {
       const isAmbiguous = ambiguous.some(({ document }) => document.id === appId);
       if (isCurrent) this.#moved.detect(appId, state, wanted);
       try {
-        if (!isCurrent) skip(appId, this.#waitingText(site, definition));
+        const conflict = definition && (await findApiConflict(this.#publisher, state, definition));
+        // The site's backends must not serve under the settings of the API's app.
+        for (const [key, one] of conflict ? wanted : [])
+          if (one.site === appId) review.skipped.add(key);
+        if (conflict) skip(appId, conflict);
+        else if (!isCurrent) skip(appId, this.#waitingText(site, definition));
         else if (definition === undefined) await this.#leave(site, wanted);
         else await this.#declare(site, definition, { isAmbiguous });
       } catch (error) {

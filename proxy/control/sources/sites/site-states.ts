@@ -32,6 +32,14 @@ export interface SiteState {
   readonly records: HostRecord[];
 }
 
+export interface SitesReview {
+  /** The keys of the objects that the reconciler must neither write nor remove. */
+  readonly skipped: Set<string>;
+  readonly problems: string[];
+  /** The value of `performance.now()` at which a skipped object needs another pass, or Infinity. */
+  dueMs: number;
+}
+
 /** Returns the sites among a source's objects, by the ID of their app. */
 export function definitionsIn(wanted: Iterable<Wanted>): Map<string, SiteDefinition> {
   const ofSites = [...wanted].filter(({ site }) => site !== undefined);
@@ -83,6 +91,27 @@ export async function readSiteStates(
   return states;
 }
 
+/** Returns the sites in which members other than `self` declare each of these hostnames. It reads all records. */
+export async function findDeclaringSites(
+  store: Pick<StoreClient, "select">,
+  hostnames: ReadonlySet<string>,
+  self: string,
+): Promise<Map<string, { appId: string; host: string }[]>> {
+  const found = new Map<string, { appId: string; host: string }[]>();
+  for (let after = hostnames.size > 0 ? SITE_PREFIX : null; after !== null;) {
+    const rows = await store.select(RECORDS, [after]);
+    for (const [id, column, isMember] of rows) {
+      const key = parseSiteRecordId(String(id));
+      const record = key?.host !== self && Number(isMember) === 1 ? decodeSiteRecord(column) : null;
+      if (key === null || record === null || record.declared === null) continue;
+      for (const one of record.hostnames)
+        if (hostnames.has(one)) found.getOrInsert(one, []).push(key);
+    }
+    after = rows.length < PAGE_RECORDS ? null : String(rows.at(-1)?.[0]);
+  }
+  return found;
+}
+
 function digestOf(text: string): string {
   return hash("sha256", text, "base64url").slice(0, DIGEST_LENGTH);
 }
@@ -95,5 +124,8 @@ const ROWS = `
     ON r.id > '${SITE_PREFIX}' || a.value || '/' AND r.id < '${SITE_PREFIX}' || a.value || '0'`;
 /** The store thread reads the rows of this many sites in a few milliseconds. */
 const PAGE_APPS = 100;
+const PAGE_RECORDS = 500;
+const RECORDS = `SELECT r.id, r.name, EXISTS (SELECT 1 FROM patina_nodes n WHERE n.id = r.node_id)
+  FROM patina_apps r WHERE r.id > ? AND r.id < '${SITE_PREFIX}~' ORDER BY r.id LIMIT ${PAGE_RECORDS}`;
 /** 96 bits in base64. */
 const DIGEST_LENGTH = 16;

@@ -1,0 +1,104 @@
+/**
+ * Gives a site its default service before its first named backend is published, and keeps it until the last
+ * one is gone. Without a default, that backend would receive requests for every path, so it could neither
+ * precede nor outlast the rule that leads to it.
+ */
+import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
+import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import { REPLICATION_MS } from "../machine-handover.ts";
+import type { Wanted } from "../source-update.ts";
+import { isSiteMachine, MACHINES_SAMPLED } from "./needed-machines.ts";
+import type { SitesReview } from "./site-states.ts";
+
+export class DefaultServices {
+  readonly #publisher: Publisher;
+  /** The time at which each app's new default has reached the edges. */
+  readonly #addedMs = new Map<string, number>();
+  /** The time until which each app keeps its former default. It is Infinity while a named backend exists. */
+  #keptMs = new Map<string, number>();
+
+  constructor(publisher: Publisher) {
+    this.#publisher = publisher;
+  }
+
+  /** Adds the stored default to the apps in `wanted` that still need it. Other hosts' backends count too. */
+  async keep(wanted: Map<string, Wanted>, review: SitesReview): Promise<void> {
+    const kept = new Map<string, number>();
+    for (const [key, app] of this.#changedApps(wanted)) {
+      const next = app.document as AppDocument;
+      if (next.defaultService) continue;
+      const defaultService = (await this.#publisher.backend.get("apps", next.id))?.defaultService;
+      if (!defaultService || servicesOf(machinesIn(wanted, next.id)).join() !== defaultService)
+        continue;
+      const ofSites = (await this.#listMachines(next.id)).filter(({ id }) =>
+        isSiteMachine({ kind: "machines", id }),
+      );
+      const untilMs = servicesOf(ofSites).some((name) => name !== defaultService)
+        ? Infinity
+        : Math.min(this.#keptMs.get(key) ?? 0, performance.now() + REPLICATION_MS);
+      if (untilMs <= performance.now()) continue;
+      kept.set(key, untilMs);
+      review.dueMs = Math.min(review.dueMs, untilMs);
+      wanted.set(key, {
+        ...app,
+        document: { ...next, defaultService },
+        digest: `${app.digest}+default`,
+      });
+    }
+    this.#keptMs = kept;
+  }
+
+  /** Writes only the new default of a live site, which changes no route, and skips its machines for a moment. */
+  async add(wanted: ReadonlyMap<string, Wanted>, review: SitesReview): Promise<void> {
+    const { backend, nodeId } = this.#publisher;
+    for (const [key, { document, unit }] of this.#changedApps(wanted)) {
+      const { id, defaultService } = document as AppDocument;
+      if (!defaultService || review.skipped.has(key)) continue;
+      const stored = await backend.get("apps", id);
+      if (stored?.nodeId !== nodeId || stored.defaultService) continue;
+      // The reconciler must check whether the site may replace another source's app.
+      if (this.#publisher.origins.get(key)?.claim?.source !== "files") continue;
+      if (servicesOf(machinesIn(wanted, id)).every((name) => name === defaultService)) continue;
+      if (servicesOf(await this.#listMachines(id)).join() !== defaultService) continue;
+      await this.#publisher.putClaimed(
+        "apps",
+        { ...stored, defaultService },
+        { source: "files", unit, digest: "" },
+      );
+      this.#addedMs.set(id, performance.now() + REPLICATION_MS);
+    }
+    for (const [appId, untilMs] of this.#addedMs) {
+      if (untilMs <= performance.now()) {
+        this.#addedMs.delete(appId);
+        continue;
+      }
+      review.dueMs = Math.min(review.dueMs, untilMs);
+      for (const { id } of machinesIn(wanted, appId)) review.skipped.add(objectKey("machines", id));
+    }
+  }
+
+  #changedApps(wanted: ReadonlyMap<string, Wanted>): [string, Wanted][] {
+    const { origins } = this.#publisher;
+    return [...wanted].filter(
+      ([key, { kind, site, digest }]) =>
+        kind === "apps" && site !== undefined && origins.get(key)?.claim?.digest !== digest,
+    );
+  }
+
+  #listMachines(appId: string): Promise<readonly MachineDocument[]> {
+    return this.#publisher.backend.list("machines", { appId, after: "", limit: MACHINES_SAMPLED });
+  }
+}
+
+function machinesIn(wanted: ReadonlyMap<string, Wanted>, appId: string): MachineDocument[] {
+  return [...wanted.values()].flatMap(({ document }) =>
+    "services" in document && document.appId === appId ? document : [],
+  );
+}
+
+/** Returns the distinct services that could receive any request. */
+function servicesOf(machines: readonly MachineDocument[]): string[] {
+  const names = machines.flatMap(({ services }) => services.map(({ name }) => name));
+  return [...new Set(names)].filter((name) => !name.startsWith(SITE_PATH_SERVICE));
+}

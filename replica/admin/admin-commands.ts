@@ -64,6 +64,8 @@ export interface AdminProcessServices {
   readonly uplink?: () => unknown;
   /** Returns the restricted hosts of this member's cluster. */
   readonly restrictedHosts?: () => unknown;
+  /** Returns the sessions of the cluster's outbound-only hosts. */
+  readonly outboundHosts?: () => Promise<unknown> | undefined;
   /** Returns the hosts that have been down for a long time. */
   readonly goneHosts?: () => unknown;
   /** Starts machines for an edge process that an upgrade has replaced. */
@@ -197,10 +199,11 @@ async function completeStatusOf(context: AdminContext): Promise<object> {
   const { status, store, edge, core } = context;
   const query = (question: AdminEdgeQuery): Promise<unknown> =>
     edge(question).catch((error: unknown) => ({ problem: errorText(error) }));
-  const [quarantine, http3, problems] = await Promise.all([
+  const [quarantine, http3, problems, outboundHosts] = await Promise.all([
     query({ kind: "quarantine", action: "list", id: "" }),
     query({ kind: "http3" }),
     context.problems?.(),
+    context.outboundHosts?.(),
   ]);
   const collection = { ...core.collection?.status, tombstones: await store.countTombstones() };
   return {
@@ -212,6 +215,7 @@ async function completeStatusOf(context: AdminContext): Promise<object> {
     problems,
     uplink: context.uplink?.(),
     restrictedHosts: context.restrictedHosts?.(),
+    outboundHosts,
     goneHosts: context.goneHosts?.(),
   };
 }

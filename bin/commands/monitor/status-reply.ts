@@ -5,7 +5,10 @@ import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
 import type { RemovedSummary } from "../../../replica/store/collection/removed-row.ts";
 import type { UplinkSummary } from "../../../proxy/control/uplink/agent/uplink-status.ts";
 import type { HostSummary } from "../../../proxy/control/uplink/member/restricted-hosts.ts";
-import type { FleetProblem } from "../../../proxy/table-builder/views/dashboard-types.ts";
+import type {
+  FleetProblem,
+  HostSessions,
+} from "../../../proxy/table-builder/views/dashboard-types.ts";
 import type { SnapshotProgress } from "../../../replica/snapshots/snapshot-progress.ts";
 import type { GoneHost } from "./gone-hosts.ts";
 import type { Replicas } from "./replica-lines.ts";
@@ -67,6 +70,8 @@ export interface Status extends Replicas {
   readonly uplink?: UplinkSummary;
   /** Omitted by restricted hosts, standalone edges and older replicas. */
   readonly restrictedHosts?: readonly HostSummary[];
+  /** Omitted by the same hosts as `restrictedHosts`. */
+  readonly outboundHosts?: readonly HostSessions[];
   /** Omitted by the same hosts as `restrictedHosts`. */
   readonly goneHosts?: readonly GoneHost[];
   /** Null on a worker host. Omitted by older replicas. */

@@ -5,7 +5,6 @@ import { isNotRunning } from "../../../replica/admin/admin-client.ts";
 import { STANDALONE_ADDRESS } from "../../../replica/types.ts";
 import { readStartup, type Startup } from "../../../watchdog/supervisor/startup-file.ts";
 import { print, printJson } from "../../terminal/output.ts";
-import { formatListing } from "../../terminal/listing.ts";
 import {
   apiTarget,
   configFileOf,
@@ -19,9 +18,10 @@ import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
-import { downHostsMax, goneHostsText, hiddenHostsText, upHostsMax } from "./gone-hosts.ts";
+import { goneHostsText } from "./gone-hosts.ts";
 import { conditionLines, problemLines } from "./problem-lines.ts";
 import { replicaLines } from "./replica-lines.ts";
+import { restrictedText, uplinkText } from "./restricted-lines.ts";
 import { supervisorStatus, supervisorText } from "./supervisor-status.ts";
 import { progressText } from "../../../replica/snapshots/snapshot-progress.ts";
 import type { Status } from "./status-reply.ts";
@@ -159,30 +159,6 @@ function http3Text(http3: Status["http3"]): string[] {
   return [`http3    ${http3.state === "off" ? "off (proxy.http3 is false)" : "starting"}`];
 }
 
-function uplinkText(uplink: Status["uplink"]): string[] {
-  if (uplink === undefined) return [];
-  const { member, address, pending, rejected } = uplink;
-  const state = member === null ? "not connected" : `connected to ${member} at ${address}`;
-  return [`uplink   ${state}; machines: ${pending} pending, ${rejected} rejected`];
-}
-
-function restrictedText(hosts: Status["restrictedHosts"] = []): string[] {
-  if (hosts.length === 0) return [];
-  const up = hosts.filter(({ state }) => state === "up").length;
-  const down = hosts.filter(({ state }) => state !== "up");
-  const healthy = hosts.filter(({ state }) => state === "up").slice(upHostsMax());
-  const hidden = new Set([...down.slice(downHostsMax()), ...healthy]);
-  const rows = hosts
-    .filter((host) => !hidden.has(host))
-    .map(({ name, state, member }) => [`  ${name}`, state, `via ${member}`]);
-  return [
-    `restricted hosts  ${hosts.length}, ${up} up`,
-    ...formatListing(rows),
-    ...hiddenHostsText(healthy.length, "up"),
-    ...hiddenHostsText(hidden.size - healthy.length),
-  ];
-}
-
 function completenessText(completeness: Status["completeness"]): string[] {
   if (completeness?.state === "unconfirmed")
     return [
@@ -221,7 +197,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
   return [
     ...lines,
     ...replicaLines(value, nameById),
-    ...restrictedText(value.restrictedHosts),
+    ...restrictedText(value),
     ...goneHostsText(value.goneHosts),
   ];
 }

@@ -1,6 +1,7 @@
 /** Serves the dashboard's page and its data, and makes an edge report its state to other edges. */
 import { lazyImport } from "#base/lazy-import.ts";
 import type { ApiHandlers } from "../../../replica/api/server/api-server.ts";
+import type { HostSessions } from "../../table-builder/views/dashboard-types.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
 import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
@@ -22,6 +23,8 @@ export const findPage: NonNullable<ApiHandlers["findPage"]> = (message) => {
 interface Dashboard extends DashboardState {
   /** Present on an edge whose API requires a token. */
   readonly site?: DashboardSite | undefined;
+  /** Present on an edge. The service for restricted hosts starts later, and sets `list`. */
+  readonly sessions?: { list?: () => Promise<HostSessions[]> };
 }
 
 export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
@@ -40,6 +43,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       return { ...common, data: { host: { node, region, kind: "worker" }, backend: null } };
     }
     const { metrics, usage } = shared;
+    const sessions: Dashboard["sessions"] = {};
     const member = new FleetMember({
       config,
       stateFolder,
@@ -48,6 +52,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       usage,
       problems,
       checkCertificate: async (host) => await find(DIAGNOSIS_SERVICE)?.checkCertificate(host),
+      listSessions: () => sessions.list?.(),
       ask: queryEdge,
       log,
     });
@@ -56,6 +61,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
     return {
       ...common,
       site,
+      sessions,
       data: { host: { node, region, kind: "edge" }, backend: () => member.backend() },
       stop() {
         site?.stop();

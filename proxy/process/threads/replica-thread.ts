@@ -199,7 +199,8 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
       },
       goneHosts: () => control.findIfStarted(EXPIRY_SERVICE)?.hosts.summary(),
       restrictedHosts: () => control.findIfStarted(RESTRICTED_HOSTS_SERVICE)?.summary(),
-      uplink: () => control.findIfStarted(UPLINK_SERVICE)?.status.summary(),
+      outboundHosts: () => control.findIfStarted(RESTRICTED_HOSTS_SERVICE)?.sessions(),
+      uplink: () => control.findIfStarted(UPLINK_SERVICE)?.summary(),
       readSchema: () => readSchemaFiles(config.db.schema_paths),
     },
   };

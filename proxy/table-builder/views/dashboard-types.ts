@@ -300,6 +300,20 @@ export const RegionLink = z
   );
 export type RegionLink = JsonOf<typeof RegionLink>;
 
+export const HostSessions = z.object({
+  host: z.string(),
+  sessions: z.array(
+    z.object({
+      edge: z.string(),
+      state: z
+        .enum(["connected", "missing", "unknown"])
+        .describe("`unknown` if the edge has not responded."),
+      rtt_ms: z.number().nullable(),
+    }),
+  ),
+});
+export type HostSessions = JsonOf<typeof HostSessions>;
+
 export const Fleet = z.object({
   time: z.number(),
   node: z.string().describe("The edge that collected this overview."),
@@ -320,6 +334,10 @@ export const Fleet = z.object({
   workers: z
     .object({ up: z.int(), down: z.int() })
     .describe("Worker hosts in this edge's cluster."),
+  outbound_hosts: z
+    .array(HostSessions)
+    .optional()
+    .describe("The outbound-only hosts in this edge's cluster, if it has any."),
 });
 export type Fleet = JsonOf<typeof Fleet>;
 

@@ -71,8 +71,9 @@ export class FleetCollector {
       both.toSorted((one, other) => rankOf(one) - rankOf(other)),
     );
     const preferred = memberships.flatMap((both) => both.slice(0, 1));
-    const [declared] = await Promise.all([
+    const [declared, outbound = []] = await Promise.all([
       this.#parts.problems.list(),
+      this.#parts.listSessions?.(),
       this.exchange.collect(preferred.filter(({ isUp }) => isUp)),
     ]);
     const nowMs = Date.now();
@@ -85,7 +86,7 @@ export class FleetCollector {
       { node, region, isUp: true, report: { ...report, receivedMs: nowMs } },
       ...edges,
     ];
-    return createOverview({
+    const overview = createOverview({
       node,
       nowMs,
       edges: this.#edges,
@@ -94,6 +95,7 @@ export class FleetCollector {
       problems: firstProblems(declared, SHOWN_MAX, node).map(withoutApp),
       boundsMs: (metrics.read(DURATION_METRIC).declaration.buckets ?? []).map((one) => one * 1_000),
     });
+    return outbound.length === 0 ? overview : { ...overview, outbound_hosts: outbound };
   }
 
   async #readState(): Promise<

@@ -18,6 +18,7 @@ import { REGION_FLOWS } from "../../../data-plane/region-flows.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
 import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
+import type { HostSessions } from "../../../table-builder/views/dashboard-types.ts";
 import { FLEET_SEND, FLEET_RECEIVED, QUERY_GLOBAL } from "./topics.ts";
 import type { Step } from "../../diagnosis/steps.ts";
 
@@ -30,6 +31,7 @@ interface FleetMemberOptions {
   readonly usage?: UsagePlan | undefined;
   readonly problems: Pick<ProblemBoard, "list" | "forRoute" | "ofApp">;
   readonly checkCertificate?: (host: string) => Promise<Step | undefined>;
+  readonly listSessions?: () => Promise<HostSessions[]> | undefined;
   /** Queries the routing table or the quarantine. Resolves with null while the edge is stopping. */
   readonly ask: (question: EdgeQuery) => Promise<unknown>;
   readonly log: Logger;

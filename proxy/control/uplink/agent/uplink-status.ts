@@ -21,6 +21,8 @@ export interface UplinkSummary {
   /** The number of machines whose last change no member has confirmed. */
   readonly pending: number;
   readonly rejected: number;
+  /** The number of an outbound-only host's sessions, and the edges that it dials. */
+  readonly sessions?: { readonly open: number; readonly edges: readonly string[] };
 }
 
 export class UplinkStatus {

@@ -29,7 +29,7 @@ import { AppQueries } from "./app-queries.ts";
 import { MachineSender } from "./machine-sender.ts";
 import { MemberDirectory } from "./member-directory.ts";
 import { type Link, MemberLinks } from "./member-links.ts";
-import { THROTTLED, UplinkStatus } from "./uplink-status.ts";
+import { THROTTLED, UplinkStatus, type UplinkSummary } from "./uplink-status.ts";
 
 export class Uplink {
   /** The host's identity according to its certificate. */
@@ -155,6 +155,15 @@ export class Uplink {
   setProblems(source: string, problems: readonly Problem[]): void {
     this.#problemsBySource.set(source, problems);
     this.#sendProblems();
+  }
+
+  /** Returns the state for `patina status`. */
+  summary(): UplinkSummary {
+    const { config, shared } = this.#context;
+    if (config.uplink?.outbound_only !== true) return this.status.summary();
+    const open = shared.metrics.value("patina_relay_outbound_sessions");
+    const edges = (this.#relays ?? []).map(({ name }) => name).toSorted();
+    return { ...this.status.summary(), sessions: { open, edges } };
   }
 
   rejectionOf(id: string): string | undefined {

@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { isOutboundOnly } from "#base/rows/grants.ts";
 import { idToRegistration } from "../../../../replica/core/change-stream/owner-rule.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import { TableFollower } from "../../../../replica/store/thread/table-follower.ts";
@@ -36,6 +37,8 @@ export class ClusterView {
   readonly hosts = new Set<string>();
   /** The same hosts, by the actor ID that stands for each. */
   readonly hostByActor = new Map<ActorId, string>();
+  /** The restricted hosts that have no inbound port. */
+  readonly outboundHosts = new Set<string>();
   readonly #options: ClusterViewOptions;
   readonly #follower: TableFollower;
   /** False while the rows are read for the first time. Their leases are not recent. */
@@ -90,6 +93,8 @@ export class ClusterView {
     if (kind === "edge" || kind === "worker")
       this.members.set(name, { name, actorId, region, address, isEdge: kind === "edge" });
     else this.members.delete(name);
+    if (kind === RESTRICTED_KIND && isOutboundOnly({ ip: address })) this.outboundHosts.add(name);
+    else this.outboundHosts.delete(name);
     if (kind === RESTRICTED_KIND) {
       this.hosts.add(name);
       this.hostByActor.set(actorOfHost(name), name);

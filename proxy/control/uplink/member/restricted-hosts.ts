@@ -6,9 +6,11 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../routing/autostart/autostart-message.ts";
 import { acceptsRestrictedHosts, hasRoutingTable } from "../../../config/host-role.ts";
+import { listHostSessions } from "../../../relay/outbound/hub-client.ts";
 import { OwnRemoval } from "../../../removals/own-removal.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
+import type { HostSessions } from "../../../table-builder/views/dashboard-types.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
 import type { Expiry, GoneHosts } from "../../expiry/service.ts";
 import type { Grants } from "../../grants/grants.ts";
@@ -27,6 +29,7 @@ import type { QueryServer } from "./query-server.ts";
 import { UplinkListener } from "./uplink-listener.ts";
 import { RelayEntrance } from "./relay-entrance.ts";
 import { RelayReach } from "./relay-reach.ts";
+import { SessionPoll } from "./session-poll.ts";
 
 interface Parts {
   readonly grants: Grants;
@@ -54,6 +57,7 @@ export class RestrictedHosts {
   readonly #parts: Parts;
   readonly #contact: EdgeContact;
   readonly #reach: RelayReach;
+  readonly #sessions: SessionPoll;
   readonly #presence: PresenceDriver | null;
   readonly #removals: RemovalStore;
   readonly #evidence: ClientEvidence = {
@@ -86,6 +90,8 @@ export class RestrictedHosts {
     });
     this.#contact = new EdgeContact(replica.direct);
     this.#reach = new RelayReach(replica);
+    const listOwn = () => listHostSessions(stateFolder);
+    this.#sessions = new SessionPoll({ self: replica.actorId, direct: replica.direct, listOwn });
     const members = {
       isUp: (member: ActorId) => this.#isMemberUp(member),
       rttMs: (member: ActorId) => (member === replica.actorId ? 0 : replica.rttMs(member)),
@@ -138,6 +144,13 @@ export class RestrictedHosts {
     });
   }
 
+  /** Returns the sessions between the outbound-only hosts and the cluster's edges. */
+  sessions(): Promise<HostSessions[]> {
+    const edges = this.#listEdges().filter(([, id]) => this.#parts.expiry?.isGone(id) !== true);
+    const sorted = edges.toSorted(([one], [other]) => one.localeCompare(other));
+    return this.#sessions.collect([...this.view.outboundHosts].toSorted(), sorted);
+  }
+
   /** Returns the member that carries the restricted host with this actor ID, or null for any other ID. */
   memberOf(actorId: ActorId): ActorId | null {
     return this.view.book.holders.get(this.view.hostByActor.get(actorId) ?? "")?.member ?? null;
@@ -169,6 +182,7 @@ export class RestrictedHosts {
     this.#removals.close();
     this.#contact.stop();
     this.#reach.stop();
+    this.#sessions.stop();
     this.view.stop();
   }
 

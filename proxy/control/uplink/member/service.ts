@@ -1,4 +1,5 @@
 /** Follows the status of restricted hosts on every member, and accepts their connections. */
+import { DASHBOARD_SERVICE } from "../../dashboard/service.ts";
 import { EXPIRY_SERVICE } from "../../expiry/service.ts";
 import { GRANTS_SERVICE } from "../../grants/service.ts";
 import { OBJECTS_SERVICE } from "../../objects/service.ts";
@@ -20,6 +21,8 @@ export const RESTRICTED_HOSTS_SERVICE: ControlService<RestrictedHosts> = {
       board: context.find(PROBLEMS_SERVICE),
     });
     await hosts.start();
+    const sessions = context.find(DASHBOARD_SERVICE)?.sessions;
+    if (sessions) sessions.list = () => hosts.sessions();
     return hosts;
   },
 };

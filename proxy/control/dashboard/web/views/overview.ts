@@ -18,6 +18,7 @@ import {
   type Tone,
 } from "../components/elements.ts";
 import { problemList } from "../components/problem-list.ts";
+import { sessionTable } from "../components/session-table.ts";
 import { table, type Column } from "../components/table.ts";
 import { errorShare, hasManyErrors, trafficCharts } from "../components/traffic-charts.ts";
 import { WorldMap } from "../components/world-map.ts";
@@ -41,6 +42,7 @@ export function Overview({ fleet, query }: ViewProps): ComponentChildren {
       // With a single region or host, the map has nothing to compare.
       data.regions.length > 1 && hasPeers(data) && regions(data, region),
       edges(data, region),
+      data.outbound_hosts && sessionTable(data.outbound_hosts),
     ]),
   ];
 }

@@ -50,7 +50,7 @@ test("each host that joins a secure cluster gets its own token, and edges get th
 test("the hosts of a new cluster get its safer defaults, and those of an older cluster do not", async () => {
   await using platform = await Platform.create();
   await platform.add("worker");
-  const safer = { tcp_connect_as: "remote", token_ports: "granted" };
+  const safer = { tcp_connect_as: "remote", token_containers: "own", token_ports: "granted" };
   for (const host of ["first", "worker"])
     expect(platform.config(host).local_services).toEqual(safer);
   expect(inheritedKeysOf(platform.config("worker"))).toEqual(NEW_CLUSTER_KEYS);

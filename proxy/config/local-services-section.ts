@@ -11,6 +11,14 @@ export const localServicesSection = z.strictObject({
         " sets, connections come from 127.64.0.1. With `local`, they come from 127.0.0.1, which" +
         " databases trust. If unset, it acts as `local`, and `patina status` reports each such service.",
     ),
+  token_containers: z
+    .enum(["own", "all"])
+    .optional()
+    .describe(
+      "Containers in its networks that an app token may publish. With `own`, which `patina init` sets," +
+        " a label must assign them to its app. `all` includes those without a label. If unset, it acts" +
+        " as `all`, and `patina status` reports the tokens that this concerns.",
+    ),
   token_ports: z
     .enum(["granted", "all"])
     .optional()

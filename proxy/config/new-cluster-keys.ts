@@ -10,6 +10,7 @@ export type InheritedKeys = Readonly<Record<string, string | boolean>>;
 /** The schema must leave each of these keys unset by default, with the behaviour of earlier versions. */
 export const NEW_CLUSTER_KEYS: InheritedKeys = {
   "local_services.tcp_connect_as": "remote",
+  "local_services.token_containers": "own",
   "local_services.token_ports": "granted",
   "sites.limit_profile": "relaxed",
 };

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { needs } from "../support/peer-tests.ts";
 import { LIMIT_MS, until } from "../support/request-fixture.ts";
-import { DockerHost, PATINA_COMMAND, runCommand } from "./docker-host-fixture.ts";
+import { DockerHost, PATINA_COMMAND, runCommand, WHOAMI } from "./docker-host-fixture.ts";
 
 const ON_EDGE = `ip netns exec edge ${PATINA_COMMAND} --config edge/patina.toml`;
 const ON_WORKER = `${PATINA_COMMAND} --config worker/patina.toml`;
@@ -51,12 +51,24 @@ describe(
       // No container runs on the default bridge, so its address is missing from the list of interfaces.
       for (const address of ["172.19.0.1:22", "172.17.0.1:22"])
         expect(await publish(address)).toContain("--loopback-port");
-      expect(await publish("172.19.0.11:80")).not.toContain("error");
-      await host.run(runCommand("c", "--network shop --ip 172.19.0.11"));
-      await agent.waitForOutput("the machine b-1 was cordoned");
+      await host.run(`docker run -d --name db --network shop --ip 172.19.0.12 ${WHOAMI}`);
+      expect(await publish("172.19.0.11:80")).toContain("the machine is detached");
+      const becomes = (state: string) =>
+        until(`the machine is ${state}`, async () =>
+          (
+            await host.run(
+              'curl -s -H "Authorization: Bearer $(cat token)" 127.0.0.1:8081/v1/machines/b-1',
+            )
+          ).includes(`"state":"${state}"`),
+        );
       await host.run(
-        "docker rm -f app-a app-c; kill $(cat worker/patina-data/state/supervisor.pid)",
+        `docker run -d --name own -l patina.owner=b --network shop --ip 172.19.0.11 ${WHOAMI}`,
       );
+      await becomes("started");
+      expect(await publish("172.19.0.12:80")).toContain("a container of another app");
+      await host.run("docker rm -f own");
+      await becomes("detached");
+      await host.run("docker rm -f app-a db; kill $(cat worker/patina-data/state/supervisor.pid)");
       await agent.code;
     });
 

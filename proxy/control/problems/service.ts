@@ -89,10 +89,10 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
 };
 
 function reportTokens(state: TokenState | null, board: ProblemBoard, subject: string): void {
-  const { tokens, warnAboutPorts } = state ?? {};
+  const { tokens, warnAboutNetworks } = state ?? {};
   if (!tokens) return;
   tokens.onChange = () => {
-    const message = warnAboutPorts?.(tokens.appTokens);
+    const message = warnAboutNetworks?.(tokens.appTokens);
     board.set(
       "tokens",
       message ? [{ kind: "setting", severity: "warning", subject, message }] : [],

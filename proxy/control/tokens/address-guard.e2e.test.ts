@@ -6,9 +6,10 @@ import { until } from "../../../tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../config/config.ts";
 import { LocalTargets } from "../../relay/local-targets.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
+import { DockerSourceFixture } from "../sources/docker/docker-source-fixture.ts";
 import { AddressGuard } from "./address-guard.ts";
 import { confineToApp } from "./app-backend.ts";
-import { portWarningOf } from "./port-warning.ts";
+import { containerWarningOf, portWarningOf } from "./port-warning.ts";
 import type { AppGrant } from "./token-documents.ts";
 
 const GRANT: AppGrant = {
@@ -105,8 +106,88 @@ test.each([
   expect(portWarningOf([token], config, targetsOf(config)) !== null).toBe(warns);
 });
 
-function start(ports: "granted" | "all" | undefined) {
-  const config = configOf(ports);
+test("a token's machine is in service only while a container of its app has the address", async () => {
+  const docker = await DockerSourceFixture.open();
+  onTestFinished(() => docker.close());
+  const { socket } = docker.engine;
+  const { guard, put } = start("granted", strictConfig({ docker: { socket } }));
+  const run = (last: number, labels = {}, imageLabels = {}) =>
+    docker.engine.run(`c${last}`, {
+      labels,
+      imageLabels,
+      networks: { bridge: `198.51.100.${last}` },
+    });
+  const label = { "patina.owner": "mine" };
+  run(2);
+  docker.start({ reportContainers: (all) => guard.setContainers(all) });
+  await docker.processEvents();
+  run(3);
+  run(4, {}, label);
+  await docker.processEvents();
+  for (const last of [2, 3, 4])
+    expect(await put(machineOf("mine", `198.51.100.${last}:5432`))).toContain(TAKEN);
+
+  const ofOperator = machineOf("mine", "198.51.100.2:80");
+  await host.publisher.backend.put("machines", ofOperator);
+  const machine = machineOf("mine", "198.51.100.5:80");
+  const stateOf = async ({ id } = machine) => (await host.machine(id))?.state;
+  const becomes = (state: string) =>
+    until(`the machine is ${state}`, async () => (await stateOf()) === state);
+  expect([await put(machine), await stateOf()]).toEqual(["published", "detached"]);
+  const own = run(5, label);
+  await becomes("started");
+  docker.engine.exit(own);
+  await becomes("detached");
+  const successor = run(5);
+  await docker.processEvents();
+  expect([await stateOf(), await stateOf(ofOperator), docker.host.problems]).toEqual([
+    "detached",
+    "started",
+    [],
+  ]);
+  docker.engine.remove(successor);
+  docker.engine.start(own);
+  await becomes("started");
+  await docker.engine.close();
+  await becomes("detached");
+  await docker.engine.listen();
+  await becomes("started");
+});
+
+test("without the Docker source, a token can publish only the single bridge addresses that it lists", async () => {
+  const { guard, put } = start("granted", strictConfig({}));
+  const machine = machineOf("mine", "198.51.100.2:80");
+  expect(await put(machine)).toContain("enable sources.docker");
+  expect(await guard.admit({ ...GRANT, networks: ["198.51.100.2"] }, machine)).toEqual(machine);
+  expect(await put(machineOf("mine", "192.0.2.7:80"))).toBe("published");
+});
+
+test.each([
+  ["198.51.0.0/16", true],
+  ["198.51.100.128/25", true],
+  ["198.51.100.2", false],
+  ["192.0.2.0/24", false],
+])("until token_containers is set, a token for %s causes a warning: %s", (network, warns) => {
+  const token = { ...GRANT, networks: [network], name: "ci", created_at: 0, expires_at: null };
+  const hasWarning = (config: PatinaConfig) =>
+    containerWarningOf([token], config, targetsOf(config)) !== null;
+  expect([configOf("all"), strictConfig({})].map(hasWarning)).toEqual([warns, false]);
+});
+
+function strictConfig(written: object): PatinaConfig {
+  const config = configOf("granted");
+  const { sources } = configFile.parse({
+    gossip: { addr: "192.0.2.2:8787", plaintext: true },
+    sources: written,
+  });
+  return {
+    ...config,
+    sources,
+    local_services: { ...config.local_services, token_containers: "own" },
+  };
+}
+
+function start(ports: "granted" | "all" | undefined, config = configOf(ports)) {
   const guard = new AddressGuard({
     config,
     targets: targetsOf(config),

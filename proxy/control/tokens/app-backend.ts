@@ -32,6 +32,7 @@ import {
   assertValuesAllowed,
 } from "./app-limits.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
+import { DETACHED } from "./container-binding.ts";
 import type { OtherRegions } from "./other-regions.ts";
 import type { AppGrant } from "./token-documents.ts";
 import { countWrite } from "./write-quota.ts";
@@ -43,7 +44,7 @@ export function confineToApp(
   backend: ObjectBackend,
   grant: AppGrant,
   regions?: Regions,
-  addresses?: Pick<AddressGuard, "assertAllowed">,
+  addresses?: Pick<AddressGuard, "admit">,
 ): ObjectBackend {
   const scope = new AppScope(backend, grant, regions);
   // Removals and cordons are not counted, so that a quota never keeps a machine in service.
@@ -60,8 +61,13 @@ export function confineToApp(
     put: async (kind, document) => {
       count();
       const conditions = await scope.authorizePut(kind, document);
-      if ("services" in document) await addresses?.assertAllowed(grant, document);
-      return await backend.put(kind, document, conditions).catch(rethrowForToken);
+      if (!("services" in document) || addresses === undefined)
+        return await backend.put(kind, document, conditions).catch(rethrowForToken);
+      const machine = await addresses.admit(grant, document);
+      const written = await backend.put("machines", machine, conditions).catch(rethrowForToken);
+      if (machine.state !== DETACHED) return written;
+      const warning = `state: the machine is ${DETACHED} until a container with the label patina.owner=${grant.app} has its address`;
+      return { ...written, warnings: [...(written.warnings ?? []), warning] };
     },
     remove: async (kind, id) => await backend.remove(kind, id, await scope.authorize(kind, id)),
     act: async (action) => {

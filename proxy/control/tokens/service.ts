@@ -2,7 +2,7 @@
 import { LocalTargets } from "../../relay/local-targets.ts";
 import type { ControlService, ServiceHooks } from "../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
-import { portWarningOf } from "./port-warning.ts";
+import { containerWarningOf, portWarningOf } from "./port-warning.ts";
 import { followProtectedApps } from "./protected-apps.ts";
 import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
 
@@ -17,7 +17,10 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
     const targets = new LocalTargets(config, stateFolder);
     return {
       ...acceptTokens(tokens),
-      warnAboutPorts: (some) => portWarningOf(some, config, targets),
+      warnAboutNetworks: (some) =>
+        [portWarningOf, containerWarningOf]
+          .flatMap((warningOf) => warningOf(some, config, targets) ?? [])
+          .join(" ") || null,
       stop: () => follower.stop(),
     };
   },

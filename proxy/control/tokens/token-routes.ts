@@ -22,8 +22,8 @@ import { matches, pageOf } from "../list-pages.ts";
 export interface TokenState {
   /** Null if the API requires no authentication. */
   readonly tokens: ApiTokens | null;
-  /** See `portWarningOf`. */
-  readonly warnAboutPorts?: (tokens: readonly TokenInfo[]) => string | null;
+  /** See `port-warning.ts`. */
+  readonly warnAboutNetworks?: (tokens: readonly TokenInfo[]) => string | null;
 }
 
 export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
@@ -80,7 +80,7 @@ async function create({ message, response, bodies }: ApiRequest, state: TokenSta
   const warnings = syntaxWarnings({ hostnames: hostname }, read.value).map(
     ({ keys, warning }) => `${keys.join(".")}: ${warning}`,
   );
-  const ofNetworks = state.warnAboutPorts?.([read.value]);
+  const ofNetworks = state.warnAboutNetworks?.([read.value]);
   if (ofNetworks) warnings.push(ofNetworks);
   sendJson(response, 200, { ...read.value, token, ...(warnings.length > 0 && { warnings }) });
 }

@@ -12,7 +12,7 @@ export interface WriteConditions {
   /** True if that node has offered the object in its record of a site, so the owner rule need not protect it. */
   readonly isReleased?: boolean;
   /** Values that the object's fields must have if the object exists. */
-  readonly expected?: Readonly<Record<string, string | null>>;
+  readonly expected?: Readonly<Record<string, string | number | null>>;
   /**
    * Marks a write on behalf of a customer, which `customer-writes.ts` restricts. After a new hostname or
    * machine, the app may have at most `countMax` objects of that kind. With `hasDefaultPrefix`, a new

@@ -101,6 +101,7 @@ const STATES: ReadonlySet<string> = new Set([
   "starting",
   "stopping",
   "stopped",
+  "detached",
   "suspending",
   "suspended",
   "restarting",

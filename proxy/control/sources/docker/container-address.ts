@@ -177,6 +177,13 @@ export function hostPortsOf({ NetworkSettings }: Container): Place[] {
     }));
 }
 
+/** Returns all IPv4 and IPv6 addresses of a container. */
+export function ipsOf({ NetworkSettings }: Pick<Container, "NetworkSettings">): string[] {
+  return Object.values(NetworkSettings?.Networks ?? {})
+    .flatMap((endpoint) => [endpoint?.IPAddress ?? "", endpoint?.GlobalIPv6Address ?? ""])
+    .filter((ip) => ip !== "");
+}
+
 /** Returns a container's IP addresses by network. */
 export function addressesOf({ NetworkSettings }: Container): Map<string, string> {
   return new Map(

@@ -50,6 +50,8 @@ export function declareContainer(
   const miscased = all.map(([name]) => name.slice(0, 64)).filter((name) => MISCASED.test(name));
   if (miscased.length > 0)
     notes.push(`ignored ${miscased.slice(0, 5).join(", ")}; write "patina." in lower case`);
+  // This label only allows an app's tokens to publish the container.
+  labels.delete("owner");
   if (labels.size === 0) return success({ declarations: [], warnings: notes });
   if (isOneOff(container)) return success({ declarations: [], warnings: [ONE_OFF] });
   const errors = checkLabelNames(labels, ignored, context);

@@ -27,6 +27,7 @@ import {
   addressesOf,
   addressOf,
   hostPortsOf,
+  ipsOf,
   networkChainOf,
   networkOwnerOf,
   type ContainerContext,
@@ -62,8 +63,10 @@ interface ContainerSetOptions {
 export class ContainerSet {
   /** The IDs of the containers that were stopped at their last inspection. */
   readonly stopped = new Set<string>();
-  /** The addresses of the containers that have an app, including rejected ones, by ID. */
+  /** The addresses of the containers that have labels, including rejected ones, by ID. */
   readonly ofApps = new Map<string, AppContainer>();
+  /** The IP addresses of the containers without labels, by ID. */
+  ipsById = new Map<string, readonly string[]>();
   readonly #options: ContainerSetOptions;
   readonly #machines: MachineRegistry;
   /** The signals that containers have received since their last inspection. */
@@ -104,6 +107,7 @@ export class ContainerSet {
     const dependents = [...this.#joined].filter(([, owners]) => owners.includes(id));
     const ids = [id, ...dependents.map(([dependent]) => dependent)];
     for (const one of ids) {
+      if (EXITS.test(action)) for (const byId of [this.ofApps, this.ipsById]) byId.delete(one);
       if (EXITS.test(action)) this.#withdraw(one);
       else if (DISRUPTIONS.test(action) && this.#machines.has(one)) this.#outdated.add(one);
       else if (signal === undefined) continue;
@@ -177,6 +181,10 @@ export class ContainerSet {
   /** Handles a container that cannot be inspected. It stays in service until there is a sign of change. */
   #distrust(id: string): void {
     const address = this.#addressOf(id);
+    const known = this.ofApps.get(id);
+    // A container without a machine has no port to watch, so its address could change hands unnoticed.
+    if (known !== undefined && address === undefined)
+      this.ofApps.set(id, { ...known, isUnconfirmed: true });
     if (this.#outdated.has(id)) this.#withdraw(id, "it may have stopped or moved");
     else if (address !== undefined) this.#watch.add(id, address);
   }
@@ -232,6 +240,8 @@ export class ContainerSet {
     this.stopped.delete(id);
     const container = await engine.inspect(id);
     if (container === null && isSuspect) throw new Error("Docker reports no containers at all");
+    if (container === null || hasLabels(container.Config.Labels)) this.ipsById.delete(id);
+    else this.ipsById.set(id, ipsOf(container));
     if (container === null || !hasLabels(container.Config.Labels)) return null;
     const { Running, Paused, Restarting } = container.State;
     const state = Restarting
@@ -334,11 +344,9 @@ function appContainerOf(
   { owner, state }: Inspected,
   declared: Result<Declared, unknown>,
 ): AppContainer | null {
-  const app = declared.ok ? declared.value.app : undefined;
-  if (app === undefined || !owner.ok || state === "stopped" || state === "restarting") return null;
-  const ips = Object.values(owner.value.NetworkSettings?.Networks ?? {})
-    .flatMap((endpoint) => [endpoint?.IPAddress ?? "", endpoint?.GlobalIPv6Address ?? ""])
-    .filter((ip) => ip !== "");
+  const app = (declared.ok ? declared.value.app : undefined) ?? null;
+  if (!owner.ok || state === "stopped" || state === "restarting") return null;
+  const ips = ipsOf(owner.value);
   const ports = hostPortsOf(owner.value);
   const address = addressIn(declared);
   if (address !== undefined && owner.value.HostConfig?.NetworkMode === "host")

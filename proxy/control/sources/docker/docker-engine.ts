@@ -9,8 +9,14 @@ const endpoint = z.object({
   IPAddress: z.string().nullish(),
   GlobalIPv6Address: z.string().nullish(),
 });
+const networks = z.record(z.string(), endpoint.nullable()).nullish();
 const summaries = z.array(
-  z.object({ Id: z.string(), State: z.string().nullish(), Labels: labels }),
+  z.object({
+    Id: z.string(),
+    State: z.string().nullish(),
+    Labels: labels,
+    NetworkSettings: z.object({ Networks: networks }).nullish(),
+  }),
 );
 const image = z.object({
   Config: z.object({ Labels: labels }).nullish(),
@@ -53,7 +59,7 @@ export const containerSchema = z.object({
   NetworkSettings: z
     .object({
       Ports: z.record(z.string(), z.array(binding).nullable()).nullish(),
-      Networks: z.record(z.string(), endpoint.nullable()).nullish(),
+      Networks: networks,
     })
     .nullish(),
 });

@@ -158,11 +158,12 @@ export class DockerStandIn implements AsyncDisposable {
       const listed = [...this.containers.values()].filter(({ State }) => listsAll || State.Running);
       return [
         200,
-        listed.map(({ Id, Name, State, Config }) => ({
+        listed.map(({ Id, Name, State, Config, NetworkSettings }) => ({
           Id,
           Names: [Name],
           State: State.Running ? "running" : "exited",
           Labels: Config.Labels,
+          NetworkSettings: { Networks: State.Running ? NetworkSettings?.Networks : {} },
         })),
       ];
     }

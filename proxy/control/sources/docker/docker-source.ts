@@ -12,7 +12,7 @@ import type { AppContainer } from "../../tokens/address-guard.ts";
 import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
 import type { PortProbe } from "./address-watch.ts";
-import type { ContainerContext } from "./container-address.ts";
+import { type ContainerContext, ipsOf } from "./container-address.ts";
 import { hasLabels } from "./container-machine.ts";
 import { ContainerRecords } from "./container-records.ts";
 import { ContainerSet } from "./container-set.ts";
@@ -28,7 +28,7 @@ export interface DockerSourceOptions extends ContainerContext {
   /** The file for `ContainerRecords`. */
   readonly recordsPath?: string;
   readonly report: (update: SourceUpdate) => void;
-  /** Receives the addresses of all apps' containers when they change, before the update that uses them. */
+  /** Receives the addresses of all containers when they change, before the update that uses them. */
   readonly reportContainers?: (containers: readonly AppContainer[]) => void;
   /** Time between full scans. Defaults to 15 seconds. */
   readonly rescanMs?: number;
@@ -159,6 +159,8 @@ export class DockerSource {
     });
     this.#context = { ...this.#options, ownNetworks };
     this.#emptyScans = listed.length === 0 ? this.#emptyScans + 1 : 0;
+    const unlabelled = listed.filter(({ Labels }) => !hasLabels(Labels));
+    this.#containers.ipsById = new Map(unlabelled.map((one) => [one.Id, ipsOf(one)]));
     const ids = new Set(this.#units.names);
     for (const { Id, State, Labels } of listed) {
       // Deploy tools leave many stopped containers behind.
@@ -179,7 +181,11 @@ export class DockerSource {
 
   #send(): void {
     this.#hasReported = true;
-    const containers = [...this.#containers.ofApps.values()];
+    const { ofApps, ipsById } = this.#containers;
+    const containers = [
+      ...ofApps.values(),
+      { app: null, ips: [...ipsById.values()].flat(), ports: [] },
+    ];
     const summary = JSON.stringify(containers);
     if (summary !== this.#reportedContainers) this.#options.reportContainers?.(containers);
     this.#reportedContainers = summary;

@@ -71,8 +71,10 @@ export class MachineRegistry {
         : [...complete.error, ...warnAboutLostSettings(container)];
     const warnings = complete.ok && state !== "stopped" ? complete.value.warnings : [];
     // A rejected container has no declarations, so the app is read from its label.
-    const label = container.Config.Labels?.["patina.app"] ?? "";
-    const app = APP_ID.test(label) && label !== imageLabels["patina.app"] ? label : undefined;
+    const [app, ownerApp] = ["patina.app", "patina.owner"].map((name) => {
+      const label = container.Config.Labels?.[name] ?? "";
+      return APP_ID.test(label) && label !== imageLabels[name] ? label : undefined;
+    });
     const isRejected = !complete.ok && !this.#machines.has(container.Id);
     // An image cannot name the app, so it cannot take another customer's containers out of service.
     if (app !== undefined && isRejected && state !== "stopped" && state !== "stopping") {
@@ -81,7 +83,7 @@ export class MachineRegistry {
         .map(([name]) => name);
       declarations.push(...declareRequiredRules(app, labels));
     }
-    return success({ declarations, warnings, problems, app });
+    return success({ declarations, warnings, problems, app: app ?? ownerApp });
   }
 
   /** A running container that was renamed keeps its ID, so its successor of that name needs another. */

@@ -64,3 +64,36 @@ export const KNOWN_CASES: readonly KnownCase[] = [
     headers: [DISTINCT_COOKIES],
   },
 ];
+
+/** Returns the most rules that an app can have. They almost fill its settings. */
+export function manyRules(revision: number): object[] {
+  return Array.from({ length: 5_000 }, (_, at) => ({
+    match: { path_prefix: `/${revision}/${at}/a/b/c/d`, method: "GET" },
+    to: { service: `s${at}` },
+  }));
+}
+
+function putOf(name: string, status: number, routesOf: (revision: number) => object[]) {
+  const bodyOf = (revision: number): object => ({ settings: { routes: routesOf(revision) } });
+  return { name, method: "PUT", status, bodyOf };
+}
+
+/** The writes that take longest to validate. Each revision is different, so that no cache applies. */
+export const EXPENSIVE_WRITES = [
+  putOf("the most rules", 200, manyRules),
+  {
+    name: "a small patch of the most rules",
+    method: "PATCH",
+    status: 200,
+    bodyOf: (revision: number): object => ({ set: { body_timeout_ms: 60_000 + revision } }),
+  },
+  putOf("the most rules, of which the last is invalid", 422, (revision) =>
+    manyRules(revision).with(-1, { match: { path: 0 } }),
+  ),
+  putOf("many expressions", 200, (revision) =>
+    Array.from({ length: 300 }, (_, at) => ({ match: { path_regex: `^/${at}/\\w+/${revision}` } })),
+  ),
+  putOf("expressions that are too expensive", 422, (revision) =>
+    gapped(200, (source) => ({ path_regex: `${source}.*(ab)+${revision}` })),
+  ),
+];

@@ -1,7 +1,11 @@
 /**
  * Measures how much one customer's app delays another on an edge with one proxy thread.
  *
- * The quiet app receives small requests and changes a setting five times per second. Each run has three
+ *     npm run bench -- neighbour [--parts requests,reads,writes] [--seconds 5]
+ *
+ * `token-load.ts` has the parts `reads` and `writes`, whose edge can run another checkout (`--code DIRECTORY`).
+ *
+ * In `requests`, the quiet app receives small requests and changes a setting five times per second. Each run has three
  * phases: the expensive app is idle, it receives its most expensive request, and it also changes. A run
  * repeats them for each expensive case, and reports the worst value of each figure.
  */
@@ -16,6 +20,9 @@ import {
 } from "../support/local-cluster.ts";
 import { type Bench, type BenchContext, percentile, type Sample } from "../support/measure.ts";
 import { ExpensiveApp, type ExpensiveCase } from "./expensive-app.ts";
+import { TOKEN_FIGURES, TokenLoad } from "./token-load.ts";
+
+const PARTS = ["requests", "reads", "writes"];
 
 const FIGURES = {
   idle: { name: "p99 latency next to the idle app", unit: "ms" },
@@ -31,9 +38,8 @@ const FIGURES = {
 } as const;
 
 export const bench: Bench = {
-  about:
-    "a quiet app next to one with the most expensive settings and 100 such requests per second",
-  figures: Object.values(FIGURES),
+  about: "a quiet app next to one with the most expensive settings, requests and API calls",
+  figures: [...Object.values(FIGURES), ...Object.values(TOKEN_FIGURES)],
   defaultRuns: 3,
   canRepeatRuns: true,
   run,
@@ -41,7 +47,32 @@ export const bench: Bench = {
 
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const phaseMs = Number(context.flags.get("seconds") ?? 5) * 1_000;
+  const parts = context.flags.get("parts")?.split(",") ?? PARTS;
+  if (parts.some((part) => !PARTS.includes(part)))
+    throw new Error(`--parts accepts ${PARTS.join(", ")}`);
   const cluster = await LocalCluster.create(context);
+  const measureRequests = parts.includes("requests")
+    ? await prepareRequests(context, cluster, phaseMs)
+    : null;
+  const tokens = parts.some((part) => part !== "requests")
+    ? await TokenLoad.start(context, cluster, await startMachine(context.stack))
+    : null;
+  for (;;) {
+    yield {
+      ...(await measureRequests?.()),
+      ...(await tokens?.measureIdle(phaseMs)),
+      ...(parts.includes("reads") && (await tokens?.measureReads(phaseMs))),
+      ...(parts.includes("writes") && (await tokens?.measureWrites())),
+    };
+  }
+}
+
+/** Starts an edge with both apps, and returns a function that measures one run. */
+async function prepareRequests(
+  context: BenchContext,
+  cluster: LocalCluster,
+  phaseMs: number,
+): Promise<() => Promise<Sample>> {
   const edge = await cluster.start({ name: "edge", kind: "edge", bootstrap: [] });
   await edge.ready();
   await until(
@@ -84,7 +115,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
       [FIGURES.expensive.name]: percentile(expensiveMs, 0.5),
     };
   };
-  for (;;) {
+  return async () => {
     const worst: Record<string, number> = {};
     for (const one of app.cases) {
       const sample = await measure(one);
@@ -93,8 +124,8 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
       for (const [name, value] of Object.entries(sample))
         worst[name] = Math.max(worst[name] ?? value, value);
     }
-    yield worst;
-  }
+    return worst;
+  };
 }
 
 class QuietApp {

@@ -149,7 +149,20 @@ type RegexCost = Pick<AppRegexes, "problem" | "work" | "passes">;
 /** Caches recent results, because the API checks a write several times, and most writes repeat the expressions. */
 export function regexCostOf(rules: readonly RegexFields[]): RegexCost {
   const key = JSON.stringify(regexesIn(rules));
-  const { problem, work, passes } = COSTS.get(key) ?? new AppRegexes(rules).compileNow();
+  return cacheCost(key, COSTS.get(key) ?? new AppRegexes(rules).compileNow());
+}
+
+/** Returns whether `regexCostOf` needs only a few milliseconds. Finding that out takes no longer. */
+export function compilesQuickly(rules: readonly RegexFields[]): boolean {
+  const key = JSON.stringify(regexesIn(rules));
+  if (COSTS.has(key)) return true;
+  const regexes = new AppRegexes(rules);
+  for (let step = 0; step < QUICK_STEPS; step += 1) regexes.compiling?.next();
+  if (regexes.compiling === null) cacheCost(key, regexes);
+  return regexes.compiling === null;
+}
+
+function cacheCost(key: string, { problem, work, passes }: RegexCost): RegexCost {
   COSTS.delete(key);
   if (COSTS.size === COSTS_MAX) COSTS.delete(COSTS.keys().next().value as string);
   return COSTS.getOrInsert(key, { problem, work, passes });
@@ -201,6 +214,8 @@ const STREAM_PASSES = 2;
 const UNPAUSED_OPERATIONS_MAX = 2_000;
 /** Compiles a few ordinary expressions, so that most apps' requests never wait. */
 const IMMEDIATE_STEPS = 4;
+/** Compiles a few dozen ordinary expressions. */
+const QUICK_STEPS = 16;
 /** Compiling pauses after this many expressions, and after one of this length. */
 const PAUSE_USES = 32;
 const PAUSE_LENGTH = 200;

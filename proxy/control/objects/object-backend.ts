@@ -5,7 +5,7 @@
 import { raiseCondition } from "#base/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { patchSettingsColumn, type SettingsPatch } from "#base/settings/settings-patch.ts";
+import type { SettingsPatch } from "#base/settings/settings-patch.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import type { ApiBackend } from "../../../replica/api/api-types.ts";
 import { storeError } from "../../../replica/store/errors.ts";
@@ -23,6 +23,7 @@ import type {
 } from "../../../replica/store/write/write-conditions.ts";
 import type { ActorId, LocalCommit } from "../../../replica/types.ts";
 import { listInRanges } from "./owned-objects.ts";
+import { runSettingsTask } from "./settings-runner.ts";
 import type { DrainResult } from "./drain/machine-drains.ts";
 
 /** Result of a put or delete. `version` is the version it created, or null if nothing changed. */
@@ -47,12 +48,12 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
   ): Promise<ObjectWriteResult>;
   /**
    * `authorize` marks a customer's patch. It receives the `settings` column before and after the patch, and
-   * throws to reject it.
+   * rejects to deny it.
    */
   patchApp(
     id: string,
     patch: SettingsPatch,
-    authorize?: (columns: { before: string | null; after: string | null }) => void,
+    authorize?: (columns: { before: string | null; after: string | null }) => Promise<void>,
   ): Promise<ObjectWriteResult>;
   remove(kind: ObjectKind, id: string, conditions?: WriteConditions): Promise<ObjectWriteResult>;
   act(action: ObjectAction, conditions?: WriteConditions): Promise<ObjectWriteResult>;
@@ -130,19 +131,13 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
     patchApp: async (id, patch, authorize) => {
       // The store has no settings schema, so the patch is applied here. It is applied again if
       // another write changed the settings in the meantime.
-      for (;;) {
-        const before = (await store.getObject("apps", id))?.settings ?? null;
-        const after = patchSettingsColumn(options.settings, before, patch);
-        if (!after.ok) throw storeError("STORE_OBJECT", after.error);
-        authorize?.({ before, after: after.value });
-        const { commit, result } = await store.patchApp(
-          id,
-          { before, after: after.value, isOfCustomer: authorize !== undefined },
-          stamp(),
-        );
+      for (let attempt = 0; attempt < PATCH_ATTEMPTS_MAX; attempt += 1) {
+        const swap = await prepareSwap(store, id, patch, authorize);
+        const { commit, result } = await store.patchApp(id, swap, stamp());
         if (result !== "stale")
           return { version: reportCommit(commit), existed: result === "written" };
       }
+      throw storeError("STORE_BUSY", `other writes keep changing the app ${id}; retry the patch`);
     },
     remove: async (kind, id, conditions) => {
       if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
@@ -155,3 +150,19 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
     list: (kind, request) => listInRanges(store, kind, request),
   };
 }
+
+/** Returns an app's current `settings` column, and the column after a patch. */
+async function prepareSwap(
+  store: StoreClient,
+  ...[id, patch, authorize]: Parameters<ObjectBackend["patchApp"]>
+) {
+  const before = (await store.getObject("apps", id))?.settings ?? null;
+  const texts = [before, JSON.stringify(patch.set), JSON.stringify(patch.unset)];
+  const after = await runSettingsTask("applyPatch", { before, patch }, { texts, payer: id });
+  if (!after.ok) throw storeError("STORE_OBJECT", after.error);
+  await authorize?.({ before, after: after.value });
+  return { before, after: after.value, isOfCustomer: authorize !== undefined };
+}
+
+/** An attempt fails only if another write succeeds, so this covers the largest burst that the API admits. */
+const PATCH_ATTEMPTS_MAX = 200;

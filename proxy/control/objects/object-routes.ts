@@ -12,7 +12,6 @@
  * An invalid document gets 422 with a list of all errors. A write to a row that another node owns
  * gets 409, unless it has `?take_over=true`.
  */
-import { lazyImport } from "#base/lazy-import.ts";
 import type {
   ListRequest,
   ObjectKind,
@@ -20,27 +19,22 @@ import type {
   AppDocument,
   HostnameDocument,
 } from "../../../replica/store/write/objects.ts";
-import { sendJson, writeText } from "../../../replica/api/server/api-request.ts";
+import { sendJson, sendJsonText, writeText } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
-import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { printObject } from "./documents/print-object.ts";
 import { ReadPacer } from "../tokens/read-pacer.ts";
-import { SettingsPacer } from "../tokens/settings-pacer.ts";
-import { checkRegexCost } from "./documents/regex-cost.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { cacheEnabledByOption, ineffectiveSettings } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
-import { failure, success, type Result } from "#base/machine.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { success, type Result } from "#base/machine.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
 import { type ObjectBody, readObjectBody } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
-
-const loadAppSettings = lazyImport(() => import("./documents/app-settings.ts"));
+import { isLong, runSettingsTask, SETTINGS_PACER } from "./settings-runner.ts";
 
 /** Object kinds, as they appear in API paths. */
 export const OBJECT_KINDS: readonly ObjectKind[] = ["nodes", "apps", "hostnames", "machines"];
@@ -111,7 +105,7 @@ function paceSettings(
   write: () => Promise<void>,
 ): Promise<void> {
   if (token?.scope !== "app" || token.writes_per_minute === undefined) return write();
-  return PACER.run(token.app, async () => {
+  return SETTINGS_PACER.run(token.app, async () => {
     // The write of a client that has given up could overwrite a later change.
     if (!response.destroyed) await write();
   });
@@ -144,19 +138,22 @@ async function withSettings(
   request: ObjectRequest,
   { document, warnings }: ReadDocument<ObjectKind>,
 ): Promise<Result<ReadDocument<ObjectKind>, readonly string[]>> {
-  const { backend } = request;
-  const { checkApp, settingWarnings } = await loadAppSettings();
-  const checked = checkApp(backend.settings, document as AppDocument);
+  const app = document as AppDocument;
+  const { write, payer } = await describeWrite(request, app.id);
+  const texts = [write.before, app.settings];
+  const checked = await runSettingsTask(
+    "validateApp",
+    { ...write, document: app },
+    { texts, payer },
+  );
   if (!checked.ok) return checked;
-  const { stored: valid } = backend.settings.decodeColumn(checked.value.settings ?? "");
-  const cost = await checkRegexCost(request, document.id, "settings", valid);
-  if (cost.errors.length > 0) return failure(cost.errors);
-  const written = (document as AppDocument).settings ?? "{}";
-  const empty = emptyRulesIn(backend.settings, parseObject(written));
-  return success({
-    document: { ...checked.value, settings: withEmptyRules(checked.value.settings ?? null, empty) },
-    warnings: [...warnings, ...settingWarnings(backend.settings, written, valid), ...cost.warnings],
-  });
+  return success({ ...checked.value, warnings: [...warnings, ...checked.value.warnings] });
+}
+
+async function describeWrite({ backend, token }: ObjectRequest, id: string) {
+  const before = (await backend.get("apps", id))?.settings ?? null;
+  const payer = token?.scope === "app" ? token.app : undefined;
+  return { write: { before, isOfCustomer: payer !== undefined }, payer };
 }
 
 async function patchApp(request: ObjectRequest, id: string): Promise<void> {
@@ -169,29 +166,25 @@ async function writePatch(
   id: string,
   parsed: ObjectBody<"patch">,
 ): Promise<void> {
-  const { checkPatch, settingWarnings } = await loadAppSettings();
-  const read = parsed.ok ? checkPatch(request.backend.settings, parsed.value) : parsed;
   const reject = (places: readonly string[]): void =>
     sendJson(request.response, 422, { error: "the patch is invalid", places });
+  if (!parsed.ok) return reject(parsed.error);
+  const { write, payer } = await describeWrite(request, id);
+  const texts = [write.before, parsed.value.set, JSON.stringify(parsed.value.unset)];
+  const input = { ...write, patch: parsed.value };
+  const read = await runSettingsTask("validatePatch", input, { texts, payer });
   if (!read.ok) return reject(read.error);
   const { backend } = request;
-  const cost = await checkRegexCost(request, id, "set", read.value.set);
-  if (cost.errors.length > 0) return reject(cost.errors);
   const readStored = async () =>
     backend.settings.decodeColumn((await backend.get("apps", id))?.settings ?? "").stored;
-  const hasCacheOption = read.value.partial?.includes("cache") === true;
+  const hasCacheOption = read.value.patch.partial?.includes("cache") === true;
   const ofCache = hasCacheOption ? cacheEnabledByOption(await readStored()) : [];
-  const { version, existed } = await backend.patchApp(id, read.value);
+  const { version, existed } = await backend.patchApp(id, read.value.patch);
   if (!existed) return notFound(request, "apps", id);
   const all = [
     ...ofCache,
-    ...cost.warnings,
+    ...read.value.warnings,
     ...ineffectiveSettings(await readStored()),
-    ...settingWarnings(
-      request.backend.settings,
-      parsed.ok ? parsed.value.set : null,
-      read.value.set,
-    ),
     ...(await unusedRuleWarnings(request.backend, id)),
     ...kubernetesWarnings({ id }),
   ];
@@ -203,8 +196,18 @@ async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   await paceRead(request, async () => {
     const stored = await request.backend.get(kind, id);
     if (stored === null) return notFound(request, kind, id);
-    sendJson(request.response, 200, printObject(kind, stored, request.backend.settings));
+    sendJsonText(request.response, 200, await printJson(request.backend, kind, stored));
   });
+}
+
+async function printJson(
+  backend: ObjectRequest["backend"],
+  kind: ObjectKind,
+  stored: StoredObject,
+): Promise<string> {
+  return "settings" in stored && isLong(stored.settings)
+    ? await runSettingsTask("print", stored, { texts: [stored.settings] })
+    : JSON.stringify(printObject(kind, stored, backend.settings));
 }
 
 /** Runs one step of a read. An app token may have to wait first. */
@@ -262,7 +265,8 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
 
 async function readSlice(backend: ObjectRequest["backend"], kind: ObjectKind, slice: ListRequest) {
   const found: readonly StoredObject[] = await backend.list(kind, slice);
-  const texts = found.map((stored) => JSON.stringify(printObject(kind, stored, backend.settings)));
+  const texts: string[] = [];
+  for (const stored of found) texts.push(await printJson(backend, kind, stored));
   return { found, text: texts.join(",") };
 }
 
@@ -286,5 +290,4 @@ const SLICE_MAX = 500;
  */
 const SLICE_LENGTH = 64 * 1024;
 
-const PACER = new SettingsPacer();
 const READ_PACER = new ReadPacer();

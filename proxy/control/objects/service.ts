@@ -26,6 +26,7 @@ import type { ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
 import type { MachineListener } from "./own-services.ts";
 import { Publisher } from "./publisher.ts";
+import { closeSettingsThreads } from "./settings-runner.ts";
 import { withSuccession } from "./succession.ts";
 import { LocalServices } from "./local-services.ts";
 import { LocalTargets } from "../../relay/local-targets.ts";
@@ -111,6 +112,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
         addresses.stop();
         drains.close();
         regions.close();
+        closeSettingsThreads();
       },
     };
   },

@@ -1,6 +1,7 @@
 /** Reads the apps and hostnames that purges refer to from this host's database. */
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
+import { isLong, runSettingsTask } from "../objects/settings-runner.ts";
 import type { AppDirectory } from "./purge-warnings.ts";
 
 export function createAppDirectory(
@@ -9,7 +10,9 @@ export function createAppDirectory(
   return {
     async settingsOf(appId) {
       const app = await store.getObject("apps", appId);
-      if (app !== null) return APP_SETTINGS.readColumn(app.settings ?? "").settings;
+      const column = app?.settings ?? "";
+      if (isLong(column)) return await runSettingsTask("read", column, { texts: [column] });
+      if (app !== null) return APP_SETTINGS.readColumn(column).settings;
       const first = { appId, after: "", limit: 1 };
       const lists = [store.listObjects("machines", first), store.listObjects("hostnames", first)];
       return (await Promise.all(lists)).some((list) => list.length > 0) ? {} : null;

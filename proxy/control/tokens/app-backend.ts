@@ -21,6 +21,7 @@ import type {
   WriteConditions,
 } from "../../../replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
+import { runSettingsTask } from "../objects/settings-runner.ts";
 import type { AddressGuard } from "./address-guard.ts";
 import {
   APP_TOKEN_RULES,
@@ -28,8 +29,6 @@ import {
   assertKnownFields,
   assertServicesGranted,
   assertSettingAllowed,
-  assertSettingsAllowed,
-  assertValuesAllowed,
 } from "./app-limits.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 import { DETACHED } from "./container-binding.ts";
@@ -90,7 +89,9 @@ export function confineToApp(
       if (isEmptyApp(stored)) await scope.assertFreeElsewhere("");
       await scope.assertDefaultsKept(stored, patch.set);
       return await backend
-        .patchApp(id, patch, (columns) => assertValuesAllowed(backend.settings, columns))
+        .patchApp(id, patch, (columns) =>
+          runSettingsTask("authorizePatch", columns, { texts: Object.values(columns), payer: id }),
+        )
         .catch(rethrowForToken);
     },
   };
@@ -216,7 +217,7 @@ class AppScope {
     if (stored === null) await this.assertNotDeleted();
     if (isEmptyApp(stored)) await this.assertFreeElsewhere("");
     const before = stored?.settings ?? null;
-    assertSettingsAllowed(this.#backend.settings, { before, after });
+    await runSettingsTask("authorizeApp", { before, after }, { texts: [before, after], payer: id });
     await this.assertDefaultsKept(
       stored,
       this.#backend.settings.decodeColumn(after ?? "").stored ?? {},

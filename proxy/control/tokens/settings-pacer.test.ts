@@ -6,7 +6,7 @@ test.each([
   [100, 400],
   [60_000, 4_000],
 ])(
-  "after a failed write that has blocked for %i ms, only its app waits, for %i ms",
+  "after a failed write that has cost %i ms, only its app waits, for %i ms",
   async (costMs, pauseMs) => {
     vi.useFakeTimers({ toFake: ["setTimeout", "performance"] });
     onTestFinished(() => void vi.useRealTimers());
@@ -14,9 +14,9 @@ test.each([
     const started: string[] = [];
     const run = (app: string, name: string) => pacer.run(app, async () => void started.push(name));
     const failing = pacer.run("shop", async () => {
-      await Promise.resolve();
-      vi.advanceTimersByTime(costMs);
+      pacer.charge("shop", costMs / 2);
       await nextIteration();
+      pacer.charge("shop", costMs / 2);
       // This time stands for the work of other apps, which must not count.
       vi.advanceTimersByTime(500);
       throw new Error("too expensive");

@@ -46,7 +46,7 @@ export type BodyTask =
 /** A module that validates and converts the bodies of routes outside the replica. */
 interface BodyModule {
   /** Returns an object of plain data, which may be copied between threads. */
-  readonly parseBody: (json: unknown, options: unknown) => Promise<object>;
+  readonly parseBody: (json: unknown, options: unknown) => Promise<object> | object;
 }
 
 /** The result type for each kind of `BodyTask`. */

@@ -1,6 +1,6 @@
 /**
  * Validates app settings in two steps. A body may be parsed on a worker thread that has no settings schema,
- * so that step only limits their size and keeps them as JSON. The API's thread then applies the schema.
+ * so that step only limits their size and keeps them as JSON. `settings-tasks.ts` then applies the schema.
  */
 import { z } from "zod";
 import { findAmbiguousUnits } from "#base/text/duration.ts";

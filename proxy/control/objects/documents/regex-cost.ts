@@ -1,10 +1,15 @@
 /** Checks, when an app is written, that its regular expressions can handle every request. */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings, SettingsSchema } from "#base/settings/settings-schema.ts";
 import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
 import { regexesIn, sumRegexSizes } from "../../../../routing/rules/rule-regex.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";
 import { assertWithinBudgets, REGEX_SIZE_MAX } from "../../tokens/setting-budgets.ts";
-import type { ObjectRequest } from "../object-request.ts";
+
+export interface SettingsWrite {
+  /** The app's stored `settings` column. */
+  readonly before: string | null;
+  readonly isOfCustomer: boolean;
+}
 
 interface Findings {
   readonly errors: readonly string[];
@@ -15,22 +20,19 @@ interface Findings {
  * Checks the valid settings of an API request, in whose body they are the field `field`. Expressions that
  * the app already has cause only a warning, so that an app from an earlier version can still be deployed.
  */
-export async function checkRegexCost(
-  { backend, token }: ObjectRequest,
-  appId: string,
+export function checkRegexCost(
+  schema: SettingsSchema,
+  { before, isOfCustomer }: SettingsWrite,
   field: string,
   settings: AppSettings | null,
-): Promise<Findings> {
+): Findings {
   const routes = rulesOf(settings);
   // The write checks the token's budgets again. This check avoids compiling rules that it would reject.
-  if (token?.scope === "app" && sumRegexSizes(routes) > REGEX_SIZE_MAX) {
-    const before = (await backend.get("apps", appId))?.settings ?? null;
-    assertWithinBudgets(backend.settings, { before, after: backend.settings.toColumn({ routes }) });
-  }
+  if (isOfCustomer && sumRegexSizes(routes) > REGEX_SIZE_MAX)
+    assertWithinBudgets(schema, { before, after: schema.toColumn({ routes }) });
   const problem = describeProblem(settings);
   if (problem === null) return { errors: [], warnings: [] };
-  const app = await backend.get("apps", appId);
-  const stored = backend.settings.readColumn(app?.settings ?? "").settings;
+  const stored = schema.readColumn(before ?? "").settings;
   return usesOf(settings).isSubsetOf(usesOf(stored))
     ? { errors: [], warnings: [problem.warning] }
     : { errors: [`${field}.${problem.error}`], warnings: [] };

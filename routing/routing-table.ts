@@ -43,7 +43,8 @@ import { Places } from "./table/places/places.ts";
 import { PreviousTable } from "./table/previous-table.ts";
 import { ReaderEpochs } from "./table/memory/reader-epochs.ts";
 import { RegionView } from "./table/region-view.ts";
-import { Rows } from "./table/records/rows.ts";
+import { Rows, type TableSize } from "./table/records/rows.ts";
+import { inSteps } from "./table/scan-steps.ts";
 import { ServiceCells } from "./table/cells/service-cells.ts";
 import { StreamChoice } from "./table/stream-choice.ts";
 import { STREAMS } from "./table/streams.ts";
@@ -240,11 +241,11 @@ export class RoutingTable {
   }
 
   /**
-   * Looks for the rows that a reset has not resent, so that the stream's next `caughtUp` event need not scan.
-   * It yields after each step. The other change stream may be applied in between.
+   * Does the part of `apply` that grows with the table, such as removing the rows that a reset has not resent.
+   * It yields after each step. Only the other change stream may be applied before this event is.
    */
-  findStaleRows(stream: StreamNumber): Generator<void> {
-    return this.#updater.findStaleRows(stream);
+  prepare(event: ChangeStreamEvent, stream: StreamNumber): Generator<void> {
+    return this.#updater.prepare(event, stream);
   }
 
   /** Removes the rows of every change stream that is not in `followed`. */
@@ -298,10 +299,10 @@ export class RoutingTable {
 
   /**
    * Counts one change stream's machines and hostnames in the active routing table. Scans all of
-   * them if two streams are in use.
+   * them if two streams are in use, and yields after each step.
    */
-  sizeOf(stream: StreamNumber): { readonly machines: number; readonly hostnames: number } {
-    return this.#previous?.sizeOf(stream) ?? this.#rows.sizeOf(stream);
+  count(stream: StreamNumber): Generator<void, TableSize> {
+    return inSteps((this.#previous ?? this.#rows).count(stream));
   }
 
   /** Returns the ID of the app that serves `host`, or null if there is none. */

@@ -1,3 +1,6 @@
+import { mkdtempDisposableSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { assert, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
@@ -7,11 +10,13 @@ import type { StoreClient } from "../../replica/store/thread/store-client.ts";
 import type { ChangeStreamEvent, RowChange, Watermark } from "../../replica/types.ts";
 import { NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
 import { allocateSharedTable } from "../../routing/table/shared-table.ts";
+import { untilTrue } from "../../tests/support/request-fixture.ts";
 import { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
 import { configFile } from "../config/config.ts";
 import { PROXY_METRICS } from "../data-plane/metrics.ts";
 import { RouteBuilder } from "./route-builder.ts";
+import { rebuildMarkerOf } from "./stream/rebuild-hold.ts";
 
 test("a machine that fails and recovers while the edge switches databases receives requests again", async () => {
   const { builder, machines } = createBuilder();
@@ -35,6 +40,30 @@ test("a machine that fails and recovers while the edge switches databases receiv
   expect(machines()).toEqual(["m1"]);
   await builder.stop();
   await followingAfter;
+});
+
+test("a forced switch to a rebuilt database removes old rows in steps, and then applies later changes", async () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-builder-"));
+  const marker = rebuildMarkerOf(join(directory.path, "replica.db"));
+  const { builder } = createBuilder({ directory: directory.path });
+  const store = new FakeStore();
+  const following = builder.follow(store.client);
+  const hostnames = Array.from({ length: 10_000 }, (_, at) =>
+    change("hostnames", [`${at}.test`], { app_id: "a" }),
+  );
+  store.push(...FIRST_ROWS, rows(2, ...hostnames));
+  await settled();
+  writeFileSync(marker, "");
+  store.push({ kind: "reset", reason: "test" }, { kind: "caughtUp", watermark: watermark(3) });
+  await settled();
+  rmSync(marker);
+  await untilTrue(() => builder.table.hostnameCount < hostnames.length, { pauseMs: 0 });
+  expect(builder.table.hostnameCount).toBeGreaterThan(0);
+  store.push(rows(4, ...hostnames.slice(0, 5)));
+  await settled(30);
+  expect([builder.table.hostnameCount, builder.feed.watermark()]).toEqual([5, watermark(4)]);
+  await builder.stop();
+  await following;
 });
 
 test("omissions (changes missing from the routing table) returns null until the table has caught up, including after a quarantine ends", async () => {
@@ -280,6 +309,7 @@ class Checks {
 function createBuilder({
   cautiousUntil = null as number | null,
   sources = ["replica"] as readonly string[],
+  directory = "/nonexistent",
 } = {}) {
   const pem = "unused.pem";
   const clientTls = { cert_file: pem, key_file: pem };
@@ -308,7 +338,7 @@ function createBuilder({
     }),
     quarantine: { ...NO_QUARANTINE, cautiousUntil },
     events: { superseded: () => undefined, cautionEnded: () => undefined },
-    sources: sources.map((name) => ({ name, databasePath: `/nonexistent/${name}.db` })),
+    sources: sources.map((name) => ({ name, databasePath: `${directory}/${name}.db` })),
   });
   /** Returns the IDs of the machines that can receive requests. */
   const machines = (): string[] =>

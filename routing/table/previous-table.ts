@@ -12,7 +12,7 @@ import type { RowChange, StreamNumber, TableRow } from "../types.ts";
 import type { ServiceRow } from "./table-rows.ts";
 import { HostGrants } from "./grants/host-grants.ts";
 import { NODE, SERVICE } from "./memory/layout.ts";
-import { Rows } from "./records/rows.ts";
+import { Rows, type TableSize } from "./records/rows.ts";
 import { StreamChoice } from "./stream-choice.ts";
 import { STREAMS } from "./streams.ts";
 import type { TableMemory } from "./memory/table-memory.ts";
@@ -33,9 +33,9 @@ export class PreviousTable {
     return { machines: this.#rows.machines.size, hostnames: this.#rows.hostnames.size };
   }
 
-  /** Counts one change stream's machines and hostnames. See `Rows.sizeOf`. */
-  sizeOf(stream: StreamNumber): { readonly machines: number; readonly hostnames: number } {
-    return this.#rows.sizeOf(stream);
+  /** Counts one change stream's machines and hostnames. See `Rows.count`. */
+  count(stream: StreamNumber): Generator<void, TableSize> {
+    return this.#rows.count(stream);
   }
 
   /** The change streams that fed the previous table. */

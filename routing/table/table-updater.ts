@@ -21,6 +21,7 @@ import type { ReaderEpochs } from "./memory/reader-epochs.ts";
 import type { RowKey, Rows } from "./records/rows.ts";
 import { scanStaleRows } from "./records/stale-rows.ts";
 import type { ServiceCells } from "./cells/service-cells.ts";
+import { inSteps, SCAN_STEP_RECORDS } from "./scan-steps.ts";
 import type { StreamChoice } from "./stream-choice.ts";
 import { TableFullError, type TableMemory } from "./memory/table-memory.ts";
 import { parseAddress, readService } from "./table-rows.ts";
@@ -58,8 +59,8 @@ export class TableUpdater {
   readonly #directory: DirectoryWriter;
   readonly #grants: GrantEnforcer;
   readonly #currentRow: TableUpdaterParts["currentRow"];
-  /** The results of `findStaleRows`. */
-  readonly #staleKeys = new Map<StreamNumber, readonly RowKey[]>();
+  /** The streams that are resetting, but in which `prepare` has left no stale row. */
+  readonly #prepared = new Set<StreamNumber>();
   /** The machine whose backoff was cleared last in this batch. Its rows arrive consecutively. */
   #cleared = 0;
   /** The last machine of the batch that a change took out of service, entirely or in part. */
@@ -118,35 +119,55 @@ export class TableUpdater {
     if (leftOut > 0 || !isComplete) this.#options.onFull?.({ bytesMax, rows: leftOut });
   }
 
-  beginReset(stream: StreamNumber): void {
-    this.#staleKeys.delete(stream);
-    this.#rows.begin(stream);
+  /** See `RoutingTable.prepare`. */
+  *prepare(event: ChangeStreamEvent, stream: StreamNumber): Generator<void> {
+    if (event.kind === "rows" || this.#prepared.has(stream)) return;
+    if (!this.#rows.streams.isResetting(stream)) return;
+    yield* event.kind === "reset"
+      ? inSteps(this.#rows.retag(stream))
+      : this.#sweep(stream, event.watermark);
+    this.#prepared.add(stream);
   }
 
-  /** See `RoutingTable.findStaleRows`. */
-  *findStaleRows(stream: StreamNumber): Generator<void> {
-    if (!this.#rows.streams.isResetting(stream)) return;
-    const found: RowKey[] = [];
-    let records = 0;
-    for (const keys of scanStaleRows(this.#memory, this.#rows, stream)) {
-      for (const key of keys) found.push(key);
-      if (found.length > STALE_KEYS_MAX) return;
-      if (++records % SCAN_STEP_RECORDS === 0) yield;
-    }
-    this.#staleKeys.set(stream, found);
+  beginReset(stream: StreamNumber): void {
+    this.#finishPreparing({ kind: "reset", reason: "" }, stream);
+    this.#rows.streams.begin(stream);
   }
 
   /** Finishes a change stream reset by removing the rows that were not resent. */
   endReset(stream: StreamNumber, watermark: Watermark): void {
-    const found = this.#staleKeys.get(stream);
-    this.#staleKeys.delete(stream);
-    const keys = () =>
-      found ?? scanStaleRows(this.#memory, this.#rows, stream).flatMap((some) => some);
+    this.#finishPreparing({ kind: "caughtUp", watermark }, stream);
+    this.#rows.streams.end(stream);
+    this.#grants.resetEnded();
+  }
+
+  #finishPreparing(event: ChangeStreamEvent, stream: StreamNumber): void {
+    for (const _ of this.prepare(event, stream)) this.#options.onProgress?.();
+    this.#prepared.delete(stream);
+  }
+
+  *#sweep(stream: StreamNumber, watermark: Watermark): Generator<void> {
+    const found: RowKey[] = [];
+    let records = 0;
+    for (const keys of scanStaleRows(this.#memory, this.#rows, stream)) {
+      for (const key of keys) found.push(key);
+      const isFull = found.length >= SWEEP_STEP_ROWS;
+      if (isFull) this.#removeStale(found.splice(0), stream, watermark);
+      if (++records % SCAN_STEP_RECORDS === 0 || isFull) yield;
+    }
+    this.#removeStale(found, stream, watermark);
+  }
+
+  #removeStale(keys: readonly RowKey[], stream: StreamNumber, watermark: Watermark): void {
     // Switch to the global stream's fallback rows before removing stale rows, so that no hostname
     // is briefly without a route.
-    const rows = stream === 0 ? [...this.#choice.uncovered(keys())] : [];
+    const rows = stream === 0 ? [...this.#choice.uncovered(keys)] : [];
     if (rows.length > 0) this.applyRows({ rows, watermark }, stream);
-    this.#grants.aroundSweep(() => this.#rows.end(stream, keys()));
+    for (const { table, key } of keys) {
+      const change = { table, key, row: null, actorId: "", version: 0 };
+      if (this.#rows.removeIfStale(change, stream)) this.#grants.rowChanged(change);
+    }
+    this.rebuild();
   }
 
   /**
@@ -245,7 +266,5 @@ export class TableUpdater {
 }
 
 const PROGRESS_STEP = 1_000;
-/** A step then takes a few milliseconds. */
-const SCAN_STEP_RECORDS = 5_000;
-/** Bounds the memory of the keys. With more stale rows, `endReset` scans while it removes them. */
-const STALE_KEYS_MAX = 50_000;
+/** Removing this many rows takes about as long as an ordinary batch. */
+const SWEEP_STEP_ROWS = 1_000;

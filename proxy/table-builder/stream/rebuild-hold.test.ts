@@ -18,16 +18,17 @@ afterEach(() => {
   rmSync(marker, { force: true });
 });
 
-test("RebuildHold passes every event through when no database rebuild is in progress", () => {
+test("RebuildHold passes every event through when no database rebuild is in progress", async () => {
   const hold = open(2);
+  await hold.begin();
   const events = [RESET, rows(1, "a"), caughtUp(1)];
   expect(events.flatMap((event) => hold.take(event))).toEqual(events);
 });
 
-test("routing switches to a rebuilt database once every worker host has published all its rows, even if there are fewer than before", () => {
+test("routing switches to a rebuilt database once every worker host has published all its rows, even if there are fewer than before", async () => {
   writeFileSync(marker, "");
   const hold = open(200, ["w1", "w2"]);
-  hold.take(RESET);
+  await hold.begin();
   hold.take(caughtUp(0));
   const steps = [
     [rows(1, "a", "w1"), node(2, "w1", null), hostname(3, "w1"), node(4, "w1", 2)],
@@ -42,10 +43,10 @@ test("routing switches to a rebuilt database once every worker host has publishe
   expect(hold.take(rows(11, "d"))).toEqual([rows(11, "d")]);
 });
 
-test("if hosts announce no row count, routing switches to a rebuilt database once all hosts are back with as many rows as before", () => {
+test("if hosts announce no row count, routing switches to a rebuilt database once all hosts are back with as many rows as before", async () => {
   writeFileSync(marker, "");
   const hold = open(2, ["w1", "w2"]);
-  hold.take(RESET);
+  await hold.begin();
   hold.take(caughtUp(0));
   const before = [rows(1, "a"), gone(2, "a"), rows(3, "a"), rows(4, "b"), node(5, "w1", null)];
   for (const event of before) expect(hold.take(event)).toEqual([event]);
@@ -56,10 +57,10 @@ test("if hosts announce no row count, routing switches to a rebuilt database onc
   expect(hold.take(last)).toEqual([last, caughtUp(7)]);
 });
 
-test("during a database rebuild, rows from a new worker host do not make up for rows that are still missing", () => {
+test("during a database rebuild, rows from a new worker host do not make up for rows that are still missing", async () => {
   writeFileSync(marker, "");
   const hold = open(1, ["w1"]);
-  hold.take(RESET);
+  await hold.begin();
   hold.take(caughtUp(0));
   const before = [node(1, "w1", null), hostname(2, "w1"), rows(3, "b", "new")];
   for (const event of before) expect(hold.take(event)).toEqual([event]);
@@ -72,10 +73,10 @@ test.each([
   ["announces no row count", null],
 ])(
   "a rebuild waits for a restricted host's machines after a worker host that %s",
-  (_name, announced) => {
+  async (_name, announced) => {
     writeFileSync(marker, "");
     const hold = open(2, ["w1"], { r: 2, "without machines": 0 });
-    hold.take(RESET);
+    await hold.begin();
     hold.take(caughtUp(0));
     const before = [hostname(1, "w1"), node(2, "w1", announced), node(3, "r", null)];
     for (const event of [...before, rows(4, "r~a", "r"), rows(5, "other", "new")])
@@ -85,24 +86,24 @@ test.each([
   },
 );
 
-test("rows from the initial sync count towards switching to a rebuilt database, and an empty routing table switches immediately", () => {
+test("rows from the initial sync count towards switching to a rebuilt database, and an empty routing table switches immediately", async () => {
   writeFileSync(marker, "");
   const hold = open(1);
-  hold.take(RESET);
+  await hold.begin();
   hold.take(rows(1, "a"));
   hold.take(hostname(1));
   expect(hold.take(caughtUp(1))).toEqual([caughtUp(1)]);
   writeFileSync(marker, "");
   const empty = open(0);
-  empty.take(RESET);
+  await empty.begin();
   expect(empty.take(caughtUp(1))).toEqual([caughtUp(1)]);
 });
 
-test("RebuildHold logs the missing hosts until the operator forces the switch to the rebuilt database by deleting the marker file", () => {
+test("RebuildHold logs the missing hosts until the operator forces the switch to the rebuilt database by deleting the marker file", async () => {
   vi.useFakeTimers();
   writeFileSync(marker, "");
   const hold = open(2, ["w1", "w2"]);
-  hold.take(RESET);
+  await hold.begin();
   hold.take(caughtUp(0));
   hold.take(rows(1, "a"));
   hold.take(node(1, "w1", 0));
@@ -129,7 +130,7 @@ function open(
   const changeOver = (event: ChangeStreamEvent): void => void changed.push(event);
   return new RebuildHold({
     databasePath,
-    inUse: () => ({
+    inUse: async () => ({
       machines: machinesInUse,
       hostnames: machinesInUse > 0 ? 1 : 0,
       workers: new Set(workers),

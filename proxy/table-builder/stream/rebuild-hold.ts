@@ -18,7 +18,7 @@ export function rebuildMarkerOf(databasePath: string): string {
 interface RebuildHoldOptions {
   readonly databasePath: string;
   /** Describes the routing table in use, which does not change during a replica rebuild. */
-  readonly inUse: () => TableInUse;
+  readonly inUse: () => Promise<TableInUse>;
   /** Applies an event that switches the routing table to the new rows. */
   readonly changeOver: (event: ChangeStreamEvent) => void;
   readonly log: Logger;
@@ -42,10 +42,9 @@ export class RebuildHold {
 
   /**
    * Filters a change stream event, and returns the events that may be applied to the routing table
-   * now.
+   * now. Call `begin` before passing a `reset` event.
    */
   take(event: ChangeStreamEvent): readonly ChangeStreamEvent[] {
-    if (event.kind === "reset") this.#begin();
     const wasOn = this.#hold.isOn;
     const events = this.#hold.filterEvent(event);
     if (wasOn && !this.#hold.isOn) this.#changedOver();
@@ -58,9 +57,10 @@ export class RebuildHold {
     this.#timer = null;
   }
 
-  #begin(): void {
+  /** Starts keeping the old routing table if a reset is part of a replica rebuild. */
+  async begin(): Promise<void> {
     this.stop();
-    this.#hold.begin(existsSync(this.#marker) ? this.#options.inUse() : null);
+    this.#hold.begin(existsSync(this.#marker) ? await this.#options.inUse() : null);
     if (!this.#hold.isOn) return;
     this.#options.log.info?.(
       "rebuild-held",

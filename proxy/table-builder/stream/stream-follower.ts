@@ -54,6 +54,8 @@ export class StreamFollower {
   /** Settles when every event read from the change stream has been applied. */
   #following: Promise<void> = Promise.resolve();
   #taking: Promise<void> = Promise.resolve();
+  /** Set while an operator's switchover removes the old rows. The stream's next event waits for it. */
+  #changingOver: Promise<void> | null = null;
   #cautiousUntil: number | null;
   /** Whether `follow` has ever been called. */
   #hasFollowed = false;
@@ -67,14 +69,17 @@ export class StreamFollower {
 
   constructor(options: StreamFollowerOptions) {
     this.#options = options;
-    const { stream, databasePath, table, feed, log, whenFree, onTaken } = options;
+    const { stream, databasePath, table, log, whenFree } = options;
     this.#hold = new RebuildHold({
       databasePath,
-      inUse: () => ({ ...table.sizeOf(stream), ...table.workerHosts(stream) }),
+      inUse: async () => ({
+        ...(await runSteps(table.count(stream))),
+        ...table.workerHosts(stream),
+      }),
       changeOver: (event) =>
         whenFree(() => {
-          feed.apply(event, stream);
-          onTaken();
+          this.#changingOver = this.#changeOver(event);
+          this.#taking = this.#changingOver;
         }),
       log,
     });
@@ -183,7 +188,10 @@ export class StreamFollower {
   async #followFrom(store: StoreClient, from: Watermark | null): Promise<void> {
     const { table, stream, held } = this.#options;
     const tables = this.#tables;
-    const events = this.#mayLoadInBulk(store, from)
+    const size = this.#bulkRowsMax(store, from) > 0 ? await runSteps(table.count(stream)) : null;
+    if (size !== null && (this.#store !== store || this.#isRefeedRequested)) return;
+    const isBulk = size !== null && size.machines + size.hostnames < this.#bulkRowsMax(store, from);
+    const events = isBulk
       ? bulkStream(readSourceBatches(this.#options, this.#options.hasOwnerRule), (position) =>
           store.changes({ from: position, tables, isReplaying: true }),
         )
@@ -203,16 +211,15 @@ export class StreamFollower {
   }
 
   /**
-   * Whether a new edge has received a large database at once. Rows that are loaded in bulk do not name their
-   * writer, which the quarantine and the history of an edge that is in service need.
+   * Returns the table size below which a new edge loads a large database in bulk, or 0 if it must not. Such rows
+   * do not name their writer, which the quarantine and the history of an edge that is in service need.
    */
-  #mayLoadInBulk(store: StoreClient, from: Watermark | null): boolean {
+  #bulkRowsMax(store: StoreClient, from: Watermark | null): number {
     const { table, feed, stream, databasePath } = this.#options;
-    if (from?.databaseId === store.databaseId || this.#isRefeedRequested) return false;
-    if (this.isCautious || feed.isQuarantining(stream) || !table.isInUse) return false;
+    if (from?.databaseId === store.databaseId || this.#isRefeedRequested) return 0;
+    if (this.isCautious || feed.isQuarantining(stream) || !table.isInUse) return 0;
     const bytes = statSync(databasePath, { throwIfNoEntry: false })?.size ?? 0;
-    const { machines, hostnames } = table.sizeOf(stream);
-    return bytes >= BULK_BYTES_MIN && (machines + hostnames) * BULK_BYTES_PER_ROW < bytes;
+    return bytes >= BULK_BYTES_MIN ? bytes / BULK_BYTES_PER_ROW : 0;
   }
 
   get #tables(): readonly string[] {
@@ -230,16 +237,26 @@ export class StreamFollower {
    * Its removals may already have taken effect early, and only applying its rows clears them.
    */
   async #take(event: ChangeStreamEvent): Promise<void> {
-    const { table, feed, stream, onTaken } = this.#options;
+    const { feed, stream, onTaken } = this.#options;
+    if (this.#changingOver !== null) await this.#changingOver;
+    if (event.kind === "reset") await this.#hold.begin();
     for (const part of this.#partsOf(event).flatMap((one) => this.#hold.take(one))) {
-      if (part.kind === "caughtUp")
-        for (const _ of table.findStaleRows(stream)) await nextIteration();
+      if (part.kind !== "rows") for (const _ of feed.prepare(part, stream)) await nextIteration();
       feed.apply(part, stream);
       // Yield between rows, so that the watchdog times each row rather than the entire batch.
       if (part !== event) await nextIteration();
     }
     if (event.kind === "reset") this.#isResetDue = this.#isRefeedRequested;
     this.#endCaution(event);
+    onTaken();
+  }
+
+  async #changeOver(event: ChangeStreamEvent): Promise<void> {
+    const { feed, stream, onTaken } = this.#options;
+    await this.#taking;
+    await runSteps(feed.prepare(event, stream));
+    feed.apply(event, stream);
+    this.#changingOver = null;
     onTaken();
   }
 
@@ -265,6 +282,15 @@ export class StreamFollower {
     if (!isThrough && event.kind !== "caughtUp") return;
     this.#cautiousUntil = null;
     this.#options.onCautionEnded();
+  }
+}
+
+/** Runs one step in each event-loop iteration. */
+async function runSteps<Result>(steps: Generator<void, Result>): Promise<Result> {
+  for (;;) {
+    const step = steps.next();
+    if (step.done === true) return step.value;
+    await nextIteration();
   }
 }
 

@@ -178,6 +178,20 @@ export class TableFeed {
     this.#report();
   }
 
+  /** Runs `RoutingTable.prepare` under the watchdog's time budget for applying changes. */
+  *prepare(event: ChangeStreamEvent, stream: StreamNumber): Generator<void> {
+    const { table, beat } = this.#options;
+    const steps = table.prepare(event, stream);
+    for (;;) {
+      beat.enter("apply");
+      const { done } = steps.next();
+      beat.done();
+      beat.enter("steady");
+      if (done === true) return;
+      yield;
+    }
+  }
+
   /** Applies one change stream event. */
   apply(event: ChangeStreamEvent, stream: StreamNumber = 0): void {
     const { table, beat, log, events } = this.#options;

@@ -60,12 +60,10 @@ export class GrantEnforcer {
     for (const name of this.grants.hostsOf(null)) this.#changed.push({ kind: "host", name });
   }
 
-  /** Runs a sweep, which can delete grants, identities and displacements without reporting them. */
-  aroundSweep(sweep: () => void): void {
+  /** Forgets the anticipated changes, which a reset may have replaced without delivering them. */
+  resetEnded(): void {
     this.grants.applied(null);
     this.recheckAll();
-    sweep();
-    this.grants.applied(null);
   }
 
   /** Marks the machines that the changes since the last rebuild affect indirectly. */

@@ -79,6 +79,8 @@ export class TableMemory {
   readonly bytes: Uint8Array;
   /** Called regularly during a scan of an index, which can take longer than the watchdog allows. */
   onProgress: (() => void) | undefined;
+  /** The length of each chunk that only this writer knows, by offset. A restored table frees these chunks. */
+  readonly unfinished = new Map<number, number>();
   /** Chunks freed since the last `settle`, as alternating offsets and size classes. */
   #freed: number[] = [];
   /**
@@ -114,6 +116,7 @@ export class TableMemory {
     this.words[3] = HEADER_WORDS;
     this.#freed = [];
     this.#waiting.length = 0;
+    this.unfinished.clear();
   }
 
   /** The salt for this table's string hashes. */
@@ -207,10 +210,14 @@ export class TableMemory {
   }
 
   /**
-   * Returns the freed chunks that are not yet reclaimed, as alternating offsets and size classes.
+   * Returns the freed chunks that are not yet reclaimed and the unfinished ones, as alternating offsets and size classes.
    */
   waiting(): Int32Array {
-    return Int32Array.from([...this.#waiting.flatMap(({ freed }) => freed), ...this.#freed]);
+    return Int32Array.from([
+      ...this.#waiting.flatMap(({ freed }) => freed),
+      ...this.#freed,
+      ...[...this.unfinished].flatMap(([at, length]) => [at, classOf(length)]),
+    ]);
   }
 
   /**

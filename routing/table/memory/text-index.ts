@@ -9,12 +9,22 @@
  * which would cost a cache miss. That allows a load factor of 7/8.
  *
  * Other threads can do lookups at any time. Slots are updated atomically, and a resized table is
- * filled before it replaces the old one.
+ * filled before it replaces the old one. Each `add` fills only a small part of it, because copying millions
+ * of records at once would delay all changes. Only the writer knows the unfinished table.
  */
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { POSITION } from "./layout.ts";
 import { type TableMemory, SALT } from "./table-memory.ts";
 import { PackedText, wordsOfText } from "./texts.ts";
+
+/** A hash table that is first zeroed, and then receives the records of the one in use. */
+interface Growth {
+  readonly index: number;
+  /** Number of its slots that have been zeroed. */
+  zeroed: number;
+  /** Number of slots that have been copied. Later changes to them apply to both hash tables. */
+  copied: number;
+}
 
 export class TextIndex {
   readonly #memory: TableMemory;
@@ -24,6 +34,7 @@ export class TextIndex {
   readonly #text = new PackedText();
   /** Number of times that this instance has moved the records to a new hash table. */
   #rehashes = 0;
+  #growth: Growth | null = null;
 
   /**
    * `root` is the offset of the word that points to the hash table, and `textAt` is the offset of
@@ -80,28 +91,16 @@ export class TextIndex {
   /** Inserts a record. Its key must not be in the index yet. */
   add(record: number): void {
     const { words } = this.#memory;
-    let index = words[this.#root] as number;
-    const isFull = (words[index + 2] as number) * 8 >= (words[index] as number) * 7;
-    if (index === 0 || isFull) index = this.#grow();
-    this.#put(index, record);
+    this.#growIfNeeded();
+    const slot = this.#put(words[this.#root] as number, record);
+    if (this.#growth !== null && slot < this.#growth.copied) this.#put(this.#growth.index, record);
   }
 
   /** Removes a record and frees its memory. */
   remove(record: number): void {
-    const { words } = this.#memory;
-    const index = words[this.#root] as number;
-    const slots = index + HEADER_WORDS;
-    const count = words[index] as number;
-    let slot = slotOf(words[record + this.#textAt] as number, count);
-    while (((words[slots + slot] as number) & POSITION) !== record) slot = after(slot, count);
-    Atomics.store(words, slots + slot, TOMBSTONE);
-    words[index + 1] = (words[index + 1] as number) - 1;
-    // A tombstone directly before an empty slot is not needed for probing, so clear it.
-    while (words[slots + after(slot, count)] === 0 && words[slots + slot] === TOMBSTONE) {
-      Atomics.store(words, slots + slot, 0);
-      words[index + 2] = (words[index + 2] as number) - 1;
-      slot = (slot === 0 ? count : slot) - 1;
-    }
+    const slot = this.#delete(this.#memory.words[this.#root] as number, record);
+    if (this.#growth !== null && slot < this.#growth.copied)
+      this.#delete(this.#growth.index, record);
     const text = record + this.#textAt;
     this.#memory.free(record, this.#textAt + wordsOfText(this.#memory, text));
   }
@@ -125,11 +124,12 @@ export class TextIndex {
 
   /**
    * Like `records`, but the index may also grow during iteration. The scan then starts again, so it can
-   * yield a record more than once.
+   * yield a record more than once. It calls `onStart` before each pass.
    */
-  *scan(): Generator<number> {
+  *scan(onStart?: () => void): Generator<number> {
     for (let rehashes = -1; rehashes !== this.#rehashes;) {
       rehashes = this.#rehashes;
+      onStart?.();
       for (const record of this.records()) {
         yield record;
         if (rehashes !== this.#rehashes) break;
@@ -137,23 +137,72 @@ export class TextIndex {
     }
   }
 
-  #grow(): number {
-    this.#rehashes += 1;
+  #growIfNeeded(): void {
     const { words } = this.#memory;
-    const before = words[this.#root] as number;
-    const size = before === 0 ? 0 : (words[before + 1] as number);
-    // The size including the header is a power of two, so the allocator does not round it up.
-    const length = 2 ** Math.max(MIN_BITS, 33 - Math.clz32(size));
-    const index = this.#memory.allocate(length);
-    words.fill(0, index, index + length);
-    words[index] = length - HEADER_WORDS;
-    for (const record of this.records()) this.#put(index, record);
-    Atomics.store(words, this.#root, index);
-    if (before !== 0) this.#memory.free(before, HEADER_WORDS + (words[before] as number));
-    return index;
+    const index = words[this.#root] as number;
+    const count = index === 0 ? 0 : (words[index] as number);
+    const load = index === 0 ? 1 : (words[index + 2] as number) / count;
+    if (this.#growth === null && load < LOAD_MAX - GROWTH_LOAD) return;
+    this.#growth ??= this.#beginGrowth(this.size + Math.ceil(count * GROWTH_LOAD));
+    // A restored table starts its growth again, so repeated restarts could otherwise fill every slot.
+    const step = count <= SMALL_SLOTS || load >= LOAD_MAX + GROWTH_LOAD ? Infinity : STEP_SLOTS;
+    if (!this.#advance(this.#growth, { index, count }, step)) return;
+    Atomics.store(words, this.#root, this.#growth.index);
+    this.#memory.unfinished.delete(this.#growth.index);
+    if (index !== 0) this.#memory.free(index, HEADER_WORDS + count);
+    this.#growth = null;
+    this.#rehashes += 1;
   }
 
-  #put(index: number, record: number): void {
+  #beginGrowth(sizeMax: number): Growth {
+    // The size including the header is a power of two, so the allocator does not round it up.
+    const length = 2 ** Math.max(MIN_BITS, 33 - Math.clz32(sizeMax));
+    const index = this.#memory.allocate(length);
+    this.#memory.unfinished.set(index, length);
+    this.#memory.words.fill(0, index, index + HEADER_WORDS);
+    this.#memory.words[index] = length - HEADER_WORDS;
+    return { index, zeroed: 0, copied: 0 };
+  }
+
+  /** Continues to fill the new hash table, and returns whether it is complete. */
+  #advance(growth: Growth, from: { index: number; count: number }, step: number): boolean {
+    const { words } = this.#memory;
+    const slots = growth.index + HEADER_WORDS;
+    const count = words[growth.index] as number;
+    const zeroed = Math.min(count, growth.zeroed + step * ZEROING_SPEEDUP);
+    words.fill(0, slots + growth.zeroed, slots + zeroed);
+    growth.zeroed = zeroed;
+    if (zeroed < count) return false;
+    const end = Math.min(from.count, growth.copied + step);
+    while (growth.copied < end) {
+      const entry = words[from.index + HEADER_WORDS + growth.copied] as number;
+      if (entry !== 0 && entry !== TOMBSTONE) this.#put(growth.index, entry & POSITION);
+      if (++growth.copied % PROGRESS_STEP === 0) this.#memory.onProgress?.();
+    }
+    return end === from.count;
+  }
+
+  /** Returns the slot that the record had. */
+  #delete(index: number, record: number): number {
+    const { words } = this.#memory;
+    const slots = index + HEADER_WORDS;
+    const count = words[index] as number;
+    let slot = slotOf(words[record + this.#textAt] as number, count);
+    while (((words[slots + slot] as number) & POSITION) !== record) slot = after(slot, count);
+    const found = slot;
+    Atomics.store(words, slots + slot, TOMBSTONE);
+    words[index + 1] = (words[index + 1] as number) - 1;
+    // A tombstone directly before an empty slot is not needed for probing, so clear it.
+    while (words[slots + after(slot, count)] === 0 && words[slots + slot] === TOMBSTONE) {
+      Atomics.store(words, slots + slot, 0);
+      words[index + 2] = (words[index + 2] as number) - 1;
+      slot = (slot === 0 ? count : slot) - 1;
+    }
+    return found;
+  }
+
+  /** Returns the record's slot. */
+  #put(index: number, record: number): number {
     const { words } = this.#memory;
     const slots = index + HEADER_WORDS;
     const count = words[index] as number;
@@ -164,6 +213,7 @@ export class TextIndex {
     if (words[slots + slot] === 0) words[index + 2] = (words[index + 2] as number) + 1;
     words[index + 1] = (words[index + 1] as number) + 1;
     Atomics.store(words, slots + slot, record | bitsOf(hash));
+    return slot;
   }
 }
 
@@ -189,3 +239,12 @@ const HEADER_WORDS = 3;
 const TOMBSTONE = 1;
 const PROGRESS_STEP = 1_000;
 const MIN_BITS = 4;
+const LOAD_MAX = 7 / 8;
+/** Number of slots that one `add` copies, which takes a few microseconds. */
+const STEP_SLOTS = 64;
+/** A step zeroes this many times as many slots. The new hash table is at most about twice as large. */
+const ZEROING_SPEEDUP = 16;
+/** Exceeds the load that is added during a growth, which is 1/512 while zeroing and 1/64 while copying. */
+const GROWTH_LOAD = 1 / 32;
+/** A hash table up to this size grows in one step, because it has too few free slots for several. */
+const SMALL_SLOTS = 1_024;

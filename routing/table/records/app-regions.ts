@@ -72,32 +72,26 @@ export class AppRegions {
 
   /**
    * Flips the `MARK` bit, which shows whether a row was resent after a change stream reset, on the
-   * rows that have the tag `stale`.
+   * rows that have the tag `stale`. It yields after each app.
    */
-  retag(stale: number): void {
-    this.#rewriteAll((list) =>
-      list.map(([region, room, tag]) => [region, room, tag === stale ? tag ^ MARK : tag]),
-    );
+  *retag(stale: number): Generator<void> {
+    const memory = this.#memory;
+    const staleIn = this.taggedWith(stale);
+    for (const app of this.#apps.scan()) {
+      if (staleIn(memory.words[app + APP.regions] as number).length > 0) {
+        const list = this.of(app).map(
+          ([region, room, tag]) => [region, room, tag === stale ? tag ^ MARK : tag] as const,
+        );
+        // This may allocate a new list, which must succeed even if the table is full.
+        memory.withReserve(() => this.#write(app, list));
+      }
+      yield;
+    }
   }
 
   /** Invalidates the region lists and gateway distances that readers have cached. */
   changed(): void {
     Atomics.add(this.#memory.words, ROOT.regionsChanged, 1);
-  }
-
-  #rewriteAll(change: (list: readonly ListedRegion[]) => readonly ListedRegion[]): void {
-    const memory = this.#memory;
-    // Most apps share a few lists, so each unchanged list is parsed only once.
-    const unchanged = new Set([0]);
-    // Removing a region may allocate a new list, which must succeed even if the table is full.
-    memory.withReserve(() => {
-      for (const app of this.#apps.all()) {
-        const list = memory.words[app + APP.regions] as number;
-        if (unchanged.has(list)) continue;
-        this.#write(app, change(this.of(app)));
-        if (memory.words[app + APP.regions] === list) unchanged.add(list);
-      }
-    });
   }
 
   #write(app: number, list: readonly ListedRegion[]): void {

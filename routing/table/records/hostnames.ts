@@ -92,8 +92,8 @@ export class Hostnames {
   }
 
   /** Yields all records while the routing table keeps changing. See `TextIndex.scan`. */
-  scan(): Generator<number> {
-    return this.#index.scan();
+  scan(onStart?: () => void): Generator<number> {
+    return this.#index.scan(onStart);
   }
 
   /** Yields all hostname records in insertion order. */

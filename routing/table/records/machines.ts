@@ -166,8 +166,8 @@ export class Machines {
   }
 
   /** Yields all records while the routing table keeps changing. See `TextIndex.scan`. */
-  scan(): Generator<number> {
-    return this.#index.scan();
+  scan(onStart?: () => void): Generator<number> {
+    return this.#index.scan(onStart);
   }
 
   /** Removes a machine's row. Its services and checks are kept. */

@@ -5,8 +5,8 @@
  * ``` hostname -> route    app -> machines, service, regions     node -> machines machine ->
  * services, checks                                actor -> node ```
  *
- * A change stream reset (`begin`), after which the stream resends all rows, works like mark and
- * sweep. Each resent row is tagged and takes effect immediately, and `end` removes the rows that
+ * A change stream reset, after which the stream resends all rows, works like mark and
+ * sweep. Each resent row is tagged and takes effect immediately, and `removeIfStale` removes the rows that
  * were not resent. Rows that still exist are therefore never missing during a reset. Rows from the
  * other stream are not affected.
  */
@@ -61,6 +61,11 @@ import { Streams } from "../streams.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
 
 export type RowKey = Pick<RowChange, "table" | "key">;
+
+export interface TableSize {
+  readonly machines: number;
+  readonly hostnames: number;
+}
 
 /** Dependencies of `Rows`: the table memory, the slot allocators and the deny set. */
 interface RowParts {
@@ -168,38 +173,32 @@ export class Rows {
     }
   }
 
-  /** Starts a change stream reset, after which the stream resends all of its rows. */
-  begin(stream: StreamNumber): void {
+  /**
+   * Gives all rows of an interrupted reset the same tag, because the next reset resends every row. It yields
+   * after each record, and the other change stream may be applied in between.
+   */
+  *retag(stream: StreamNumber): Generator<void> {
     const { words } = this.#memory;
-    const { streams } = this;
-    // The previous reset was interrupted, so every row must be resent again. Give all rows the same
-    // tag.
-    if (streams.isResetting(stream)) {
-      const stale = streams.staleTag(stream);
-      for (const link of this.#links()) {
+    const stale = this.streams.staleTag(stream);
+    yield* this.regions.retag(stale);
+    for (const links of this.#links()) {
+      for (const link of links)
         if (((words[link] as number) & TAG) === stale) Atomics.xor(words, link, MARK);
-      }
-      this.regions.retag(stale);
+      yield;
     }
-    streams.begin(stream);
   }
 
-  /** Finishes a change stream reset by removing those of the rows that have still not been resent. */
-  end(stream: StreamNumber, keys: Iterable<RowKey>): void {
+  /** Applies a deletion if the stream's reset has not resent the row. Returns whether a row in use was removed. */
+  removeIfStale(change: RowChange, stream: StreamNumber): boolean {
     const { streams, covered } = this;
     const stale = streams.staleTag(stream);
-    streams.end(stream);
-    let count = 0;
-    for (const { table, key } of keys) {
-      if (++count % PROGRESS_STEP === 0) this.#memory.onProgress?.();
-      const change = { table, key, row: null, actorId: "", version: 0 };
-      const shadowed = covered.find(change);
-      if (shadowed !== 0 && covered.tagOf(shadowed) === stale) covered.remove(shadowed);
-      if (this.tagOf(change) !== stale) continue;
-      if (table === "nodes") this.touchHost(String(key[0]));
-      // Removing a region may allocate a new list, which must succeed even if the table is full.
-      this.#memory.withReserve(() => this.apply(change, stream));
-    }
+    const shadowed = covered.find(change);
+    if (shadowed !== 0 && covered.tagOf(shadowed) === stale) covered.remove(shadowed);
+    if (this.tagOf(change) !== stale) return false;
+    if (change.table === "nodes") this.touchHost(String(change.key[0]));
+    // Removing a region may allocate a new list, which must succeed even if the table is full.
+    this.#memory.withReserve(() => this.apply(change, stream));
+    return true;
   }
 
   /**
@@ -383,18 +382,21 @@ export class Rows {
   }
 
   /**
-   * Counts one change stream's machines and hostnames. Scans all of them if two streams are in use.
+   * Counts one change stream's machines and hostnames. If two streams are in use, it scans all of them, and
+   * yields after each one.
    */
-  sizeOf(stream: StreamNumber): { readonly machines: number; readonly hostnames: number } {
+  *count(stream: StreamNumber): Generator<void, TableSize> {
     const { machines, hostnames } = this;
     if (!this.streams.isUsed(1)) return { machines: machines.size, hostnames: hostnames.size };
     const size = { machines: 0, hostnames: 0 };
-    for (const machine of machines.all()) {
+    for (const machine of machines.scan(() => (size.machines = 0))) {
       const hasRow = this.#memory.words[machine + MACHINE.state] !== 0;
       if (hasRow && this.#isOf(machine + MACHINE.link, stream)) size.machines += 1;
+      yield;
     }
-    for (const hostname of hostnames.scan()) {
+    for (const hostname of hostnames.scan(() => (size.hostnames = 0))) {
       if (this.#isOf(hostname + HOSTNAME.link, stream)) size.hostnames += 1;
+      yield;
     }
     return size;
   }
@@ -472,22 +474,21 @@ export class Rows {
     }
   }
 
-  /** Yields the offset of every row's change stream tag. */
-  *#links(): Generator<number> {
-    const { services, checks } = this;
-    for (const covered of this.covered.all()) yield covered + COVERED.link;
-    for (const hostname of this.hostnames.scan()) yield hostname + HOSTNAME.link;
-    for (const app of this.apps.all()) if (this.apps.hasRow(app)) yield this.apps.linkOf(app);
-    for (const node of this.nodes.all()) yield node + NODE.link;
-    for (const machine of this.machines.all()) {
-      yield machine + MACHINE.link;
-      for (let service = services.first(machine); service !== 0; service = services.next(service)) {
-        yield service + SERVICE.link;
-      }
-      for (let check = checks.first(machine); check !== 0; check = checks.next(check)) {
-        yield check + CHECK.link;
-      }
+  /** Yields the offsets of each record's tags. The shadowed rows are last, as in `scanStaleRows`. */
+  *#links(): Generator<readonly number[]> {
+    const { apps, services, checks } = this;
+    for (const hostname of this.hostnames.scan()) yield [hostname + HOSTNAME.link];
+    for (const app of apps.scan()) yield apps.hasRow(app) ? [apps.linkOf(app)] : [];
+    yield Array.from(this.nodes.all(), (node) => node + NODE.link);
+    for (const machine of this.machines.scan()) {
+      const links = [machine + MACHINE.link];
+      for (let one = services.first(machine); one !== 0; one = services.next(one))
+        links.push(one + SERVICE.link);
+      for (let one = checks.first(machine); one !== 0; one = checks.next(one))
+        links.push(one + CHECK.link);
+      yield links;
     }
+    for (const covered of this.covered.scan()) yield [covered + COVERED.link];
   }
 
   #touchMachinesOf(node: number): void {
@@ -512,6 +513,5 @@ function keyPart(key: RowChange["key"], at: number): string {
   return at < key.length ? String(key[at]) : "";
 }
 
-const PROGRESS_STEP = 1_000;
 const NONE_FAILING: ReadonlySet<number> = new Set();
 const NO_GOAL = { appId: "", service: null };

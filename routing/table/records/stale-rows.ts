@@ -6,7 +6,8 @@ import type { TableMemory } from "../memory/table-memory.ts";
 import type { RowKey, Rows } from "./rows.ts";
 
 /**
- * Yields the stale keys of each record, most of which have none. Hostnames precede the apps that protect them.
+ * Yields the stale keys of each record, most of which have none. Hostnames and machines precede the rows of `apps`,
+ * whose access rules, grants and displacements restrict them.
  *
  * The routing table may change between records. A key can then appear twice or no longer be stale, but none is
  * missed: a stale row can only move to the shadowed rows, which are last.
@@ -24,6 +25,11 @@ export function* scanStaleRows(
     yield isStale(one + HOSTNAME.link)
       ? [{ table: "hostnames", key: [hostnames.text(one)] }]
       : NONE;
+  for (const machine of machines.scan()) yield keysOfMachine(rows, machine, isStale);
+  // There are few enough hosts for one step.
+  yield [...nodes.all()]
+    .filter((node) => words[node + NODE.kind] !== 0 && isStale(node + NODE.link))
+    .map((node) => ({ table: "nodes", key: [nodes.id(node)] }));
   const regionsOf = regions.taggedWith(stale);
   for (const app of apps.scan()) {
     const keys: RowKey[] = [];
@@ -32,11 +38,6 @@ export function* scanStaleRows(
     if (isStale(apps.linkOf(app))) keys.push({ table: "apps", key: [apps.id(app)] });
     yield keys;
   }
-  // There are few enough hosts for one step.
-  yield [...nodes.all()]
-    .filter((node) => words[node + NODE.kind] !== 0 && isStale(node + NODE.link))
-    .map((node) => ({ table: "nodes", key: [nodes.id(node)] }));
-  for (const machine of machines.scan()) yield keysOfMachine(rows, machine, isStale);
   if (stream === 0) return;
   for (const one of covered.scan()) yield covered.tagOf(one) === stale ? [covered.row(one)] : NONE;
 }

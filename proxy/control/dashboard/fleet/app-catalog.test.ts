@@ -23,7 +23,7 @@ test.each([
     );
     const found = await catalog.search({ text, limit: 50, app: null, isQuick: true });
     expect([found.apps.map(({ id }) => id), found.is_partial]).toEqual([ids, isPartial]);
-    expect(plans.some((plan) => plan.includes("SCAN"))).toBe(!isPartial);
+    expect(plans.some((plan) => /SCAN|rowid>/.test(plan))).toBe(!isPartial);
   },
 );
 
@@ -39,13 +39,53 @@ test("the pages of a search have each matching app of both databases once", asyn
   expect(ids).toEqual([...SHOPS, ...others]);
 });
 
-/** `plans` receives the plan of each query that looks for apps. */
-function databaseOf(apps: readonly string[], plans: string[] = []): Query {
-  const database = new Database();
-  for (const table of ["apps", "hostnames", "machines"]) {
-    database.exec(
-      readFileSync(new URL(`../../../../replica/schema/${table}.sql`, import.meta.url), "utf8"),
+test.each([{ text: "far" }, { text: "ar" }, { text: "" }, { text: "far", app: "far" }])(
+  "the search %j finds an app that has only machines in other regions",
+  async (query) => {
+    const global = databaseOf([], [], (database) =>
+      database.exec(
+        "INSERT INTO patina_region_apps VALUES ('far', 'iad', 2), ('far', 'nrt', 1), ('far-deleted', 'iad', 0)",
+      ),
     );
+    const catalog = new AppCatalog(databaseOf([]), global);
+    const { apps } = await catalog.search({ limit: 50, app: null, ...query });
+    expect(apps.map(({ id }) => id)).toEqual(["far"]);
+  },
+);
+
+test.each([{}, { after: "" }])(
+  "the substring search %j finds the apps at both ends of each bounded step",
+  async (cursor) => {
+    const ids = Array.from(
+      { length: 30_000 },
+      (_, at) => `${100_000 + at}${(at + 1) % 10_000 < 2 ? "-hit" : ""}`,
+    );
+    let [comparisons, most] = [0, 0];
+    const query = databaseOf(ids, [], (database) =>
+      database.exec("DELETE FROM patina_hostnames").function("like", (_pattern, text, _escape) => {
+        most = Math.max(most, ++comparisons);
+        return Number(String(text).includes("hit"));
+      }),
+    );
+    const catalog = new AppCatalog((one) => query(one).finally(() => (comparisons = 0)), null);
+    const { apps } = await catalog.search({ text: "hit", limit: 50, app: null, ...cursor });
+    expect(apps.map(({ id }) => id)).toEqual(ids.filter((id) => id.includes("hit")));
+    // Each row has two searched columns.
+    expect(most).toBeLessThanOrEqual(2 * 20_000);
+  },
+);
+
+/** `plans` receives the plan of each query that looks for apps. */
+function databaseOf(
+  apps: readonly string[],
+  plans: string[] = [],
+  change?: (database: Database.Database) => void,
+): Query {
+  const database = new Database();
+  const schema = new URL("../../../../replica/schema/", import.meta.url);
+  database.exec(readFileSync(new URL("global/patina_region_apps.sql", schema), "utf8"));
+  for (const table of ["apps", "hostnames", "machines"]) {
+    database.exec(readFileSync(new URL(`${table}.sql`, schema), "utf8"));
     database.exec(`ALTER TABLE ${table} RENAME TO patina_${table}`);
   }
   database
@@ -54,6 +94,7 @@ function databaseOf(apps: readonly string[], plans: string[] = []): Query {
   database.exec(
     "INSERT INTO patina_hostnames (hostname, app_id) SELECT 'www.' || id, id FROM patina_apps",
   );
+  change?.(database);
   return ({ sql, params = [] }) => {
     const named = Object.entries(params).map(([name, value]) => [name.slice(1), value]);
     const run = (text: string) =>

@@ -12,6 +12,7 @@ import type {
 } from "../../../table-builder/views/dashboard-types.ts";
 import { readHostname } from "../../../../routing/table/table-rows.ts";
 import {
+  type Database,
   findByPrefix,
   findContaining,
   findExact,
@@ -26,11 +27,12 @@ export interface AppRecord extends Pick<AppDetail, "name" | "node" | "updated_at
 
 export class AppCatalog {
   /** The regional database is first, and its rows take priority. */
-  readonly #databases: readonly Query[];
+  readonly #databases: Database[];
 
   /** `global` reads the global cluster's database, which has the apps of other regions. */
   constructor(regional: Query, global: Query | null) {
-    this.#databases = global === null ? [regional] : [regional, global];
+    this.#databases = [{ query: regional, cluster: "regional" }];
+    if (global !== null) this.#databases.push({ query: global, cluster: "global" });
   }
 
   async search(query: SearchQuery): Promise<AppSearch> {
@@ -43,7 +45,9 @@ export class AppCatalog {
       ...(query.isQuick === true && { is_partial: isPartial }),
     };
     if (page.length === 0) return { apps: [], ...extent };
-    const described = await this.#inEach((database) => describeApps(database, page, query.text));
+    const described = await this.#inEach((database) =>
+      describeApps(database.query, page, query.text),
+    );
     const apps = page.map((id): AppMatch => {
       const all = described.flatMap((byId) => byId.get(id) ?? []);
       const hostnames = [...new Set(all.flatMap((one) => one.hostnames))].slice(0, LISTED_MAX);
@@ -78,9 +82,9 @@ export class AppCatalog {
 
   /** Returns an app's row and its first `limit` hostnames. `node` is null if it has no row. */
   async read(app: string, limit: number): Promise<AppRecord> {
-    const found = await this.#inEach(async (database) => ({
-      rows: await database({ sql: APP_ROW, params: [app] }),
-      hostnames: await database({ sql: APP_HOSTNAMES, params: [app, BigInt(limit)] }),
+    const found = await this.#inEach(async ({ query }) => ({
+      rows: await query({ sql: APP_ROW, params: [app] }),
+      hostnames: await query({ sql: APP_HOSTNAMES, params: [app, BigInt(limit)] }),
     }));
     const [name, node, updatedAt] = found.flatMap(({ rows }) => rows)[0] ?? [];
     const services = new Map<string, string | null>();
@@ -101,7 +105,7 @@ export class AppCatalog {
   }
 
   /** Omits the global database while its replica is down, because a region works without it. */
-  async #inEach<Result>(read: (database: Query) => Promise<Result>): Promise<Result[]> {
+  async #inEach<Result>(read: (database: Database) => Promise<Result>): Promise<Result[]> {
     const results = await Promise.allSettled(this.#databases.map((database) => read(database)));
     return results.flatMap((result) => {
       if (result.status === "fulfilled") return [result.value];

@@ -16,6 +16,7 @@ import {
   isObsolete,
   parseRecord,
   printRecord,
+  removalOf,
   swapStatement,
   upsertStatement,
   writtenAtMs,
@@ -122,7 +123,7 @@ export class CertificateStore {
     if (isMarked && uploaded.at > beforeMs) return;
     // The smallest possible step in time lets another importer's write win, even if it arrives late.
     const record = isMarked
-      ? printRecord(uploaded.at + 1, null)
+      ? printRecord(uploaded.at + 1, removalOf(uploaded))
       : revise(stored, { ...uploaded, importedBy: origin, isWithdrawn: true });
     await this.#publish([swapStatement({ name: hostname, kind: "uploaded", record }, stored)]);
   }
@@ -168,7 +169,12 @@ export class CertificateStore {
       const record = parseRecord("uploaded", row.record);
       if (record === null || record.notAfterMs >= beforeMs) return [];
       // Every edge writes the same text, and a concurrent upload on another host wins.
-      return [swapStatement({ ...row, record: printRecord(record.at + 1, null) }, row.record)];
+      return [
+        swapStatement(
+          { ...row, record: printRecord(record.at + 1, removalOf(record)) },
+          row.record,
+        ),
+      ];
     });
     if (statements.length > 0) await this.#publish(statements);
     return rows.at(-1)?.name ?? null;
@@ -273,7 +279,7 @@ export class CertificateStore {
     const current = parseRecord("acme", stored);
     if (current?.ca?.startsWith(INTERNAL_CA_PREFIX) !== true) return;
     // The smallest possible step in time lets a concurrent order on another edge win.
-    const record = printRecord(current.at + 1, null);
+    const record = printRecord(current.at + 1, removalOf(current));
     await this.#publish([swapStatement({ name: hostname, kind: "acme", record }, stored)]);
   }
 
@@ -353,7 +359,8 @@ export class CertificateStore {
         ? parseRecord(kind, stored) === null
         : stored === printRecord(writtenAtMs(stored), content);
     if (isSame) return false;
-    await this.#publish([upsertStatement({ name, kind, record: revise(stored, content) })]);
+    const record = revise(stored, content ?? removalOf(parseRecord(kind, stored)));
+    await this.#publish([upsertStatement({ name, kind, record })]);
     return true;
   }
 

@@ -80,7 +80,33 @@ test("a removal in another region is not undone by this region's older copy", as
   }
 });
 
-test("the row of a removed certificate is deleted after a week, and is not copied back", async () => {
+test.each([
+  { lifetimeDays: 90, markerDays: 90 },
+  { lifetimeDays: 3_650, markerDays: 400 },
+])(
+  "a region that was cut off cannot bring back a removed $lifetimeDays-day certificate for $markerDays days",
+  async ({ lifetimeDays, markerDays }) => {
+    const { regional, global, relay } = start();
+    global.database.exec("CREATE VIEW IF NOT EXISTS patina_hostnames AS SELECT * FROM hostnames");
+    const inDays = (days: number): number => Date.now() + days * 86_400_000;
+    const { pem, keyPem } = await make({
+      subject: "CN=x",
+      names: ["x.a.test"],
+      notAfterMs: inDays(lifetimeDays),
+    });
+    await regional.store.putCertificate("x.a.test", "uploaded", { chain: pem, key: keyPem });
+    await relay.sweep();
+    await global.store.removeCertificate("x.a.test", "uploaded");
+    await global.store.forgetRemovals("", inDays(markerDays - 1));
+    await relay.sweep();
+    for (const { store } of [regional, global])
+      expect(await store.list({ after: "", limit: 9 })).toEqual([]);
+    await global.store.forgetRemovals("", inDays(markerDays + 1));
+    expect(global.database.prepare("SELECT name FROM patina_certificates").all()).toEqual([]);
+  },
+);
+
+test("the row of a removed and expired certificate is deleted after a week, and is not copied back", async () => {
   const { regional, global, relay } = start();
   global.database.exec(`CREATE VIEW IF NOT EXISTS patina_hostnames AS SELECT * FROM hostnames;
     INSERT INTO hostnames (hostname) VALUES ('routed.a.test')`);

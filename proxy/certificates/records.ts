@@ -108,6 +108,13 @@ export function printRecord(atMs: number, content: object | null): string {
   return JSON.stringify(Object.assign({ at: 0 }, content ?? { removed: true }, { at: atMs }));
 }
 
+/** Returns the content of the marker that replaces a record. A certificate's marker keeps its expiry. */
+export function removalOf(record: object | null): object {
+  const { notAfterMs } = (record ?? {}) as Fields;
+  // Queries recognize a marker by its last field.
+  return { notAfterMs, removed: true };
+}
+
 /** Returns a record's `at` without parsing the rest, or -1 if it has none. */
 export function writtenAtMs(text: string | undefined): number {
   return Number(/^\{"at":(\d{1,15})[,}]/.exec(text ?? "")?.[1] ?? -1);
@@ -119,10 +126,15 @@ export function isNewer(text: string, other: string | undefined): boolean {
   return atMs === otherMs ? atMs >= 0 && text > (other ?? "") : atMs > otherMs;
 }
 
-/** Returns true for the marker of a removal that all regions have had time to copy. */
+/**
+ * Returns true for the marker of a removal that is no longer needed. A region that was cut off would copy its
+ * record back after that, so a certificate's marker lasts until the certificate has expired.
+ */
 export function isObsolete(text: string, nowMs: number): boolean {
-  const atMs = writtenAtMs(text);
-  return atMs < nowMs - REMOVAL_RETENTION_MS && text === printRecord(atMs, null);
+  const [, at, notAfter = 0] = MARKER.exec(text) ?? [];
+  if (at === undefined) return false;
+  const expiryMs = Math.min(Number(notAfter), Number(at) + LIFETIME_MS_MAX);
+  return nowMs > Math.max(Number(at) + REMOVAL_RETENTION_MS, expiryMs);
 }
 
 export function upsertStatement({ name, kind, record }: RecordRow): Statement {
@@ -170,7 +182,10 @@ const IS_VALID: Readonly<Record<RecordKind, (fields: Fields) => boolean>> = {
   chain: ({ certificates }) => Array.isArray(certificates) && certificates.every(isText),
 };
 
-/** A region that is cut off for longer copies a removed certificate back to the global cluster. */
+const MARKER = /^\{"at":(\d+),(?:"notAfterMs":(-?\d+),)?"removed":true\}$/;
+/** Gives all regions time to copy a removal. */
 const REMOVAL_RETENTION_MS = 7 * DAY_MS;
+/** Exceeds the lifetime of a public certificate. A self-signed one must not leave a marker for decades. */
+const LIFETIME_MS_MAX = 400 * DAY_MS;
 const UPSERT = `INSERT INTO patina_certificates (name, kind, record) VALUES (?, ?, ?)
   ON CONFLICT (name, kind) DO UPDATE SET record = excluded.record`;

@@ -24,10 +24,12 @@ export const readinessSection = z.strictObject({
         " are out of date. It is rounded up to at least one edge. These edges may receive all" +
         " the traffic. With 100, outdated routes never take an edge out of service.",
     ),
-  alone_limit_ms: milliseconds
+  alone_limit_ms: wholeNumber
+    .max(86_400_000, "at most 86400000 ms (one day)")
     .default(600_000)
     .describe(
       "How long an edge that is cut off from the cluster reports that it is not ready. After" +
-        " that it becomes ready again, because the edges that it cannot reach may be down.",
+        " that it becomes ready again, because the edges that it cannot reach may be down." +
+        " With 0, an edge relies only on the edges that it can reach.",
     ),
 });

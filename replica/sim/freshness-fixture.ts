@@ -24,6 +24,7 @@ interface FleetSetup {
   readonly workers: number;
   readonly seed?: number;
   readonly minReadyPercent?: number;
+  readonly aloneLimitMs?: number;
   readonly heartbeatLoss?: number;
 }
 
@@ -116,8 +117,8 @@ export class Fleet {
 
   #start(replica: SimReplica, isEdge: boolean): Host {
     const { queue } = this.#world;
-    const { minReadyPercent = 33 } = this.#setup;
-    const config = { isEdge, budgetMs: BUDGET_MS, aloneLimitMs: ALONE_LIMIT_MS, minReadyPercent };
+    const { minReadyPercent = 33, aloneLimitMs = ALONE_LIMIT_MS } = this.#setup;
+    const config = { isEdge, budgetMs: BUDGET_MS, aloneLimitMs, minReadyPercent };
     assert(replica.core !== null, "the replicas have started");
     const freshness = new Freshness(config, replica.core, queue.nowMs);
     const host: Host = { replica, freshness, staleness: null, group: 0, isStuck: false };

@@ -142,6 +142,18 @@ test("the only survivor of a simultaneous crash withdraws as isolated, until the
   expect(fleet.states).toEqual(["alone"]);
 });
 
+test("with an isolation limit of 0, a withdrawn edge returns when the others crash, and stays ready", () => {
+  const fleet = new Fleet({ edges: 2, workers: 1, aloneLimitMs: 0 });
+  fleet.stallStores((at) => at === 1);
+  fleet.run(2 * BUDGET_MS);
+  expect(fleet.states).toEqual(["fresh", "behind 503"]);
+  for (const at of [0, 2]) fleet.crash(at);
+  fleet.run(BUDGET_MS / 2);
+  fleet.mostWithdrawn = 0;
+  fleet.run(2 * BUDGET_MS);
+  expect([fleet.states, fleet.mostWithdrawn]).toEqual([["alone"], 0]);
+});
+
 test("under random partitions, stalled stores and loss, one edge is always ready and all recover", () => {
   let withdrawn = 0;
   for (let seed = 1; seed <= SEEDS; seed++) {

@@ -8,9 +8,10 @@
  * from a cluster-wide one. It then relies on the edges that have a lower actor ID and became
  * unresponsive at the same time as the rest of the cluster.
  *
- * To see why the floor is never violated, consider the withdrawn edge with the lowest ID. Each edge
+ * To see why withdrawals never violate the floor, consider the withdrawn edge with the lowest ID. Each edge
  * that it relies on has either granted a lease or has a lower ID, so none of them has withdrawn.
- * This holds even if the edges disagree about membership.
+ * This holds even if the edges disagree about membership. It does not hold if an unresponsive edge has
+ * crashed, which `docs/internals/decisions/0039-stale-edges-withdraw.md` explains.
  */
 import type { ActorId } from "../../types.ts";
 import type { Role } from "./heartbeat.ts";

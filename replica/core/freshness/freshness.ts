@@ -46,7 +46,7 @@ export interface FreshnessConfig {
   readonly minReadyPercent: number;
   /**
    * Maximum time that an edge stays withdrawn from service on the assumption that unreachable edges
-   * are still ready.
+   * are still ready. With 0, it never makes that assumption.
    */
   readonly aloneLimitMs: number;
 }
@@ -230,7 +230,8 @@ export class Freshness implements StateMachine<FreshnessInput, FreshnessOutput> 
       minReadyPercent,
       periodMs: this.#periodMs,
       contactMs: this.#contactMs,
-      isPartitioned: cause === "alone" && nowMs - this.#contactMs < budgetMs + aloneLimitMs,
+      isPartitioned:
+        aloneLimitMs > 0 && cause === "alone" && nowMs - this.#contactMs < budgetMs + aloneLimitMs,
     };
     const { floor, othersReady } = countFloor(view, nowMs);
     const isWithdrawn = othersReady >= floor && nowMs >= this.#leaseEndMs;

@@ -22,6 +22,11 @@ export const TOKEN_FIGURES = {
     unit: "ms",
     target: { atMost: 100 },
   },
+  compileMax: {
+    name: "slowest deploy while a request compiles the largest settings",
+    unit: "ms",
+    target: { atMost: 100 },
+  },
 } as const;
 
 export class TokenLoad {
@@ -54,7 +59,8 @@ export class TokenLoad {
       async () => (await get(edge.apiPort, "/v1/status")).status === 401,
     );
     const load = new TokenLoad(context, edge, machinePort);
-    await load.#call("admin", "PUT hostnames/quiet.test", { app: "quiet" });
+    for (const app of ["quiet", "large"])
+      await load.#call("admin", `PUT hostnames/${app}.test`, { app });
     for (let at = 0; at < MACHINES; at += 1) {
       const services = Array.from({ length: SERVICES }, (_, one) => ({
         name: `s${one}`,
@@ -103,7 +109,23 @@ export class TokenLoad {
       const settled = write.then(() => sleep(SETTLE_MS));
       timesMs.push(...(await this.#deployDuring(settled, name)));
     }
-    return { [TOKEN_FIGURES.writeMax.name]: Math.max(...timesMs) };
+    return {
+      [TOKEN_FIGURES.writeMax.name]: Math.max(...timesMs),
+      [TOKEN_FIGURES.compileMax.name]: await this.#measureFirstRequest(),
+    };
+  }
+
+  /** A proxy thread compiles an app's settings for the first request after they have changed. */
+  async #measureFirstRequest(): Promise<number> {
+    await this.#call("large", "PUT apps/large", {
+      settings: { routes: manyRules(++this.#revision) },
+    });
+    await sleep(SETTLE_MS);
+    const response = send(this.#edge.httpPort, "/", { headers: { host: "large.test" } });
+    const timesMs = await this.#deployDuring(response, "the first request");
+    const { status, text } = await response;
+    if (status !== 200) throw new Error(`the large app's request got ${status}: ${text}`);
+    return Math.max(...timesMs);
   }
 
   /** Deploys repeatedly until `work` has finished, and returns the duration of each deploy. */

@@ -88,7 +88,7 @@ export const EXPENSIVE_WRITES = [
     bodyOf: (revision: number): object => ({ set: { body_timeout_ms: 60_000 + revision } }),
   },
   putOf("the most rules, of which the last is invalid", 422, (revision) =>
-    manyRules(revision).with(-1, { match: { path: 0 } }),
+    manyRules(revision).toSpliced(-1, 1, { match: { path: 0 } }),
   ),
   putOf("many expressions", 200, (revision) =>
     Array.from({ length: 300 }, (_, at) => ({ match: { path_regex: `^/${at}/\\w+/${revision}` } })),

@@ -4,10 +4,13 @@ import { isObject } from "#base/settings/setting-values.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { APP_SETTINGS } from "./settings.ts";
 
-/** Redacts a setting's value, which need not be valid. An unknown setting is replaced entirely. */
-export function redactSetting(typedName: string, value: unknown): unknown {
+/**
+ * Redacts a setting's value, which need not be valid. An unknown setting is replaced entirely. The result has
+ * only the first `partsMax` list items and fields, at any depth.
+ */
+export function redactSetting(typedName: string, value: unknown, partsMax = Infinity): unknown {
   const name = APP_SETTINGS.nameOf(typedName);
-  return name === null ? SECRET : redact(value, isSecretKey(name), DEPTH_MAX);
+  return name === null ? SECRET : redact(value, isSecretKey(name), DEPTH_MAX, { parts: partsMax });
 }
 
 /** Redacts an app's settings or `proxy.app_defaults`. Error pages stay readable, because every client can see them. */
@@ -21,14 +24,27 @@ export function redactSettings(settings: AppSettings): AppSettings {
 }
 
 /** Replaces every value below a secret key, and the query of any other string. */
-function redact(value: unknown, isSecret: boolean, depthLeft: number): unknown {
+function redact(
+  value: unknown,
+  isSecret: boolean,
+  depthLeft: number,
+  left: { parts: number },
+): unknown {
   if (depthLeft === 0) return SECRET;
-  if (Array.isArray(value)) return value.map((one) => redact(one, isSecret, depthLeft - 1));
+  if (Array.isArray(value)) {
+    const items: unknown[] = [];
+    for (const one of value) {
+      if (left.parts-- <= 0) break;
+      items.push(redact(one, isSecret, depthLeft - 1, left));
+    }
+    return items;
+  }
   if (isObject(value)) {
-    const entries = Object.entries(value).map(([key, one]) => [
-      key,
-      redact(one, isSecret || isSecretKey(key), depthLeft - 1),
-    ]);
+    const entries: [string, unknown][] = [];
+    for (const key of Object.keys(value)) {
+      if (left.parts-- <= 0) break;
+      entries.push([key, redact(value[key], isSecret || isSecretKey(key), depthLeft - 1, left)]);
+    }
     return Object.fromEntries(entries);
   }
   if (isSecret && value !== null) return SECRET;

@@ -97,9 +97,14 @@ function isSame(one: unknown, other: unknown, depthLeft: number): boolean {
   if (typeof one !== "object" || typeof other !== "object" || one === null || other === null) {
     return one === other;
   }
-  const entries = Object.entries(one);
-  if (depthLeft === 0 || entries.length !== Object.keys(other).length) return false;
-  return entries.every(([key, value]) => isSame(value, Reflect.get(other, key), depthLeft - 1));
+  if (depthLeft === 0) return false;
+  if (Array.isArray(one) && Array.isArray(other))
+    return (
+      one.length === other.length && one.every((item, at) => isSame(item, other[at], depthLeft - 1))
+    );
+  const keys = Object.keys(one);
+  if (keys.length !== Object.keys(other).length) return false;
+  return keys.every((key) => isSame(Reflect.get(one, key), Reflect.get(other, key), depthLeft - 1));
 }
 
 /** Maximum number of fields in an entry, which with the length of a value limits the log's size. */

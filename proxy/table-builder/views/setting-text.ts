@@ -9,7 +9,8 @@ import { redactSetting } from "../../filters/redacted-settings.ts";
  * A setting that this version does not know is replaced entirely.
  */
 export function settingText(typedName: string, value: unknown, lengthMax: number): string {
-  return truncate(JSON.stringify(redactSetting(typedName, value)), lengthMax);
+  // Redacting thousands of rules would block the table thread. Each part needs at least one character.
+  return truncate(JSON.stringify(redactSetting(typedName, value, lengthMax)), lengthMax);
 }
 
 export function truncate(text: string, lengthMax: number): string {

@@ -161,7 +161,7 @@ export class Uplink {
   summary(): UplinkSummary {
     const { config, shared } = this.#context;
     if (config.uplink?.outbound_only !== true) return this.status.summary();
-    const open = shared.metrics.value("patina_relay_outbound_sessions");
+    const open = shared.metrics.value("patina_relay_outbound_connections");
     const edges = (this.#relays ?? []).map(({ name }) => name).toSorted();
     return { ...this.status.summary(), sessions: { open, edges } };
   }

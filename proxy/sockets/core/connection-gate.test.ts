@@ -30,3 +30,22 @@ test("many addresses together are limited in rate and in open connections", () =
   expect(allowed(1_000, (index) => gate.enter(`2001:db8::${index}`, 0))).toBe(200);
   expect(allowed(1_000, (index) => gate.enter(`2001:db8::${index}`, 1_000))).toBe(56);
 });
+
+test.each([
+  [1, 11],
+  [200, 100],
+])(
+  "ConnectionGate gives %i authenticated hosts at one address %i connections per second",
+  (hosts, expected) => {
+    const limit = { total: 100, perIp: 10 };
+    const gate = new ConnectionGate({ open: limit, perSecond: limit });
+    for (const nowMs of [0, 1_000]) {
+      let count = 0;
+      for (; count < 1_000 && gate.enter("192.0.2.1", nowMs); count += 1) {
+        gate.credit("192.0.2.1", `host-${count % hosts}`);
+        gate.leave("192.0.2.1");
+      }
+      expect(count).toBe(expected);
+    }
+  },
+);

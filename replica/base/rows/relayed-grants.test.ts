@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { accessOf, machineProblem, parseGrant } from "./grants.ts";
+import { accessOf, machineProblem, NO_ADDRESS, parseGrant } from "./grants.ts";
 
 test.each([
   ["127.0.0.1:80 via r@192.0.2.2:8787", [], true],
@@ -22,3 +22,20 @@ test.each([
     );
   },
 );
+
+test.each([
+  [NO_ADDRESS, "192.0.2.2:80 via r", true],
+  [NO_ADDRESS, "unix:/a.sock via r", true],
+  [NO_ADDRESS, "192.0.2.2:80", false],
+  [NO_ADDRESS, "192.0.2.2:80 via other", false],
+  [NO_ADDRESS, "192.0.2.2:80 via r@0.0.0.0:8787", false],
+  [NO_ADDRESS, "192.0.2.3:80 via r", false],
+  ["192.0.2.2", "192.0.2.2:80 via r", false],
+])("a host that is certified at %s may publish %s: %s", (ip, address, isGranted) => {
+  const grant = parseGrant(
+    JSON.stringify({ apps: ["shop"], networks: ["192.0.2.2", "127.0.0.1"] }),
+  );
+  const access = accessOf({ name: "r", region: "ams", pool: null, ip }, () => grant);
+  const services = [{ name: "web", protocol: "http", address }];
+  expect(machineProblem(access, { appId: "shop", region: "", services }) === null).toBe(isGranted);
+});

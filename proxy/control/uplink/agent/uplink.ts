@@ -94,7 +94,7 @@ export class Uplink {
       isRemoved: (pin) => this.#removals.wasRemoved(pin),
       onLink: (link) => this.#setLink(link),
       onMessage: (message) => this.#receive(message),
-      onCopy: () => this.#onRelays((this.#relays = [])),
+      onCopy: () => this.#leaveEdges(),
       onFailure: (failure) => this.#isStopped || this.status.failed(failure),
     });
     this.directory = new MemberDirectory({
@@ -261,6 +261,15 @@ export class Uplink {
       this.#link.frames.send({ kind: "drain", id });
     }
     return this.#drains.get(id)?.promise ?? null;
+  }
+
+  #leaveEdges(): void {
+    if (this.#relays?.length === 0) return;
+    this.#onRelays((this.#relays = []));
+    const text =
+      "another agent has this host's key, so this one serves nothing until that one has been down" +
+      " for two minutes; to switch sooner, stop that agent and restart this one";
+    this.#context.log.warn?.("uplink-copy", text);
   }
 
   #sendProblems(): void {

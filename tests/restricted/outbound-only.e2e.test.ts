@@ -1,0 +1,61 @@
+/** Tests the control plane of an outbound-only host, with real processes. */
+import { once } from "node:events";
+import { appendFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { splitHostPort } from "#base/net/host-port.ts";
+import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
+import { send } from "../support/request-fixture.ts";
+
+const POLL = { timeout: WAIT_MS, interval: 200 };
+let hosts: RelayHosts;
+
+beforeAll(async () => {
+  hosts = await RelayHosts.create("outbound");
+  appendFileSync(
+    hosts.configFile("outbound"),
+    '[autostart]\nstart_command = ["true"]\nstop_command = ["true"]\n',
+  );
+  await hosts.start("outbound");
+}, 3 * WAIT_MS);
+afterAll(() => hosts.close(), WAIT_MS);
+
+test("draining a machine of an outbound-only host waits for its request", async () => {
+  await hosts.serve("outbound");
+  const download = await hosts.open("outbound", "/download");
+  const drain = (timeout: string) =>
+    hosts.platform.run("outbound", "machines", "drain", "outbound", `--timeout=${timeout}`);
+  expect((await drain("1s")).code).not.toBe(0);
+  expect(await download.finish()).toBe("start end");
+  expect(await drain("30s")).toMatchObject({ code: 0 });
+});
+
+test("a request starts a stopped machine of an outbound-only host, whose health then reaches the edge", async () => {
+  let status = 200;
+  const app = createServer((_request, response) => response.writeHead(status).end("awake"));
+  await once(app.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => app.close().closeAllConnections());
+  await put("first", "apps/outbound", { settings: { auto_start_machines: true } });
+  await put("first", "hostnames/outbound.test", { app: "outbound" });
+  const published = await put("outbound", "machines/sleeper", {
+    ...machineAt(`127.0.0.1:${(app.address() as AddressInfo).port}`),
+    checks: [{ name: "up", service: "web", type: "http", interval_ms: 1_000 }],
+  });
+  expect(published.status, published.text).toBe(200);
+  await expect.poll(() => hosts.request("outbound"), POLL).toBe("awake");
+  status = 500;
+  const sql = "SELECT status FROM checks WHERE machine_id = 'outbound~sleeper' AND name = 'up'";
+  await expect
+    .poll(() => hosts.platform.succeed("first", "query", sql), POLL)
+    .toContain("critical");
+});
+
+function machineAt(address: string): object {
+  return { app: "outbound", state: "stopped", services: [{ name: "web", address }] };
+}
+
+function put(host: string, path: string, document: object) {
+  const { port } = splitHostPort(String(hosts.platform.config(host).api.addr));
+  return send(port, `/v1/${path}`, { method: "PUT", body: JSON.stringify(document) });
+}

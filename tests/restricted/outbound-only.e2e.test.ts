@@ -40,7 +40,7 @@ test("a request starts a stopped machine of an outbound-only host, whose health 
   await put("first", "hostnames/outbound.test", { app: "outbound" });
   const published = await put("outbound", "machines/sleeper", {
     ...machineAt(`127.0.0.1:${(app.address() as AddressInfo).port}`),
-    checks: [{ name: "up", service: "web", type: "http", interval_ms: 1_000 }],
+    checks: [{ name: "up", service: "web", type: "http", interval: "200ms" }],
   });
   expect(published.status, published.text).toBe(200);
   await expect.poll(() => hosts.request("outbound"), POLL).toBe("awake");

@@ -20,6 +20,7 @@ const [HOME_1, HOME_2, COPY] = ["192.168.1.11", "192.168.1.12", "192.168.1.13"];
 const ORDINARY = "192.168.1.14";
 const SERVERS = ["home-1", "home-2"];
 const SERVICES = [
+  { name: "http", address: "127.0.0.1:4000", protocol: "http", host: "http.test" },
   { name: "websocket", address: "127.0.0.1:4001", protocol: "http", host: "ws.test" },
   { name: "grpc", address: "127.0.0.1:4002", protocol: "h2c", host: "grpc.test" },
   { name: "tcp", address: "127.0.0.1:4003", protocol: "tcp", host: ":20000" },
@@ -53,8 +54,11 @@ test(
 
     await home.setPublicIp("192.0.2.101");
     const changedMs = performance.now();
+    await traffic.awaitResponsesOf(["any"]);
+    await annotate(
+      `Requests succeeded ${Math.round(performance.now() - changedMs)} ms after the change.`,
+    );
     await traffic.awaitResponsesOf(SERVERS);
-    await annotate(`All paths recovered in ${Math.round(performance.now() - changedMs)} ms.`);
     for (const { result } of traffic.takeFailures()) expect(result).toMatch(/^50[234] /);
 
     while ((await second.signal("SIGKILL")) > 0);
@@ -78,7 +82,7 @@ class Traffic implements AsyncDisposable {
     ["GET", "POST"].map((method) => ({ name: `${method} ${ip}`, done: this.#run(ip, method) })),
   );
 
-  /** Waits until each client has had a new response from each of the servers. */
+  /** Waits until each client has had a new response from each of the servers, or from `any`. */
   async awaitResponsesOf(servers: readonly string[]): Promise<void> {
     this.#seen = new Set();
     const wanted = this.#clients.flatMap(({ name }) => servers.map((one) => `${name} ${one}`));
@@ -102,7 +106,8 @@ class Traffic implements AsyncDisposable {
         method,
         headers: { host: "shop.test" },
       }).then(({ status, text }) => (status === 200 ? text.trim() : `${status} ${text}`), String);
-      if (SERVERS.includes(result)) seen.add(`${method} ${ip} ${result}`);
+      if (SERVERS.includes(result))
+        seen.add(`${method} ${ip} ${result}`).add(`${method} ${ip} any`);
       else this.#failures.push({ ip, method, result });
     }
   }

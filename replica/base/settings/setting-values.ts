@@ -156,8 +156,29 @@ export function isObject(value: unknown): value is Readonly<Record<string, unkno
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** Parses a JSON object. Returns null for any other text. */
-export function parseObject(text: string): Readonly<Record<string, unknown>> | null {
+type JsonObject = Readonly<Record<string, unknown>>;
+
+/** The last long texts, until the next garbage collection. A change concerns two: the old and the new one. */
+let recentlyParsed: WeakRef<{ text: string; parsed: JsonObject | null }[]> | undefined;
+/** Shorter texts take less than a millisecond to parse. */
+const CACHED_LENGTH_MIN = 64 * 1024;
+
+/**
+ * Parses a JSON object. Returns null for any other text. Callers may share the result, because each thread
+ * inspects changed settings several times, and the longest take about 10 ms to parse.
+ */
+export function parseObject(text: string): JsonObject | null {
+  if (text.length < CACHED_LENGTH_MIN) return parseUncached(text);
+  const recent = recentlyParsed?.deref() ?? [];
+  const known = recent.find((one) => one.text === text);
+  if (known !== undefined) return known.parsed;
+  const parsed = parseUncached(text);
+  if (recent.push({ text, parsed }) > 2) recent.shift();
+  recentlyParsed = new WeakRef(recent);
+  return parsed;
+}
+
+function parseUncached(text: string): JsonObject | null {
   try {
     const parsed: unknown = JSON.parse(text);
     return isObject(parsed) ? parsed : null;

@@ -9,7 +9,9 @@ test("settingText reads only about as much of a long setting as it shows", () =>
       return "/a";
     },
   };
-  const routes = Array.from({ length: 100 }, () => ({ match: Array(64).fill(match) }));
+  const routes = Array.from({ length: 100 }, () => ({
+    match: Array.from({ length: 64 }, () => match),
+  }));
   const text = settingText("routes", routes, 120);
   expect(reads).toBeLessThanOrEqual(120);
   expect(text).toBe(`${JSON.stringify(routes).slice(0, 117)}...`);

@@ -91,7 +91,7 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
   });
   const open = (options: OpenOptions = {}) =>
     openLink(platform, { sockets, hosts }, { ...UPSTREAM, ...service, via, ...options });
-  const parts = { relay, peers, counts, conditions, metrics, windows, path };
+  const parts = { relay, hosts, peers, counts, conditions, metrics, windows, path };
   return { ...parts, open, publish, stop, service, address, stateFolder };
 }
 

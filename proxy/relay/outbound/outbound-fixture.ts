@@ -69,5 +69,5 @@ export async function setUpOutbound(platform: Platform, sockets: Sockets, setup:
       return (report?.sessions ?? 0) === count;
     });
   const parts = { hub: startHub(), edge, path, port, service, stateFolder, conditions, counts };
-  return { ...parts, startHub, startHost, open, untilSessions };
+  return { ...parts, dialer: base.hosts, startHub, startHost, open, untilSessions };
 }

@@ -10,6 +10,7 @@ import { until } from "../../../tests/support/request-fixture.ts";
 import { FRAME } from "../../http2/core/frames.ts";
 import { NODE_SOCKETS } from "../../sockets/node-sockets.ts";
 import { TEST_SOCKETS } from "../../testing/test-sockets.ts";
+import { ConnectionWatch, PathMonitor } from "../../upstream/path-monitor.ts";
 import { OUTBOUND_SERVER_NAME } from "../protocol.ts";
 import { listen } from "../relay-fixture.ts";
 import type { RelayPeers } from "../relay-peers.ts";
@@ -81,15 +82,26 @@ test("a silent session fails probes and is replaced, but keeps its connections i
   expect(await link.exchange("old")).toBe("old");
 });
 
-test("aborting a request closes the silent session", async () => {
-  const { open, startHost, path, stateFolder, untilSessions, edge } = await setUp();
+test("the path monitor aborts a request on a silent session, which closes that session", async () => {
+  const { open, startHost, path, dialer, edge } = await setUp();
   startHost();
   const [request, tunnel] = [await open(), await open({ isTunnel: true })];
+  const connectFailed = vi.fn<() => void>();
+  const monitor = new PathMonitor({
+    sockets: TEST_SOCKETS,
+    router: { connectFailed, connectRtt: () => undefined, isHostDown: () => false },
+    delay: null,
+    dialer,
+    onUnreachable: () => undefined,
+  });
+  const timer = setInterval(() => monitor.tick(performance.now()), 100);
+  onTestFinished(() => clearInterval(timer));
   path.freeze();
   path.server.close();
-  await probeHost(stateFolder, "home");
-  await untilSessions(0);
-  request.connection.abort(false);
+  Object.assign(request.connection.owner!, { isAwaitingResponse: true });
+  new ConnectionWatch(monitor, request.connection).expectResponse();
+  expect(await request.ending).toBe("HOST_SILENT");
+  expect(connectFailed).toHaveBeenCalled();
   await until("the session has closed", () => edge.read("outbound_connections") === 0, 15_000);
   expect(await tunnel.ending).toBe("ECONNRESET");
 });

@@ -114,6 +114,12 @@ test("an edge estimates a host's distance through its member, and reports it onc
   expect(presence.review("r", LEASE, members, 1_000)).toEqual([]);
 });
 
+test("an edge prefers the distance of a host's session to the estimate through its member", () => {
+  const members = { isUp: () => true, rttMs: () => 70, sessionRttMs: () => 9 };
+  const outputs = new HostPresence().review("r", LEASE, members, 0);
+  expect(outputs).toContainEqual({ kind: "rtt", host: "r", rttMs: 9 });
+});
+
 test("a member does not write its former lease again after an expiry has deleted all leases", () => {
   const book = new LeaseBook();
   book.set("r", "b", LEASE, 0);

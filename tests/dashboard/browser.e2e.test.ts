@@ -59,6 +59,19 @@ describe("the dashboard in Chromium", needs("chromium"), () => {
     expect(await tab.page.evaluate("sessionStorage.length")).toBe(0);
   });
 
+  test("the overview lists the sessions of outbound-only hosts", async () => {
+    const sessions = [
+      { edge: "near", state: "connected", rtt_ms: 12 },
+      { edge: "far", state: "missing", rtt_ms: null },
+    ];
+    const fleet = JSON.parse(await callAsAdmin("GET", "/v1/fleet")) as object;
+    const json = { ...fleet, outbound_hosts: [{ host: "home", sessions }] };
+    const tab = await open(edge);
+    await tab.page.route("**/v1/fleet", (route) => route.fulfill({ json }));
+    await tab.enterToken(ADMIN_TOKEN);
+    await tab.shows(/far missing · near 12/);
+  });
+
   test("every view shows the edge's data to a read-only token, and passes the accessibility check", async () => {
     const tab = await signIn(await createToken("viewer", { scope: "read" }));
     const views: readonly (readonly [string, ...(string | RegExp)[]])[] = [

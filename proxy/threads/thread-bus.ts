@@ -6,9 +6,10 @@
  * requests, and a restarted thread needs no new ports. A message that has no receiver is dropped.
  */
 import { randomUUID } from "node:crypto";
-import { BroadcastChannel } from "node:worker_threads";
+import type { BroadcastChannel } from "node:worker_threads";
 import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError, withCode } from "#base/errors.ts";
+import { openBroadcastChannel } from "#base/broadcast-channel.ts";
 
 /** A topic whose events are delivered to every subscriber. */
 interface EventTopic<Event> {
@@ -171,7 +172,7 @@ export class ThreadBus {
   }
 
   #open(topic: string): BroadcastChannel {
-    return new BroadcastChannel(this.#prefix + topic).unref();
+    return openBroadcastChannel(this.#prefix + topic).unref();
   }
 }
 

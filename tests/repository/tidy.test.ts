@@ -429,6 +429,7 @@ const WRITES_ITSELF: ReadonlySet<string> = new Set([
 /** Files in base that use the file system. */
 const BASE_WITH_IO: ReadonlySet<string> = new Set([
   "replica/base/atomic-file.ts",
+  "replica/base/broadcast-channel.ts",
   "replica/base/file-watch.ts",
   "replica/base/state-file.ts",
   "replica/base/net/outbound.ts",

@@ -1,6 +1,6 @@
 /** Lets `patina explain`, which runs on the table thread, look up a URL through a data-plane thread. */
 import { randomUUID } from "node:crypto";
-import { BroadcastChannel } from "node:worker_threads";
+import { openBroadcastChannel } from "#base/broadcast-channel.ts";
 
 export interface Probe {
   readonly app: string;
@@ -12,7 +12,7 @@ type Lifetimes = readonly number[];
 
 /** Responds to probes for as long as the thread runs. */
 export function serveProbes(lookUp: (probe: Probe) => Lifetimes): void {
-  const channel = new BroadcastChannel(CHANNEL_NAME);
+  const channel = openBroadcastChannel(CHANNEL_NAME);
   channel.addEventListener("message", (event) => {
     const { replyTo, ...probe } = (event as MessageEvent).data as Probe & { replyTo: string };
     sendToChannel(replyTo, lookUp(probe));
@@ -31,7 +31,7 @@ export async function describeEntries(probe: Probe): Promise<string> {
 
 async function firstReplyTo(probe: Probe): Promise<Lifetimes> {
   const replyTo = randomUUID();
-  const inbox = new BroadcastChannel(replyTo);
+  const inbox = openBroadcastChannel(replyTo);
   const { promise, resolve } = Promise.withResolvers<Lifetimes>();
   const timer = setTimeout(resolve, REPLY_MS, []);
   inbox.addEventListener("message", (event) => resolve((event as MessageEvent).data as Lifetimes));
@@ -44,7 +44,7 @@ async function firstReplyTo(probe: Probe): Promise<Lifetimes> {
 
 /** Closes the channel immediately, because an open one would also receive other senders' messages. */
 function sendToChannel(name: string, message: unknown): void {
-  const channel = new BroadcastChannel(name);
+  const channel = openBroadcastChannel(name);
   channel.postMessage(message);
   channel.close();
 }

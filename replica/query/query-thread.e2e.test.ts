@@ -1,5 +1,7 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { IdleTimeout } from "#base/idle-timeout.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
 import { StoreFolder, write } from "../store/store-fixture.ts";
 import type { Store } from "../store/store.ts";
@@ -39,6 +41,25 @@ test("a query returns its columns, then rows with integers as bigint and reals a
     ["two", 1.5],
   ]);
   expect(queries.stats).toMatchObject({ open: 0, threads: 1, started: 1, abandoned: 0 });
+});
+
+test("the last thread exits once no query is open, and a later query starts another", async () => {
+  const queries = await startQueries({ threadTimeout: new IdleTimeout(1) });
+  const open = await queries.query({ sql: "SELECT 1" }, 0);
+  await rowsOf(await queries.query({ sql: "SELECT 2" }, 0));
+  await sleep(20);
+  expect(await rowsOf(open)).toEqual([[1n]]);
+  await untilTrue(() => queries.stats.threads === 0);
+  expect(await rowsOf(await queries.query({ sql: "SELECT 3" }, 0))).toEqual([[3n]]);
+  expect(queries.stats.abandoned).toBe(0);
+});
+
+test("queries share a thread that is still starting", async () => {
+  const queries = QueryThread.create({ ...options(), silenceMs: Number.MIN_VALUE });
+  threads.push(queries);
+  const started = [1, 2].map(() => queries.query({ sql: "SELECT 1" }, 0));
+  expect(queries.stats.threads).toBe(1);
+  await Promise.all(started);
 });
 
 test.each([

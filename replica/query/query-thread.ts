@@ -9,6 +9,7 @@
  * An abandoned thread exits only when SQLite returns. Until then it uses a CPU core, counts toward
  * `THREADS_MAX` and blocks `process.exit`. The process must therefore be able to kill itself.
  */
+import { IdleTimeout } from "#base/idle-timeout.ts";
 import type { Statement } from "../types.ts";
 import type { MaybeSerialized } from "../driver/serialized-value.ts";
 import { storeError } from "../store/errors.ts";
@@ -35,6 +36,8 @@ export interface QueryThreadOptions {
   readonly marginMs?: number;
   /** A thread that is unresponsive for this long gets no new queries. Defaults to 100 ms. */
   readonly silenceMs?: number;
+  /** Decides when the last thread exits. */
+  readonly threadTimeout?: IdleTimeout;
 }
 
 /** A query's column names and an iterator that fetches pages on demand. See `ApiBackend.query`. */
@@ -58,6 +61,7 @@ interface QueryStats {
 export class QueryThread {
   readonly #options: Required<QueryThreadOptions>;
   readonly #workers = new Set<QueryWorkerHandle>();
+  #idleTimer: NodeJS.Timeout | undefined;
   #stuck = 0;
   #open = 0;
   #started = 0;
@@ -72,6 +76,7 @@ export class QueryThread {
       timeoutMaxMs: TIMEOUT_MAX_MS,
       marginMs: MARGIN_MS,
       silenceMs: SILENCE_MS,
+      threadTimeout: new IdleTimeout(),
       ...options,
     };
   }
@@ -130,6 +135,7 @@ export class QueryThread {
     this.#isClosed = true;
     const workers = [...this.#workers];
     for (const worker of workers) this.#abandon(worker, "the store is closed");
+    clearTimeout(this.#idleTimer);
     let timer: NodeJS.Timeout | undefined;
     const limit = new Promise<void>((resolve) => {
       timer = setTimeout(resolve, CLOSE_LIMIT_MS);
@@ -190,6 +196,7 @@ export class QueryThread {
   #startWorker(): QueryWorkerHandle {
     const { databasePath, extensionPath, deadlinePath, idleMs } = this.#options;
     const worker = new QueryWorkerHandle({ databasePath, extensionPath, deadlinePath, idleMs });
+    this.#options.threadTimeout.recordStart(performance.now());
     this.#workers.add(worker);
     void worker.exited.then(() => this.#workers.delete(worker));
     return worker;
@@ -203,17 +210,20 @@ export class QueryThread {
     worker.abandon(reason);
   }
 
-  /** Terminates an idle thread unless it is the only one. */
+  /** Terminates an idle thread. The only thread first waits for further queries. */
   #retireIfIdle(worker: QueryWorkerHandle): void {
-    if (
-      this.#workers.size > 1 &&
-      worker.size === 0 &&
-      worker.steppingId === 0 &&
-      !worker.isClosed
-    ) {
-      this.#workers.delete(worker);
-      worker.abandon("idle");
-    }
+    if (this.#workers.size > 1) this.#retire(worker);
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = setTimeout(() => {
+      for (const one of this.#workers) this.#retire(one);
+      if (this.#workers.size === 0) this.#options.threadTimeout.recordExpiry(performance.now());
+    }, this.#options.threadTimeout.currentMs).unref();
+  }
+
+  #retire(worker: QueryWorkerHandle): void {
+    if (worker.size > 0 || worker.steppingId !== 0 || worker.isClosed) return;
+    this.#workers.delete(worker);
+    worker.abandon("idle");
   }
 }
 

@@ -25,6 +25,7 @@ export class QueryWorkerHandle {
   /** IDs of the queries that are waiting for a response from the thread. */
   readonly #unanswered = new Set<number>();
   #lastResponseMs = performance.now();
+  #hasStarted = false;
   #isClosed = false;
   /** Resolves when the database is open, and rejects if it cannot be opened. */
   readonly ready: Promise<void>;
@@ -71,6 +72,8 @@ export class QueryWorkerHandle {
 
   /** Returns how long the thread has been unresponsive with requests pending, or 0 if none are. */
   silenceMs(nowMs: number): number {
+    // Another thread would not start any sooner.
+    if (!this.#hasStarted) return 0;
     return this.#unanswered.size === 0 ? 0 : nowMs - this.#lastResponseMs;
   }
 
@@ -109,6 +112,7 @@ export class QueryWorkerHandle {
 
   #onEvent(event: QueryEvent): void {
     this.#lastResponseMs = performance.now();
+    this.#hasStarted = true;
     if (event.kind === "ready") return;
     if (event.kind === "broken") return this.#lose(event.error.message);
     this.#unanswered.delete(event.id);

@@ -9,6 +9,7 @@ import { parseObject } from "#base/settings/setting-values.ts";
 import { ipPort, name } from "../../../replica/config-fields.ts";
 import { idToRegistration } from "../../../replica/core/change-stream/owner-rule.ts";
 import type { Replica } from "../../../replica/replica.ts";
+import { PAGE_ROWS } from "../../../replica/store/thread/table-follower.ts";
 import { gossipSettings, removalList, signerList } from "../enrollment/protocol.ts";
 import { LeaseBook, parseLease } from "../uplink/core/leases.ts";
 
@@ -48,13 +49,11 @@ export type MemberReport = z.infer<typeof memberReport>;
 
 /** Reads the part of a report that comes from the database. */
 export async function readCluster(
-  replica: Pick<Replica, "query" | "actorId" | "direct">,
+  replica: Pick<Replica, "query" | "store" | "actorId" | "direct">,
   { detail, names }: Survey,
 ): Promise<Pick<MemberReport, "hosts" | "owners" | "identities">> {
   if (detail === "none") return { hosts: [], owners: [], identities: [] };
-  const rows = (await replica.query({ sql: NODES, params: [] })).map((row) =>
-    row.map((value) => String(value ?? "")),
-  );
+  const rows = await readNodes(replica.store);
   const live = new Set([replica.actorId, ...replica.direct.members()]);
   const [leases, identities] = [new LeaseBook(), new Set<string>()];
   for (const [id = "", , , , column = ""] of rows) {
@@ -76,8 +75,19 @@ export async function readCluster(
   return { hosts, owners: owners.map(([owner]) => String(owner)), identities: [...identities] };
 }
 
+/** Reads pages from the store thread, because a signer's regular surveys would keep a query thread alive. */
+async function readNodes(store: Replica["store"]): Promise<string[][]> {
+  const rows: string[][] = [];
+  for (;;) {
+    const page = await store.select(NODES, [BigInt(rows.at(-1)?.at(-1) ?? 0)]);
+    rows.push(...page.map((row) => row.map((value) => String(value ?? ""))));
+    if (page.length < PAGE_ROWS) return rows;
+  }
+}
+
 const KINDS = new Set(["edge", "worker", "restricted"]);
-const NODES = "SELECT id, kind, lower(region), lower(actor_id), address FROM patina_nodes";
+const NODES = `SELECT id, kind, lower(region), lower(actor_id), address, rowid FROM patina_nodes
+  WHERE rowid > ? ORDER BY rowid LIMIT ${PAGE_ROWS}`;
 const OWNERS = `WITH names AS (SELECT value FROM json_each(?))
   SELECT node_id FROM patina_apps WHERE node_id IN names AND id NOT GLOB '${SITE_PREFIX}*'
   UNION SELECT node_id FROM patina_hostnames WHERE node_id IN names`;

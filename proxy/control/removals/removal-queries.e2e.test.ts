@@ -24,6 +24,16 @@ test("a member's report lists those of the requested names that own an app or a 
   expect(report.owners).toEqual(["a", "b"]);
 });
 
+test("a member's report lists each host once if the hosts fill several pages", async () => {
+  const { replica, sql } = await startHost("member", {});
+  const names = Array.from({ length: 450 }, (_, at) => `host-${at}`);
+  await sql(
+    `INSERT INTO nodes (id, kind) SELECT value, 'worker' FROM json_each('${JSON.stringify(names)}')`,
+  );
+  const { hosts } = await readCluster(replica, { detail: "hosts", signers: [], names: [] });
+  expect(hosts.map(({ name }) => name).filter((name) => name.startsWith("host-"))).toEqual(names);
+});
+
 test("forgetExpired deletes the files of expired removals, except for a host that has a machine", async () => {
   const { replica, sql } = await startHost("member", {});
   await sql("INSERT INTO machines (id, node_id) VALUES ('m', 'used')");

@@ -55,6 +55,8 @@ const entries = [
   "proxy/process/threads/watchdog-preload.ts",
   "watchdog/log/log-thread.ts",
   ...globSync("proxy/control/*/service.ts", { cwd: rootFolder }),
+  "proxy/control/sources/source-thread.ts",
+  "proxy/control/sources/files/file-source.ts",
   "replica/api/body/body-worker.ts",
   "replica/query/query-worker.ts",
   "replica/subscriptions/subscription-worker.ts",

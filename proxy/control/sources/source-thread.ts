@@ -3,17 +3,18 @@
  * seconds, which would stall the replica. The thread only reads; the replica's thread writes.
  */
 import { parentPort, workerData } from "node:worker_threads";
-import type { SourceMessage, SourceThreadData } from "./sources.ts";
+import type { SourceWorkerData, SourceWorkerMessage } from "./source-worker.ts";
 
-const { settings, host, published, machines } = workerData as SourceThreadData;
-const report = (message: SourceMessage): void => parentPort?.postMessage(message);
+const { settings, host, published, machines, idleMs, suspended } = workerData as SourceWorkerData;
+const report = (message: SourceWorkerMessage): void => parentPort?.postMessage(message);
 
 switch (settings.source) {
   case "files": {
     const { FileSource } = await import("./files/file-source.ts");
-    await new FileSource(settings.path, published, host.node, settings.env, settings.defaults).run(
-      report,
-    );
+    const { path, env, defaults } = settings;
+    const source = new FileSource(path, published, host.node, env, defaults);
+    if (suspended !== null) source.resume(suspended);
+    report({ suspended: await source.run(report, idleMs) });
     break;
   }
   case "docker": {

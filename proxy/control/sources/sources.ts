@@ -1,10 +1,8 @@
 /** Starts the configured sources, and connects each one's thread to the publisher. */
-import { Worker } from "node:worker_threads";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { ConsulConfig } from "../../../replica/config.ts";
 import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
 import { MemberApps } from "./restricted/member-apps.ts";
@@ -12,44 +10,20 @@ import { SharedSites } from "./sites/shared-sites.ts";
 import { createRestrictedPolicies, createSourcePolicies } from "./source-policies.ts";
 import { superviseSource } from "./source-supervision.ts";
 import type { SourcePolicies } from "./source-policy.ts";
-import type { PublishedMachine, SourceName, SourceUpdate } from "./source-update.ts";
+import type { SourceName } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { DashboardSite } from "../dashboard/dashboard-site.ts";
-import type { HostIdentity } from "./labels.ts";
+import {
+  type SourceMessage,
+  type SourceSettings,
+  type SourceThreadData,
+  SourceWorker,
+} from "./source-worker.ts";
 import type { Publisher } from "../objects/publisher.ts";
 import type { ProblemBoard } from "../problems/problem-board.ts";
-import type { AddressGuard, AppContainer } from "../tokens/address-guard.ts";
+import type { AddressGuard } from "../tokens/address-guard.ts";
 import type { AppQueries } from "../uplink/agent/app-queries.ts";
-
-type SourceSettings =
-  | {
-      readonly source: "files";
-      readonly path: string;
-      readonly env: readonly string[];
-      readonly defaults: PatinaConfig["sites"];
-    }
-  | {
-      readonly source: "docker";
-      readonly socket: string;
-      readonly recordsPath: string;
-      readonly network?: string | undefined;
-      readonly allowsSettings: boolean;
-      /** The arguments of `LocalTargets`, or null unless edges use this host's relay. */
-      readonly relayHost: readonly [config: PatinaConfig, stateFolder: string] | null;
-    }
-  | { readonly source: "consul"; readonly tag: string; readonly agent: ConsulConfig };
-
-export interface SourceThreadData {
-  readonly settings: SourceSettings;
-  readonly host: HostIdentity;
-  /** The units whose objects are already published. */
-  readonly published: readonly string[];
-  readonly machines: readonly PublishedMachine[];
-}
-
-/** A message from a source's thread. Only the Docker source sends containers. */
-export type SourceMessage = SourceUpdate | { readonly containers: readonly AppContainer[] };
 
 export interface SourcesOptions {
   readonly config: PatinaConfig;
@@ -143,7 +117,7 @@ function startSource(
       board.setSource(source, messages);
     },
   });
-  let worker: Worker | undefined;
+  let worker: SourceWorker | undefined;
   const endRestarts = superviseSource(() => {
     const workerData: SourceThreadData = {
       settings,
@@ -151,10 +125,7 @@ function startSource(
       published: reconciler.publishedUnits(),
       machines: reconciler.publishedMachines(),
     };
-    worker = new Worker(new URL("./source-thread.ts", import.meta.url), {
-      name: source,
-      workerData,
-    });
+    worker = new SourceWorker(workerData);
     worker.on("message", (message: SourceMessage) => {
       if ("containers" in message) options.addresses.setContainers(message.containers);
       else void reconciler.update(message).then(onApplied);

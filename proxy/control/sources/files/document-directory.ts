@@ -2,9 +2,10 @@
 import { readdirSync, readFileSync, statSync, type Stats } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
+import { fingerprintOf } from "./directory-fingerprint.ts";
 import { readDocumentFile, unreadableFile, type DocumentFile } from "./document-file.ts";
 import type { Environment } from "./environment-values.ts";
-import { formatOf } from "./file-formats.ts";
+import { formatOf } from "./file-extensions.ts";
 
 /**
  * Returns the relative path of each document file, with a fingerprint that changes whenever the
@@ -107,11 +108,6 @@ export function fingerprintFiles(paths: readonly string[]): string {
     }
   });
   return fingerprints.join(" ");
-}
-
-/** Includes `ctime`, which also changes with `chmod` and with a copy that preserves `mtime`. */
-function fingerprintOf(stats: Stats | undefined): string {
-  return stats === undefined ? "missing" : `${stats.ino}:${stats.size}:${stats.ctimeMs}`;
 }
 
 /** Matches documentation, CA files, and files that are backups or were disabled on purpose. */

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { readDocumentFile, type DocumentFile } from "./document-file.ts";
-import { formatOf } from "./file-formats.ts";
+import { formatOf } from "./file-extensions.ts";
 
 const read = (name: string, text: string): DocumentFile =>
   readDocumentFile(name, Buffer.from(text), formatOf(name)!);

@@ -18,7 +18,8 @@ import {
   expansionHint,
   wantsExpansion,
 } from "./environment-values.ts";
-import { parseFile, type FileFormat, type ParsedValue } from "./file-formats.ts";
+import type { FileFormat } from "./file-extensions.ts";
+import { parseFile, type ParsedValue } from "./file-formats.ts";
 import { unquoteValues } from "./quoted-values.ts";
 import { expandSite, hasUnusedTls } from "./site-objects.ts";
 import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";

@@ -1,5 +1,4 @@
 /** Parses TOML, YAML and JSON files, and maps the paths of their fields to lines and columns. */
-import { extname } from "node:path";
 import { parse as parseToml, TomlError } from "smol-toml";
 import {
   type Document,
@@ -21,8 +20,7 @@ import {
 } from "#base/text/key-positions.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { decodeUserText, TOML_COMMENTS } from "#base/text/user-text.ts";
-
-export type FileFormat = "toml" | "yaml" | "json";
+import type { FileFormat } from "./file-extensions.ts";
 
 /** One top-level value. A YAML file can have several, and a blank file has none. */
 export interface ParsedValue {
@@ -33,11 +31,6 @@ export interface ParsedValue {
 interface SyntaxProblem {
   readonly position: Position | null;
   readonly message: string;
-}
-
-/** Returns the format that a file's extension stands for, or null for any other file. */
-export function formatOf(path: string): FileFormat | null {
-  return FORMATS.get(extname(path).toLowerCase()) ?? null;
 }
 
 export function parseFile(
@@ -178,12 +171,6 @@ function yamlOffset(root: unknown, path: readonly PropertyKey[]): number {
   return offset;
 }
 
-const FORMATS: ReadonlyMap<string, FileFormat> = new Map([
-  [".toml", "toml"],
-  [".yaml", "yaml"],
-  [".yml", "yaml"],
-  [".json", "json"],
-]);
 const PASTED_CHARACTERS = [
   [/\u00a0/, "a non-breaking space"],
   [/[\u2018\u2019\u201c\u201d]/, "a typographic quotation mark"],

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Declaration, SourceUpdate, UnreadUnit } from "../source-update.ts";
+import { fingerprintDirectory, SCAN_MIN_MS } from "./directory-fingerprint.ts";
 import {
   fingerprintFiles,
   listDocumentFiles,
@@ -35,14 +36,29 @@ interface LoadedFile {
   readonly unread: readonly UnreadUnit[];
 }
 
+/** The state of an idle source, from which another thread can resume. */
+export interface SuspendedFiles {
+  readonly directory: string;
+  readonly dependencies: readonly string[];
+  /** The result of `fingerprintDirectory` for which this state is current. */
+  readonly fingerprint: string;
+  /** Holds new apps while the next thread starts, because a changed file may have their access rules. */
+  readonly pendingUpdate: SourceUpdate;
+  readonly loaded: ReadonlyMap<string, LoadedFile>;
+  readonly known: ReadonlySet<string>;
+  readonly previous: ReadonlyMap<string, string>;
+  readonly skipped: ReadonlySet<string>;
+  readonly skipWarnings: readonly string[];
+}
+
 export class FileSource {
   readonly #directory: string;
   readonly #node: string | undefined;
   readonly #environment: Environment;
   readonly #defaults: SiteDefaults;
-  readonly #loaded = new Map<string, LoadedFile>();
+  #loaded = new Map<string, LoadedFile>();
   /** The files that have published objects, or may have. */
-  readonly #known: Set<string>;
+  #known: Set<string>;
   #previous: ReadonlyMap<string, string> = new Map();
   /** The files that the last scan skipped, and the warnings about those that two scans have seen. */
   #skipped: ReadonlySet<string> = new Set();
@@ -50,6 +66,7 @@ export class FileSource {
   /** The units and problems of the last update, to detect that there is nothing to report. */
   #reported = "";
   #listingMs = 0;
+  #isReadable = false;
 
   /**
    * `published` lists the files whose objects an earlier process published. `node` names this host.
@@ -69,13 +86,58 @@ export class FileSource {
     this.#directory = directory;
   }
 
-  async run(report: (update: SourceUpdate) => void): Promise<never> {
+  /** Restores the state of an earlier thread. Call it before the first scan. */
+  resume(suspended: SuspendedFiles): void {
+    this.#loaded = new Map(suspended.loaded);
+    this.#known = new Set(suspended.known);
+    this.#previous = suspended.previous;
+    this.#skipped = suspended.skipped;
+    this.#skipWarnings = suspended.skipWarnings;
+  }
+
+  /** Scans until nothing has changed for `idleMs`, or for as long as the directory has no fingerprint. */
+  async run(report: (update: SourceUpdate) => void, idleMs: number): Promise<SuspendedFiles> {
+    let last: SourceUpdate | null = null;
     for (;;) {
-      const update = this.scan();
-      if (update !== null) report(update);
-      // With thousands of files, scan less often instead of occupying a core.
-      await sleep(Math.min(Math.max(SCAN_MIN_MS, this.#listingMs * 10), SCAN_MAX_MS));
+      const dependencies = [...new Set(this.#loaded.values().flatMap((file) => file.dependencies))];
+      // The fingerprint precedes the scans, so it never includes a change that they have missed.
+      const fingerprint = await fingerprintDirectory(this.#directory, dependencies);
+      const update = await this.#awaitUpdate(idleMs);
+      if (update !== null) {
+        last = update;
+        report(update);
+        await this.#pause();
+      } else if (fingerprint !== null && last !== null && this.#isReadable) {
+        const unread = [...(last.unread ?? []), { apps: null, reason: null }];
+        return {
+          directory: this.#directory,
+          dependencies,
+          fingerprint,
+          pendingUpdate: { ...last, changed: new Map(), warnings: [], unread },
+          loaded: this.#loaded,
+          known: this.#known,
+          previous: this.#previous,
+          skipped: this.#skipped,
+          skipWarnings: this.#skipWarnings,
+        };
+      }
     }
+  }
+
+  /** Returns the next update, or null after `limitMs` and the two scans that confirm a change. */
+  async #awaitUpdate(limitMs: number): Promise<SourceUpdate | null> {
+    const deadlineMs = performance.now() + limitMs;
+    for (let scans = 0; scans < 2 || performance.now() < deadlineMs; scans += 1) {
+      const update = this.scan();
+      if (update !== null) return update;
+      await this.#pause();
+    }
+    return null;
+  }
+
+  /** Waits for the next scan. With thousands of files, it waits longer instead of occupying a core. */
+  #pause(): Promise<void> {
+    return sleep(Math.min(Math.max(SCAN_MIN_MS, this.#listingMs * 10), SCAN_MAX_MS));
   }
 
   /** Scans the directory once. Returns null if nothing has changed. */
@@ -83,6 +145,7 @@ export class FileSource {
     const startedMs = performance.now();
     const skipped = new Set<string>();
     let listing: Map<string, string>;
+    this.#isReadable = false;
     try {
       listing = listDocumentFiles(this.#directory, (name) => void skipped.add(name));
     } catch (error) {
@@ -91,6 +154,7 @@ export class FileSource {
         "cannot be read",
       );
     }
+    this.#isReadable = true;
     for (const [name, { dependencies }] of this.#loaded) {
       if (dependencies.length > 0 && listing.has(name))
         listing.set(name, `${listing.get(name)} ${fingerprintFiles(dependencies)}`);
@@ -236,7 +300,6 @@ function firstLines(path: string, lines: readonly string[]): readonly string[] {
   return [...lines.slice(0, LINES_MAX - 1), rest];
 }
 
-const SCAN_MIN_MS = 200;
 const SCAN_MAX_MS = 2_000;
 /** Maximum number of errors, and of warnings, that are reported for one file. */
 const LINES_MAX = 20;

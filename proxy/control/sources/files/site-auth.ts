@@ -2,9 +2,8 @@
  * Expands a `forward_auth` that names its server by address. The server becomes an app without hostnames, so
  * its machines are relayed like any backend, and the site's own access rules and limits do not act on checks.
  */
-import { hash } from "node:crypto";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { isObject } from "#base/settings/setting-values.ts";
+import { authAppOf } from "./auth-app.ts";
 import { machinesOf, originHostOf, servicesOf } from "./site-backends.ts";
 import type { Fields, Reject, SiteObject, SiteOwner } from "./site-types.ts";
 
@@ -56,12 +55,6 @@ export function expandAuth(written: unknown, site: SiteOwner, reject: Reject): S
       ...machinesOf(group, { app, node: site.node }),
     ],
   };
-}
-
-/** Returns the ID of the app for a site's auth server. */
-export function authAppOf(app: string): string {
-  const id = `${app}:auth`;
-  return OBJECT_ID.test(id) ? id : `${app.slice(0, 100)}:${hash("sha256", app).slice(0, 8)}:auth`;
 }
 
 const URL_PARTS = /^((?:[a-z0-9]+:\/\/)?[^/]*[^/:])(\/.*)$/i;

@@ -9,7 +9,7 @@ import type { HostnameDocument } from "../../../../replica/store/write/objects.t
 import type { Origin } from "../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../objects/publisher.ts";
 import { readSettings, unmetRules } from "../docker/label-settings.ts";
-import { authAppOf } from "../files/site-auth.ts";
+import { authAppOf } from "../files/auth-app.ts";
 import { REPLICATION_MS } from "../machine-handover.ts";
 import type { Wanted } from "../source-update.ts";
 import { findDeclaringSites, type SitesReview } from "./site-states.ts";

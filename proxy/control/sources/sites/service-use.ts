@@ -3,7 +3,7 @@ import { isObject } from "#base/settings/setting-values.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { authAppOf } from "../files/site-auth.ts";
+import { authAppOf } from "../files/auth-app.ts";
 
 /**
  * - `named`: a rule, the split or the default service names the service.

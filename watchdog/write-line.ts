@@ -4,7 +4,7 @@
  */
 import { fstatSync, writeSync } from "node:fs";
 import type { LogLevel } from "#base/logger.ts";
-import { sharedLogQueue } from "./log/process-log.ts";
+import { sharedLogQueue } from "./log/shared-queue.ts";
 
 /**
  * Result of a write. `gone` means that the reader closed its end, and `full` that it is not

@@ -31,7 +31,6 @@ export interface ProxyJob {
 
 /** Maximum time to wait for the last lines of an edge process that has exited. */
 const LOG_LIMIT_MS = 2_000;
-let hasLogThread = false;
 
 class QuickProxy {
   readonly #job: ProxyJob;
@@ -122,8 +121,7 @@ class QuickProxy {
 
 /** Prints a line without blocking the supervisor. Most runs print none, and need no log thread. */
 function printLog(line: string): void {
-  if (!hasLogThread) startProcessLog();
-  hasLogThread = true;
+  startProcessLog();
   remark(line);
 }
 

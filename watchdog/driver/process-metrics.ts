@@ -3,7 +3,7 @@ import { affectedCount } from "#base/conditions/condition-table.ts";
 import { CONDITION_CODES } from "#base/conditions/declarations.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { DISK_FAULTS, DiskState } from "../disk-state.ts";
-import { sharedLogQueue } from "../log/process-log.ts";
+import { sharedLogQueue } from "../log/shared-queue.ts";
 import { resourcesOf } from "./proc-facts.ts";
 import { processConditions } from "../process-conditions.ts";
 

@@ -1,31 +1,4 @@
-/** Entry point of the thread that writes the process log. No other thread waits for standard error. */
-import { createLogger } from "#base/logger.ts";
-import { assert } from "#base/errors.ts";
-import { writeLogLine } from "../write-line.ts";
-import { sharedLogQueue } from "./process-log.ts";
-import { writeLines } from "./write-lines.ts";
+/** Entry point of the thread that writes the process log. */
+import { writeProcessLog } from "./log-writer.ts";
 
-const STDERR = 2;
-const queue = sharedLogQueue();
-assert(queue !== null, "the queue exists before its thread");
-const log = createLogger({ level: "warn", nowMs: () => Date.now(), write: writeLogLine });
-let reported = 0;
-let isFailing = false;
-
-for (;;) {
-  while (queue.writeNext(write));
-  const lines = (queue.dropped - reported) >>> 0;
-  // While writes fail, this warning would be lost too, and cause another one.
-  if (lines > 0 && !isFailing) {
-    reported = (reported + lines) >>> 0;
-    const msg = `${lines} log lines were dropped, because standard error did not accept them`;
-    log.warn?.("log-lines-dropped", msg, { lines, pid: process.pid });
-  }
-  queue.waitForLines();
-}
-
-function write(lines: Uint8Array): number {
-  const lost = writeLines(STDERR, lines);
-  isFailing = lost > 0;
-  return lost;
-}
+writeProcessLog();

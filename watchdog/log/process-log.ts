@@ -5,21 +5,29 @@
  * that shares the descriptor can clear it.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { getEnvironmentData, setEnvironmentData, Worker } from "node:worker_threads";
+import { Worker } from "node:worker_threads";
 import { waitAtExit } from "../bounded-exit.ts";
 import { smallHeap } from "../thread-heap.ts";
-import { LogQueue } from "./log-queue.ts";
+import { sharedLogQueue, shareLogQueue } from "./shared-queue.ts";
 
-/** Starts the log thread. Call it once, on the main thread, before any other thread that logs is started. */
+/** Starts the log unless it has a queue already. Call it on the main thread, before other threads that log start. */
 export function startProcessLog(): void {
-  const memory = LogQueue.allocate(QUEUE_BYTES);
-  setEnvironmentData(KEY, memory);
-  const started = (queue = new LogQueue(memory));
+  if (sharedLogQueue() !== null) return;
+  queueProcessLog();
+  startLogThread();
+}
+
+export function startLogThread(): void {
   // There is deliberately no error listener. If the thread dies, the process exits and is restarted.
   new Worker(new URL("./log-thread.ts", import.meta.url), {
     name: "log",
     resourceLimits: smallHeap(1),
   }).unref();
+}
+
+/** Redirects the log to its queue. The caller must then start a thread that runs `writeProcessLog`. */
+export function queueProcessLog(): void {
+  const started = shareLogQueue();
   // Node's own warnings, and the console of every thread, would otherwise block the main thread.
   process.stderr.write = (chunk: string | Uint8Array, ...rest: unknown[]): boolean => {
     const text = Buffer.from(chunk).toString();
@@ -36,13 +44,6 @@ export function startProcessLog(): void {
   });
 }
 
-/** Returns the queue of the log thread, or null in a process that has none, such as a command. */
-export function sharedLogQueue(): LogQueue | null {
-  if (queue !== undefined) return queue;
-  const memory = getEnvironmentData(KEY);
-  return (queue = memory instanceof SharedArrayBuffer ? new LogQueue(memory) : null);
-}
-
 /** Resolves when the queued lines have been written, or after `limitMs`. Call it before a SIGKILL. */
 export async function flushProcessLog(limitMs: number): Promise<void> {
   const deadlineMs = performance.now() + limitMs;
@@ -54,10 +55,6 @@ function isFlushing(deadlineMs: number): boolean {
   return queuedBytes > 0 && writingMs < BLOCKED_MS && performance.now() < deadlineMs;
 }
 
-let queue: LogQueue | null | undefined;
-const KEY = "patina.logQueue";
-/** Holds about 4,000 lines. */
-const QUEUE_BYTES = 2 ** 20;
 /** A reader that accepts nothing for this long is not waited for. */
 const BLOCKED_MS = 1_000;
 /** An error during startup can be logged before the thread runs, which takes seconds on a slow CPU. */

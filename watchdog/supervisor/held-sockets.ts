@@ -18,7 +18,9 @@ import {
   passedSockets,
   takeServiceEnvironment,
 } from "../core/systemd.ts";
-import type { HoldReply } from "./driver/hold-sockets-thread.ts";
+import { queueProcessLog, startLogThread } from "../log/process-log.ts";
+import { smallHeap } from "../thread-heap.ts";
+import type { HolderOptions, HoldReply } from "./driver/hold-sockets-thread.ts";
 import { EXIT } from "./exit-codes.ts";
 import type { Http3Address } from "./http3-sockets.ts";
 import type { ListenConfig } from "./supervisor-config.ts";
@@ -49,15 +51,27 @@ export interface Listening {
   readonly sockets: Result<readonly HeldSocket[], HoldFailure>;
 }
 
+/** Like `startListening`, but also starts the process log. One thread does both jobs, which saves 8 MiB. */
+export async function startListeningAndLog(listen: readonly ListenConfig[]): Promise<Listening> {
+  queueProcessLog();
+  const listening = await startListening(listen, { writesLog: true });
+  const hasHolder = listening.sockets.ok && listen.some(({ name }) => !listening.passed.has(name));
+  if (!hasHolder) startLogThread();
+  return listening;
+}
+
 /** Adopts the sockets that the service manager passed to this process, and opens the others. */
-export async function startListening(listen: readonly ListenConfig[]): Promise<Listening> {
+export async function startListening(
+  listen: readonly ListenConfig[],
+  holderOptions?: HolderOptions,
+): Promise<Listening> {
   const service = takeServiceEnvironment(process.env);
   const passed = socketsPassed(listen, service);
   if (!passed.ok) {
     const sockets = failure({ message: passed.error, exitCode: EXIT.config });
     return { service, passed: new Map(), sockets };
   }
-  const sockets = await holdSockets(listen, passed.value);
+  const sockets = await holdSockets(listen, passed.value, holderOptions);
   return { service, passed: passed.value, sockets };
 }
 
@@ -102,9 +116,10 @@ export async function httpsAddressOf(
 export async function holdSockets(
   listen: readonly ListenConfig[],
   passed: ReadonlyMap<string, readonly number[]> = new Map(),
+  holderOptions: HolderOptions = { writesLog: false },
 ): Promise<Result<readonly HeldSocket[], HoldFailure>> {
   const own = listen.filter(({ name }) => !passed.has(name));
-  const held = own.length === 0 ? success(new Map()) : await open(own, listen);
+  const held = own.length === 0 ? success(new Map()) : await open(own, listen, holderOptions);
   if (!held.ok) return held;
   return success(
     listen.flatMap((one) => {
@@ -138,9 +153,10 @@ type Held = ReadonlyMap<ListenConfig, readonly HeldSocket[]>;
 async function open(
   own: readonly ListenConfig[],
   listen: readonly ListenConfig[],
+  holderOptions: HolderOptions,
 ): Promise<Result<Held, HoldFailure>> {
   // Start the thread now, so that it boots while the addresses are resolved and test-bound.
-  const holder = startHolder();
+  const holder = startHolder(holderOptions);
   const plans: HoldPlan[] = [];
   for (const one of own) {
     const plan = await planFor(one, isIpv6Only(one, listen));
@@ -150,7 +166,7 @@ async function open(
     }
     plans.push(plan.value);
   }
-  return await hold(plans, holder);
+  return await hold(plans, holder, holderOptions);
 }
 
 /** The sockets to open for one address. */
@@ -231,9 +247,11 @@ async function reserve(options: ListenOptions): Promise<number> {
   return typeof address === "object" && address !== null ? address.port : 0;
 }
 
-function startHolder(): Worker {
+function startHolder(workerData: HolderOptions): Worker {
   return new Worker(new URL("./driver/hold-sockets-thread.ts", import.meta.url), {
-    name: "held-sockets",
+    name: workerData.writesLog ? "log" : "held-sockets",
+    workerData,
+    resourceLimits: smallHeap(1),
   });
 }
 
@@ -241,6 +259,7 @@ function startHolder(): Worker {
 async function hold(
   plans: readonly HoldPlan[],
   holder: Worker,
+  holderOptions: HolderOptions,
 ): Promise<Result<Held, HoldFailure>> {
   const wanted = plans.flatMap((plan) => Array.from({ length: plan.count }, () => plan));
   holder.postMessage(wanted.map(({ options }) => options));
@@ -258,7 +277,7 @@ async function hold(
   const shared = ({ config, options }: HoldPlan): HoldPlan => {
     return { config, options: { ...options, reusePort: false }, count: 1 };
   };
-  return await hold(plans.map(shared), startHolder());
+  return await hold(plans.map(shared), startHolder(holderOptions), holderOptions);
 }
 
 /**

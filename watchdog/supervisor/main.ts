@@ -4,7 +4,7 @@
  */
 import { writeText } from "../write-line.ts";
 import { EXIT } from "./exit-codes.ts";
-import { startListening } from "./held-sockets.ts";
+import { startListeningAndLog } from "./held-sockets.ts";
 import { readSupervisorConfig } from "./supervisor-config.ts";
 
 async function main(configPath: string | undefined): Promise<number> {
@@ -18,9 +18,12 @@ async function main(configPath: string | undefined): Promise<number> {
     return EXIT.config;
   }
   // Open the sockets while the rest of the code is loading.
-  const listening = startListening(config.value.listen);
+  const listening = startListeningAndLog(config.value.listen);
   const { runSupervisor } = await import("./supervisor.ts");
-  return await runSupervisor(config.value, configPath, { listening });
+  const code = await runSupervisor(config.value, configPath, { listening });
+  // After an early failure, the log may not have its thread yet.
+  await listening;
+  return code;
 }
 
 // Exit explicitly, because the thread that holds the sockets never terminates.

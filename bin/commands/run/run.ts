@@ -119,8 +119,16 @@ export function executeInstead(entry: URL, argument: string): void {
   // Node writes its compile cache on exit, which `execve` skips. Without this flush, modules
   // compiled since setup would be recompiled at every startup.
   flushCompileCache();
-  process.execve?.(process.execPath, [process.execPath, fileURLToPath(entry), argument]);
+  process.execve?.(process.execPath, [
+    process.execPath,
+    ...SUPERVISOR_FLAGS,
+    fileURLToPath(entry),
+    argument,
+  ]);
 }
+
+/** A supervisor has little work, so a larger young generation and more helper threads would only use memory. */
+const SUPERVISOR_FLAGS = ["--max-semi-space-size=1", "--v8-pool-size=1"];
 
 /** Loads the config. If the host has a database but no saved node name, looks for the name in there. */
 async function loadWithFormerName(

@@ -1,14 +1,20 @@
 /**
  * A thread that opens listening sockets and then blocks forever. The sockets stay open, but this
  * thread never accepts on them. The edge process inherits the descriptors and accepts the
- * connections.
+ * connections. The thread can also write the process log, which needs no event loop either.
  *
  * The thread replies and blocks in the same event-loop iteration in which it started listening, so
  * its event loop never polls the sockets. For that reason every host must be an IP address, which
  * needs no DNS lookup.
  */
 import { type ListenOptions, type Server, createServer } from "node:net";
-import { parentPort } from "node:worker_threads";
+import { parentPort, workerData } from "node:worker_threads";
+import { writeProcessLog } from "../../log/log-writer.ts";
+
+export interface HolderOptions {
+  /** Whether the thread writes the process log once it holds the sockets. */
+  readonly writesLog: boolean;
+}
 
 /** The thread's only reply. */
 export type HoldReply =
@@ -47,6 +53,7 @@ function hold(servers: readonly Server[]): void {
     return { fd: handle.fd, port };
   });
   postReply({ kind: "held", sockets });
+  if ((workerData as HolderOptions).writesLog) writeProcessLog();
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
 }
 

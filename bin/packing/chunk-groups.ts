@@ -12,7 +12,10 @@ const PROGRAMS = [
   /\/bin\/cli\.ts$/,
   /\/bin\/commands\/client\/(?:targets|objects-client)\.ts$/,
   /\/bin\/quick-proxy\/proxy-main\.ts$/,
-  /\/proxy\/(?:edge-main|data-plane\/data-plane)\.ts$/,
+  /\/proxy\/edge-main\.ts$/,
+  /\/proxy\/(?:edge-main|data-plane\/data-plane|usage\/usage-saver)\.ts$/,
+  /\/relay-main\.ts$/,
+  /\/threads\/certificate-thread\.ts$/,
   /\/threads\/data-plane-thread\.ts$/,
   /\/threads\/replica-thread\.ts$|\/proxy\/control\/.*\/service\.ts$/,
   /\/threads\/store-thread\.ts$|\/store-worker\.ts$/,
@@ -49,7 +52,8 @@ export class ChunkGraph {
     for (const { fileName, moduleIds } of chunks) {
       const users = programs.flatMap((loaded, index) => (loaded.has(fileName) ? [index] : []));
       if (users.length === 0 || !this.#isMergeable(fileName, excluded)) continue;
-      for (const id of moduleIds) groups.set(id, `shared-${users.join("")}`);
+      for (const id of moduleIds)
+        groups.set(id, `shared-${users.map((index) => index.toString(36)).join("")}`);
     }
     return groups;
   }

@@ -2,6 +2,7 @@
  * Validates the requests of the routes that `dashboard-types.ts` describes, and confines app tokens
  * to their app. The server has already denied the routes that a token may not use at all.
  */
+import { lazyImport } from "#base/lazy-import.ts";
 import { isIP } from "node:net";
 import { PatinaError } from "#base/errors.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
@@ -11,7 +12,7 @@ import type {
   DashboardBackend,
   DashboardOptions,
 } from "../../table-builder/views/dashboard-backend.ts";
-import { Stall, type Whoami } from "../../table-builder/views/dashboard-types.ts";
+import type { Whoami } from "../../table-builder/views/dashboard-types.ts";
 import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../service.ts";
 import { limitOf, matches, pageOf, readFlag } from "../list-pages.ts";
@@ -170,8 +171,10 @@ function readTraffic(backend: DashboardBackend, app: string): object {
   throw new HttpProblem(404, "this edge does not count traffic per app; see usage.enabled");
 }
 
+const loadSchemas = lazyImport(() => import("../../table-builder/views/dashboard-types.ts"));
+
 async function listStalls(backend: DashboardBackend, { parameters }: DataRequest): Promise<object> {
-  const { options } = Stall.shape.kind;
+  const { options } = (await loadSchemas()).Stall.shape.kind;
   if (!matches(parameters, "kind", ...options))
     throw invalid("kind", parameters.get("kind") ?? "", options.join(", "));
   const all = (await backend.stalls()).stalls.filter(({ kind }) =>

@@ -24,9 +24,28 @@ export const QUANTITIES = {
   takeover: { unit: "ms" },
 } as const;
 export type Quantity = keyof typeof QUANTITIES;
+export const SECURE_BASELINE = RELEASES["0.5"];
+/** The highest allowed ratio of each secure host's memory to that of `SECURE_BASELINE`. */
+export const SECURE_TARGETS = { "idle secure edge": 0.85, "idle secure agent": 0.8 } as const;
+
+export function describeFootprint(report: BenchReport): string {
+  return `${describeInstalls(report)}\n\n${describeSecureHosts(report)}`;
+}
+
+/** Returns a table with a row per secure host. */
+function describeSecureHosts(report: BenchReport): string {
+  const rows = Object.keys(SECURE_TARGETS).map((host) => {
+    const ratio = requireFigure(report, `${host}, checkout / ${SECURE_BASELINE}`);
+    const sizes = [SECURE_BASELINE, "checkout"].map((build) =>
+      withUnit(describeSpread(requireFigure(report, `${host}, ${build}`)), "MiB"),
+    );
+    return [capitalize(host), ...sizes, describeSpread(ratio), describeGoal(ratio)];
+  });
+  return markdownTable(["Host", "Patina 0.5", "This version", "Ratio", "Target"], rows);
+}
 
 /** Returns a table with a row per quantity and a column per install. */
-export function describeFootprint(report: BenchReport): string {
+function describeInstalls(report: BenchReport): string {
   const rows = Object.entries(QUANTITIES).map(([quantity, { unit }]) => {
     const ratio = requireFigure(report, `${quantity}, archive / ${BASELINE}`);
     return [

@@ -3,6 +3,9 @@
  * Each of them proxies one backend with `patina proxy`.
  *
  * It builds the checkout into `release/`, unless `--release DIRECTORY` names an existing release.
+ *
+ * It also measures two idle secure hosts, with `--sites COUNT` sites each. `--only secure` or `--only installs`
+ * runs one of the two parts.
  */
 import { execFile } from "node:child_process";
 import { once } from "node:events";
@@ -23,33 +26,73 @@ import {
   type Sample,
 } from "../support/measure.ts";
 import { cpuTimeWithReapedChildrenMs } from "../support/process-figures.ts";
+import { buildBundle } from "../fleet/bundle.ts";
 import { treeMemoryKiB, treeOf } from "../proxy/process-tree.ts";
-import { BASELINE, QUANTITIES, type Quantity } from "./footprint-table.ts";
+import {
+  BASELINE,
+  QUANTITIES,
+  type Quantity,
+  SECURE_BASELINE,
+  SECURE_TARGETS,
+} from "./footprint-table.ts";
 import { earlierPackage, type Install, installArchive, installPackage } from "./installs.ts";
 import { QuickProxy } from "./quick-proxy.ts";
+import { measureSecureHosts } from "./secure-hosts.ts";
 
 type Recorder = (install: Install, quantity: Quantity, value: number) => void;
 
+const INSTALL_FIGURES = Object.entries(QUANTITIES).flatMap(([quantity, spec]): FigureSpec[] => [
+  ...[BASELINE, "archive", "npm"].map((name) => ({
+    name: `${quantity}, ${name}`,
+    unit: spec.unit,
+  })),
+  {
+    name: `${quantity}, archive / ${BASELINE}`,
+    unit: "",
+    ...("atMost" in spec && { target: { atMost: spec.atMost } }),
+  },
+  { name: `${quantity}, npm / ${BASELINE}`, unit: "" },
+]);
+const SECURE_FIGURES = Object.entries(SECURE_TARGETS).flatMap(([host, atMost]): FigureSpec[] => [
+  { name: `${host}, ${SECURE_BASELINE}`, unit: "MiB" },
+  { name: `${host}, checkout`, unit: "MiB" },
+  { name: `${host}, checkout / ${SECURE_BASELINE}`, unit: "", target: { atMost } },
+]);
+
 export const bench: Bench = {
-  about: `startup time and idle memory of the archive and the npm install, relative to ${BASELINE}`,
-  figures: Object.entries(QUANTITIES).flatMap(([quantity, spec]): FigureSpec[] => [
-    ...[BASELINE, "archive", "npm"].map((name) => ({
-      name: `${quantity}, ${name}`,
-      unit: spec.unit,
-    })),
-    {
-      name: `${quantity}, archive / ${BASELINE}`,
-      unit: "",
-      ...("atMost" in spec && { target: { atMost: spec.atMost } }),
-    },
-    { name: `${quantity}, npm / ${BASELINE}`, unit: "" },
-  ]),
+  about: `startup time and idle memory of the archive and the npm install, and of secure hosts`,
+  figures: [],
+  figuresFor: (flags) => [
+    ...(includes(flags, "installs") ? INSTALL_FIGURES : []),
+    ...(includes(flags, "secure") ? SECURE_FIGURES : []),
+  ],
   defaultRuns: 1,
   canRepeatRuns: true,
   run,
 };
 
 async function* run(context: BenchContext): AsyncIterable<Sample> {
+  const secure = includes(context.flags, "secure") ? await prepareSecureHosts(context) : null;
+  const installs = includes(context.flags, "installs") ? await prepareInstalls(context) : null;
+  if (secure === null && installs === null) throw new Error("--only must be secure or installs");
+  for (;;) yield { ...(await secure?.()), ...(await installs?.()) };
+}
+
+function includes(flags: BenchContext["flags"], part: "secure" | "installs"): boolean {
+  return (flags.get("only") ?? part) === part;
+}
+
+async function prepareSecureHosts({ flags, stack }: BenchContext): Promise<() => Promise<Sample>> {
+  const build = async (commit?: string): Promise<string> =>
+    (await buildBundle(stack, commit))["PATINA_TEST_BUNDLE"] ?? "";
+  const bundles = new Map([
+    [SECURE_BASELINE, await build(SECURE_BASELINE)],
+    ["checkout", await build()],
+  ]);
+  return () => measureSecureHosts(bundles, Number(flags.get("sites") ?? 0));
+}
+
+async function prepareInstalls(context: BenchContext): Promise<() => Promise<Sample>> {
   const { flags, stack } = context;
   const release = flags.get("release") ?? (await buildRelease());
   const archive = findFile(release, `*-linux-${ARCHITECTURE}.tar.gz`);
@@ -75,7 +118,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
       `${install.name}: ${Math.round(await proxy.firstResponseMs())} ms for the first start`,
     );
   }
-  for (;;) yield await measure(installs, start);
+  return () => measure(installs, start);
 }
 
 type Starter = (install: Install, threads: number) => Promise<QuickProxy>;

@@ -34,13 +34,10 @@ export async function findDifferences(
       const chunk = part.subarray(at, at + CHUNK_BYTES);
       const length = Math.max(0, Math.min(chunk.length, savedLength - at));
       const { bytesRead } = await saved.file.read(buffer, 0, length, start + at);
-      for (const [from, to] of differingRanges(buffer.subarray(0, bytesRead), chunk)) {
-        const head = Buffer.allocUnsafe(RECORD_HEAD_BYTES);
-        for (const [field, value] of [index, at + from, to - from].entries())
-          head.writeUInt32LE(value, field * 4);
-        records.push(head, chunk.subarray(from, to));
-        bytes += RECORD_HEAD_BYTES + to - from;
-      }
+      const bounds = differingRanges(buffer.subarray(0, bytesRead), chunk);
+      const encoded = encodeRanges(chunk, bounds, index, at);
+      records.push(encoded);
+      bytes += encoded.length;
       if (bytes > bytesMax) return null;
     }
     start += savedLength;
@@ -77,25 +74,63 @@ export function applyDifferences(records: Buffer, parts: readonly Uint8Array[]):
   }
 }
 
-/** Bisects the chunk, so that each equal stretch costs one comparison. `before` may be shorter. */
-function differingRanges(before: Buffer, after: Uint8Array): [from: number, to: number][] {
-  const ranges: [number, number][] = [];
-  const visit = (from: number, to: number): void => {
-    if (to <= before.length && before.compare(after, from, to, from, to) === 0) return;
-    const last = ranges.at(-1);
-    if (to - from > BLOCK_BYTES && from < before.length) {
-      visit(from, (from + to) >>> 1);
-      visit((from + to) >>> 1, to);
-    } else if (last?.[1] === from) last[1] = to;
-    else ranges.push([from, to]);
-  };
-  visit(0, after.length);
-  return ranges;
+/**
+ * Returns the ranges in which a chunk differs, as alternating starts and ends. `before` may be shorter.
+ * A native comparison only skips equal pages, because the call costs as much as comparing 100 words here.
+ */
+function differingRanges(before: Buffer, after: Uint8Array): number[] {
+  const bounds: number[] = [];
+  const [old, current] = [viewOf(before), viewOf(after)];
+  const wordsEnd = before.length - (before.length % WORD_BYTES);
+  for (let page = 0; page < wordsEnd; page += PAGE_BYTES) {
+    const end = Math.min(page + PAGE_BYTES, wordsEnd);
+    if (before.compare(after, page, end, page, end) === 0) continue;
+    for (let at = page; at < end; at += WORD_BYTES) {
+      if (old.getInt32(at, true) !== current.getInt32(at, true))
+        addRange(bounds, at, at + WORD_BYTES);
+    }
+  }
+  if (wordsEnd < after.length) addRange(bounds, wordsEnd, after.length);
+  return bounds;
+}
+
+/** Extends the last range if the gap is no larger than another record's head. */
+function addRange(bounds: number[], from: number, to: number): void {
+  const last = bounds.length - 1;
+  if (last > 0 && from - (bounds[last] as number) <= RECORD_HEAD_BYTES) bounds[last] = to;
+  else bounds.push(from, to);
+}
+
+/** Encodes the ranges of a chunk that begins at `offset` in the part `index`. */
+function encodeRanges(
+  chunk: Uint8Array,
+  bounds: readonly number[],
+  index: number,
+  offset: number,
+): Buffer {
+  let length = 0;
+  for (let at = 0; at < bounds.length; at += 2)
+    length += RECORD_HEAD_BYTES + (bounds[at + 1] as number) - (bounds[at] as number);
+  const records = Buffer.allocUnsafe(length);
+  for (let at = 0, written = 0; at < bounds.length; at += 2) {
+    const from = bounds[at] as number;
+    const to = bounds[at + 1] as number;
+    written = records.writeUInt32LE(index, written);
+    written = records.writeUInt32LE(offset + from, written);
+    written = records.writeUInt32LE(to - from, written);
+    // Most ranges have a few bytes, for which a loop is faster than creating a view.
+    for (let byte = from; byte < to; byte += 1) records[written++] = chunk[byte] as number;
+  }
+  return records;
+}
+
+function viewOf({ buffer, byteOffset, byteLength }: Uint8Array): DataView {
+  return new DataView(buffer, byteOffset, byteLength);
 }
 
 /** The thread yields after comparing this many bytes. */
 const CHUNK_BYTES = 2 ** 20;
-/** Most changes touch a few words, and each record adds 12 bytes. */
-const BLOCK_BYTES = 32;
+const PAGE_BYTES = 4_096;
+const WORD_BYTES = 4;
 const RECORD_HEAD_BYTES = 12;
 const SUM_BYTES = 4;

@@ -1,4 +1,5 @@
 /** Runs the HTTP/3 listener of one thread, and records whether responses may advertise it. */
+import { BROWSER_LAG_MS_MAX } from "../http2/core/goaway-schedule.ts";
 import type { Http3Listener, Http3ListenerOptions } from "../http3/http3-listener.ts";
 
 /** A thread's UDP socket, and the values that all threads share. */
@@ -57,4 +58,4 @@ export class Http3Service {
 }
 
 /** Longer than both phases of the previous process's `GoAwaySchedule`. */
-const TAKEOVER_MS = 3_000;
+const TAKEOVER_MS = BROWSER_LAG_MS_MAX + 3_000;

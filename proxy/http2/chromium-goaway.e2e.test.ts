@@ -1,5 +1,6 @@
 /** Tests the GOAWAY that an HTTP/2 client gets when an upgrade drains its connection. */
 import type { ServerResponse } from "node:http";
+import { setImmediate } from "node:timers/promises";
 import { afterEach, expect, test, vi } from "vitest";
 import { type Fields, headersFrames, rawClient, requestFields } from "../testing/raw-http2.ts";
 import { TestStack } from "../testing/test-stack.ts";
@@ -42,7 +43,7 @@ async function drainWithRequest(fields: Fields, { isUpgrade }: { readonly isUpgr
   const advance = (ms: number): void => {
     proxy.engine.tick((nowMs = Math.max(nowMs, performance.now()) + ms));
   };
-  return { client, responses, lastIds, advance };
+  return { proxy, client, responses, lastIds, advance };
 }
 
 test("Chromium gets one GOAWAY after its last response, which rejects the requests that were held", async () => {
@@ -64,6 +65,25 @@ test("a response that does not end delays Chromium's GOAWAY only until the conne
   advance(400);
   advance(400);
   expect(await lastIds()).toEqual([1]);
+});
+
+test("the connection of a Chromium that has yet to read its last response outlasts the usual linger time", async () => {
+  const { proxy, client, responses, advance } = await drainWithRequest(FROM_CHROMIUM, {
+    isUpgrade: true,
+  });
+  const wait = async (seconds: number): Promise<void> => {
+    for (let step = 0; step < seconds * 10; step += 1) {
+      advance(100);
+      await setImmediate();
+    }
+  };
+  responses[0]?.end();
+  await client.find(({ type }) => type === FRAME.headers);
+  client.socket.pause().allowHalfOpen = true;
+  await wait(6);
+  expect(proxy.engine.connectionCount).toBe(1);
+  await wait(6);
+  expect(proxy.engine.connectionCount).toBe(0);
 });
 
 test.each([

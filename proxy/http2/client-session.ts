@@ -14,7 +14,7 @@ import { ReadTarget } from "../sockets/read-buffers.ts";
 import { ClientStream, type StreamConnection } from "./client-stream.ts";
 import { isFromChromium } from "./core/chromium-request.ts";
 import { HTTP2_ERROR } from "./core/frames.ts";
-import { GoAwaySchedule } from "./core/goaway-schedule.ts";
+import { BROWSER_LAG_MS_MAX, GoAwaySchedule } from "./core/goaway-schedule.ts";
 import type { FieldBlock } from "./core/hpack/field-block.ts";
 import type { SessionLimits, SessionOwner } from "./core/session-types.ts";
 import { Session } from "./core/session.ts";
@@ -327,7 +327,9 @@ export class ClientSession
     else this.#sendGoAway();
     this.session.close(HTTP2_ERROR.cancel);
     this.#output.writeLast();
-    this.#setIdle(times.lingerMs);
+    // A write to a destroyed socket makes Chromium repeat the requests whose responses it has yet to read.
+    const mayLag = this.#isChromium && this.share.parts.keepsIdle;
+    this.#setIdle(times.lingerMs + (mayLag ? BROWSER_LAG_MS_MAX : 0));
     this.#socket.end();
   }
 }

@@ -81,6 +81,8 @@ export interface EndpointCalls {
   retainedBytes(id: number, stream: number): number;
   /** Returns the shortest measured round-trip time, or 0 if there is none. */
   roundTripMicros(id: number): number;
+  /** Makes the client acknowledge a new packet. A `pingAcknowledged` event follows when it has. */
+  ping(id: number): void;
   /** Ignores the streams that the client opens from now on. The final GOAWAY rejects them. */
   holdRequests(id: number): void;
   /**
@@ -134,6 +136,8 @@ export const EVENT = {
   malformed: 11,
   /** The addon has dropped part of a request. The value is its size in bytes, or 0 at the request's end. */
   discarded: 12,
+  /** The client has acknowledged a packet that was sent after the latest call of `ping`. */
+  pingAcknowledged: 13,
 } as const;
 
 export const CLOSE_CAUSE = [null, "HTTP3_SYNTAX", "HTTP3_LOAD"] as const;

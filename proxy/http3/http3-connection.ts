@@ -95,6 +95,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     if (event.kind === EVENT.hello) this.#selectCertificate(event.readServerName());
     else if (event.kind === EVENT.established) this.#establish(event);
     else if (event.kind === EVENT.moved) this.#move(event.readAddresses().remote);
+    else if (event.kind === EVENT.pingAcknowledged) this.#pingAcknowledged();
     else this.session.handle(event);
   }
 
@@ -220,7 +221,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     const { deadlines, isDraining, keepsIdle } = this.share.parts;
     const { isChromium, requestCount } = this.session;
     if ((isDraining && !keepsIdle) || (requestCount > 0 && !isChromium)) return this.leave();
-    const schedule = (this.#schedule ??= new GoAwaySchedule(deadlines.nowMs));
+    const schedule = (this.#schedule ??= new GoAwaySchedule(deadlines.nowMs, { canPing: true }));
     schedule.recordActivity(deadlines.nowMs);
     // Holding does not silence a page that starts its requests from a timer, but `Alt-Svc: clear` does.
     this.peer.shouldLeaveHttp3 = keepsIdle && schedule.isBusy(deadlines.nowMs);
@@ -232,10 +233,18 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     const { nowMs } = this.share.parts.deadlines;
     const action = schedule.step(nowMs);
     if (action === "goAway") return true;
+    if (action === "ping") this.#endpoint.calls.ping(this.id);
     if (action === "hold") this.#endpoint.calls.holdRequests(this.id);
     this.#endpoint.flushSoon();
     this.#stepAfter(schedule.deadlineMs - nowMs);
     return false;
+  }
+
+  /** Takes the next step immediately, while the client is known to keep up. */
+  #pingAcknowledged(): void {
+    if (this.#state !== "open") return;
+    this.#schedule?.recordPingAck(this.share.parts.deadlines.nowMs);
+    this.#step();
   }
 
   #stepAfter(ms: number): void {

@@ -182,6 +182,12 @@ async def has_ticket(command):
     return command["connection"] in tickets
 
 
+async def ping(command):
+    # aioquic delays its acknowledgements by a millisecond.
+    await asyncio.sleep(0.002)
+    await objects[command["connection"]].ping()
+
+
 async def update_keys(command):
     connection = objects[command["connection"]]
     # RFC 9001, section 6.1: a key update needs a confirmed handshake.
@@ -282,6 +288,7 @@ OPERATIONS = {
     "ignorePathChallenges": ignore_path_challenges,
     "retireConnectionIds": retire_connection_ids,
     "hasTicket": has_ticket,
+    "ping": ping,
     "updateKeys": update_keys,
     "resetStreams": reset_streams,
     "sendRaw": send_raw,

@@ -109,11 +109,7 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
         hostnames: hostnamesOf(version),
       });
       await browser.open(`https://${hostnameOf("site", version)}:${edge.port}/open/page`);
-      for (const app of APPS) {
-        const isSwitched = async () =>
-          (await browser.evaluate(`versionOf("${app}")`)) === `${version}.0`;
-        await until(`${app} is reached over HTTP/${version}`, isSwitched);
-      }
+      for (const app of APPS) await untilVersion(browser, app, version);
       // The browser now remembers the advertisements of these two apps.
       const ca = certificates.authority;
       await publish("required", { client_certificates: ca });
@@ -132,8 +128,10 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
       expect([...machine.earlyVersions]).toEqual([name === "chromium" ? "2.0" : `${version}.0`]);
       // The remaining scenarios replace the page's connections, so they cannot run with the others.
       if (isUpgraded) {
-        machine.versions.clear();
         const isLimited = name === "firefox" && version === 3;
+        // The old process diverts a browser that has fallen behind to TCP.
+        if (!isLimited) await untilVersion(browser, "site", version);
+        machine.versions.clear();
         const count = isLimited ? FIREFOX_STREAMS : 280;
         expect(await browser.evaluate(`openStreams(${count})`)).toBe(count);
         expect(machine.counts.get("/endless")).toBe(count);
@@ -164,8 +162,7 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
       await startBrowser(name, { ...files, hostnames: hostnamesOf(version), ...options }),
     );
     await browser.open(`https://${hostnameOf("site", version)}:${edge.port}/open/page`);
-    const isSwitched = async () => (await browser.evaluate(`versionOf("site")`)) === `${version}.0`;
-    await until(`the site is reached over HTTP/${version}`, isSwitched);
+    await untilVersion(browser, "site", version);
     stack.move();
     return browser;
   }
@@ -179,14 +176,13 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
       const from = edge.host.log.length;
       await edge.upgrade();
       await edge.host.logged("upgrade-done", { from });
-      // Both phases of the old process's GOAWAY schedule take at most two seconds.
-      await sleep(2_500);
+      // Both phases of the old process's GOAWAY schedule take about three seconds.
+      await sleep(3_500);
       expect(await browser.evaluate("stopRequests()")).toEqual([]);
       expect([...machine.counts].filter(([path, n]) => path.startsWith("/busy") && n > 1)).toEqual(
         [],
       );
-      const isBack = async () => (await browser.evaluate(`versionOf("site")`)) === `${version}.0`;
-      await until(`the site is reached over HTTP/${version} again`, isBack);
+      await untilVersion(browser, "site", version);
     },
   );
 
@@ -221,6 +217,11 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
     }
   });
 });
+
+async function untilVersion(browser: Browser, app: string, version: number): Promise<void> {
+  const isSwitched = async () => (await browser.evaluate(`versionOf("${app}")`)) === `${version}.0`;
+  await until(`${app} is reached over HTTP/${version}`, isSwitched);
+}
 
 /** Starts GETs and POSTs, both in reaction to responses and from a timer. */
 const START_REQUESTS = `(() => {

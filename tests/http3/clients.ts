@@ -123,6 +123,8 @@ export interface Http3Connection {
   retireConnectionIds(): Promise<void>;
   /** Only aioquic. Returns whether the server has sent a session ticket. */
   hasTicket(): Promise<boolean>;
+  /** Only aioquic. Acknowledges the received packets, and waits for one round trip. */
+  ping(): Promise<void>;
   /** Only aioquic. quic-go updates its keys by itself after the first 100 packets. */
   updateKeys(): Promise<void>;
   /** Only aioquic. Opens and resets streams until `count` is reached or the connection is closed. */
@@ -185,6 +187,7 @@ export class Http3Client implements Disposable {
       ignorePathChallenges: () => this.#call("ignorePathChallenges", { connection }),
       retireConnectionIds: () => this.#call("retireConnectionIds", { connection }),
       hasTicket: () => this.#call("hasTicket", { connection }),
+      ping: () => this.#call("ping", { connection }),
       updateKeys: () => this.#call("updateKeys", { connection }),
       resetStreams: (count) => this.#call("resetStreams", { connection, count }),
       sendRaw: (count, data) =>

@@ -41,7 +41,7 @@ export const altSvc = defineFilter({
 
 function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config>): Filter {
   let port = tls.public_port;
-  let edit = editFor(port);
+  let edit = editFor(port, http3Service);
   return {
     onRequest(request) {
       if (!claimDecision(request)) return CONTINUE;
@@ -55,7 +55,7 @@ function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config
       // The header would send the browser back to its connection to the old process.
       if (http3Service.isTakingOver && isFromBrowser(request)) return CONTINUE;
       const requested = portOf(request) ?? tls.public_port;
-      if (requested !== port) edit = editFor((port = requested));
+      if (requested !== port) edit = editFor((port = requested), http3Service);
       request.pinResponseEdit(edit);
       return CONTINUE;
     },
@@ -111,9 +111,11 @@ function portOf(request: RequestView): number | null {
   return port >= 1 && port <= 65_535 ? port : null;
 }
 
-function editFor(port: number): (response: OutgoingHead) => void {
+function editFor(port: number, service: Config["http3Service"]): (response: OutgoingHead) => void {
   const own = `h3=":${port}"; ma=${MAX_AGE_SECONDS}`;
   return (response) => {
+    // A slow response would undo the withdrawal that later requests have received during a drain.
+    if (service?.isListening !== true) return response.removeHeader("alt-svc");
     const values = response.editedValues("alt-svc");
     if (values.length > 0) response.removeHeader("alt-svc");
     response.addHeader("alt-svc", values.length === 0 ? own : merge(values, own));

@@ -210,6 +210,13 @@ static napi_value round_trip_micros(napi_env env, napi_callback_info info) {
   return int_result(&call, facts.min_rtt > 60 * NGTCP2_SECONDS ? 0 : (int64_t)(facts.min_rtt / NGTCP2_MICROSECONDS));
 }
 
+static napi_value ping(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  Connection *c = connection_of(&call);
+  if (c != NULL && c->http != NULL) ping_begin(c);
+  return NULL;
+}
+
 static napi_value hold_requests(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   Connection *c = connection_of(&call);
@@ -308,7 +315,7 @@ static napi_value open_endpoint(napi_env env, napi_callback_info info) {
       {"goAway", go_away},               {"roundTripMicros", round_trip_micros},
       {"closeConnection", close_connection}, {"release", release},
       {"close", close_endpoint},         {"stopAccepting", stop_accepting},
-      {"holdRequests", hold_requests},
+      {"holdRequests", hold_requests},   {"ping", ping},
       {0},
   };
   Call call = call_of(env, info, 4);

@@ -200,6 +200,7 @@ void connection_write(Connection *c) {
   if (error == 0) error = path_mtu_check(c, now);
   if (error != 0) return connection_fail(c, error);
   if (c->start_due <= now) http_start_overdue(c, now);
+  ping_check(c);
   for (int sends = 0; sends < SENDS_PER_FLUSH; sends++, now = uv_hrtime()) {
     ngtcp2_path_storage path;
     size_t segment_bytes;

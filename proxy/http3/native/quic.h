@@ -15,7 +15,7 @@
 /* See `EVENT` and `CLOSE_CAUSE` in `../binding.ts`. */
 enum {
   OPENED, HELLO, ESTABLISHED, MOVED, CLOSED,
-  REQUEST, DATA, TRAILERS, WRITABLE, CANCELLED, FINISHED, MALFORMED, DISCARDED,
+  REQUEST, DATA, TRAILERS, WRITABLE, CANCELLED, FINISHED, MALFORMED, DISCARDED, PING_ACKNOWLEDGED,
 };
 enum { CLOSED_NORMALLY, CLOSED_FOR_SYNTAX, CLOSED_FOR_LOAD };
 enum { IS_LAST = 1, IS_TOO_LARGE = 2, IS_MALFORMED = 4, IS_FROM_CHROMIUM = 8, CAN_RETRY_OVER_TCP = 16 };
@@ -75,6 +75,9 @@ typedef struct {
   /* See `path_mtu_check`. */
   uint64_t explained_losses;
   ngtcp2_tstamp mtu_kept_until;
+  /* See `ping_begin`. */
+  int64_t ping_after;
+  bool is_pinging;
   ngtcp2_sockaddr_union reported; /* The client address that JavaScript knows. */
   /* The addresses and ports that the client has proved to own, oldest first. */
   ngtcp2_sockaddr_union validated[VALIDATED_PATHS_MAX];
@@ -139,6 +142,10 @@ Bytes host_of(const ngtcp2_sockaddr *address);
 
 /* path-mtu.c */
 int path_mtu_check(Connection *c, ngtcp2_tstamp now);
+
+/* ping.c */
+void ping_begin(Connection *c);
+void ping_check(Connection *c);
 
 /* qpack.c */
 nghttp3_ssize qpack_read_stream(Connection *c, int64_t id, const uint8_t *bytes, size_t length, bool is_last);

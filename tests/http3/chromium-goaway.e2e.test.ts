@@ -53,7 +53,7 @@ describe("during an upgrade", needs("aioquic"), () => {
   test("an idle Chromium that keeps up gets its GOAWAY without waiting for the time limit", async () => {
     const { connection } = await drainWithRequest();
     await advance(5_000, () => connection.ping());
-    await expect(connection.fetch({ headers })).rejects.toThrow("reset with 0x10b");
+    await expect(connection.fetch({ headers })).rejects.toThrow("after receiving GOAWAY");
   });
 
   test("the response to an earlier request does not advertise HTTP/3", async () => {

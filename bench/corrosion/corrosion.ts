@@ -1,6 +1,6 @@
 /**
  * Compares Patina's replica with Corrosion: the time from a write to a subscriber on another host, the
- * write rate, and the time that a new host needs to catch up. The method is in docs/internals/benchmarks.md.
+ * write rate, and the time that a new host needs to catch up. The method is in bench/README.md.
  *
  * Flags: `--corrosion BINARY` (or `PATINA_CORROSION_BIN`), `--seconds N` of single writes per turn,
  * `--transactions N` per turn of the write rate, `--rows N` to catch up on, and `--warm-up SECONDS`.

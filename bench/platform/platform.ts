@@ -1,7 +1,7 @@
 /**
  * Compares Patina with nginx, HAProxy and Caddy on a hosting platform's workload: many apps, each with its
  * own hostname and certificate, whose machines change all the time. The method is in
- * docs/internals/benchmarks.md.
+ * bench/README.md.
  *
  * Flags: `--apps N`, `--seconds N` per turn, `--warm-up SECONDS`, `--reload-ms N` between the reloads of
  * nginx and Caddy, `--rival NAMES` and `--load NAMES` (both comma-separated), `--requests N` per second for

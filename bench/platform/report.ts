@@ -53,7 +53,7 @@ export function describeResults(report: BenchReport, isWanted: RowFilter): strin
 }
 
 /** Returns a table of Patina's targets, or an empty string if none was measured. */
-export function describeTargets(report: BenchReport): string {
+function describeTargets(report: BenchReport): string {
   const targets = Object.values(TARGETS).flatMap(({ name }) => findFigure(report, name) ?? []);
   const heading = "Patina under the heavy load, with changes by gossip";
   return targets.length === 0 ? "" : figureTable(targets, heading);

@@ -24,7 +24,7 @@ test("each job has one block with its details, and one for operators if it has a
   expect(namesIn(DOCUMENTS.overview)).toEqual(["capacity", ...withOverview].toSorted());
 });
 
-test("platform results show a failure in a single run, a missed target and a rival that fell behind", () => {
+test("platform results show a failure in a single run and a rival that fell behind, but no targets", () => {
   const samples = [0, 0, 7].map((failed) => {
     const sample = {
       "patina heavy CPU": 300,
@@ -44,8 +44,7 @@ test("platform results show a failure in a single run, a missed target and a riv
   const { overview, details, chart } = render({ platform: resultOf(FIGURES, samples) });
   expect(overview).toContain("| Heavy | Patina | 7 | 0 | 0 |");
   expect(overview).toContain("| 250 (3 not applied in time) |");
-  expect(details).toContain("best rival | 1.500 | at most 1.1: **missed** |");
-  expect(overview).not.toContain("**missed**");
+  expect(overview + details).not.toContain("**missed**");
   expect(chart).toContain("Patina 7, nginx 0");
 });
 
@@ -62,7 +61,7 @@ test("notes about disturbed platform runs are merged into one line per proxy", (
   expect(overview + details).not.toContain("In run");
 });
 
-test("a figure on the operator's page has only its verdict on the page with the details", () => {
+test("a figure on the operator's page is not repeated on the page with the details", () => {
   const figures = [
     { name: "memory per idle connection, Patina", unit: "KiB", target: { atMost: 64 } },
   ];
@@ -70,17 +69,16 @@ test("a figure on the operator's page has only its verdict on the page with the 
     http3: resultOf(figures, [{ "memory per idle connection, Patina": 4321 }]),
   });
   expect(overview).toContain("| Memory per idle connection | 4321 KiB | - |");
-  expect(details).toContain("(../benchmarks.md) | at most 64 KiB: **missed** |");
   expect(details).not.toContain("4321");
 });
 
-test("a job's table omits the figures that were not measured", () => {
+test("a job's table omits targets, and figures that were not measured", () => {
   const figures = [
     { name: "answers", unit: "/s", target: { atLeast: 5 } },
     { name: "unmeasured", unit: "ms" },
   ];
   const { details, failures } = render({ purge: resultOf(figures, [{ answers: 100 }]) });
-  expect(details).toContain("| Answers | 100 /s | at least 5 /s: met |\n\nMeasured on");
+  expect(details).toContain("| Answers | 100 /s |\n\nMeasured on");
   expect(failures).toEqual([]);
 });
 
@@ -122,7 +120,7 @@ test("publishing the cache job changes only its blocks, which name its hardware 
   expect(after.overview).toContain(
     "| 30.0 | 20.0 |\n\nMeasured on 2 cores (a) with `npm run bench -- a`. Rivals: nginx 9.9.",
   );
-  expect(after.details).toContain("TLS 1.3 | 1.500 |");
+  expect(after.details).toContain("Rivals: nginx 9.9. Commit");
   for (const name of ["overview", "details", "readme"] as const)
     expect(withoutCache(after[name])).toBe(withoutCache(before[name]));
 });
@@ -172,7 +170,7 @@ function resultOf(
 /** Renders results into a copy of the documents. */
 function render(results: Record<string, JobResult>) {
   using root = mkdtempDisposableSync(join(tmpdir(), "patina-documents-"));
-  mkdirSync(join(root.path, "docs", "internals"), { recursive: true });
+  for (const directory of ["docs", "bench"]) mkdirSync(join(root.path, directory));
   for (const path of Object.values(DOCUMENTS))
     cpSync(join(rootFolder, path), join(root.path, path));
   const failures = writeDocuments(root.path, new Map(Object.entries(results)));

@@ -20,7 +20,7 @@ export type Results = ReadonlyMap<string, JobResult>;
 /** The documents that have generated blocks. */
 export const DOCUMENTS = {
   overview: "docs/benchmarks.md",
-  details: "docs/internals/benchmarks.md",
+  details: "bench/README.md",
   readme: "README.md",
 } as const;
 
@@ -84,9 +84,12 @@ function describeJob(job: Job, { report, failure }: JobResult): Parts {
   const wanted = job.notes === undefined ? WARNING_NOTES : job.notes;
   const notes = report.notes.filter((note) => wanted?.test(note));
   const list = [...new Set(notes)].map((note) => `- ${note.replaceAll(/\s+/g, " ")}`).join("\n");
+  // The documents show results. Only a benchmark's own output has its targets.
+  const figures = report.figures.map(({ target: _, ...figure }) => figure);
+  const published = { ...report, figures };
   return {
-    overview: job.overview?.(report) ?? "",
-    details: paragraphs(job.details?.(report) ?? "", list),
+    overview: job.overview?.(published) ?? "",
+    details: paragraphs(job.details?.(published) ?? "", list),
   };
 }
 

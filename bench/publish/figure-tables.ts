@@ -2,7 +2,6 @@
 import { describeSpread, type BenchReport, type FigureResult } from "../support/measure.ts";
 import {
   capitalize,
-  describeGoal,
   figureTable,
   findFigure,
   requireFigure,
@@ -12,16 +11,16 @@ import {
 
 /** Renders a report as Markdown. A figure appears in only one of the two parts. */
 export interface Tables {
-  /** Returns the results for docs/benchmarks.md, without targets. */
+  /** Returns the results for docs/benchmarks.md. */
   readonly overview?: (report: BenchReport) => string;
-  /** Returns the targets and the remaining results, for the page with the details. */
+  /** Returns the remaining results, for bench/README.md. */
   readonly details?: (report: BenchReport) => string;
 }
 
 /** Labels that need no context, by figure name. */
 type Labels = Readonly<Record<string, string>>;
 
-/** Returns a table of all measured figures, with their targets. */
+/** Returns a table of all measured figures. */
 export function describeAllFigures({ figures }: BenchReport): string {
   return figureTable(figures.filter(({ median }) => Number.isFinite(median)));
 }
@@ -39,13 +38,14 @@ export function selectFigures(shown: Labels, others: Labels = {}): Tables {
         ["Measurement", "Result"],
         select(report, shown).map((figure) => [figure.name, describeValue(figure)]),
       ),
-    details: (report) => describeRest(select(report, shown), select(report, others)),
+    details: (report) => describeRest(select(report, others)),
   };
 }
 
 /**
  * Publishes a table with a column per proxy on the operator's page, and all other figures with the details.
  * Figures are named "QUANTITY, PROXY". `proxies` maps the names of the proxies to column headings.
+ * Ratios, which are named "QUANTITY, PROXY / PROXY", only repeat that table and are omitted.
  */
 export function compareProxies(quantities: readonly string[], proxies: Labels): Tables {
   const figuresOf = (report: BenchReport, quantity: string) =>
@@ -63,30 +63,14 @@ export function compareProxies(quantities: readonly string[], proxies: Labels): 
       const shown = quantities.flatMap((one) => figuresOf(report, one)).filter((one) => !!one);
       const measured = report.figures.filter(({ median }) => Number.isFinite(median));
       return describeRest(
-        shown,
-        measured.filter((figure) => !shown.includes(figure)),
+        measured.filter((one) => !shown.includes(one) && !one.name.includes(" / ")),
       );
     },
   };
 }
 
-/** Returns the results of `others`, and the verdicts of the figures that the operator's page shows. */
-function describeRest(shown: readonly FigureResult[], others: readonly FigureResult[]): string {
-  const rows = [
-    ...shown
-      .filter(({ target }) => target !== undefined)
-      .map((figure) => [
-        capitalize(figure.name),
-        "See [Benchmarks](../benchmarks.md)",
-        describeGoal(figure),
-      ]),
-    ...others.map((figure) => [
-      capitalize(figure.name),
-      describeValue(figure),
-      describeGoal(figure),
-    ]),
-  ];
-  return rows.length === 0 ? "" : markdownTable(["Measurement", "Result", "Target"], rows);
+function describeRest(figures: readonly FigureResult[]): string {
+  return figures.length === 0 ? "" : figureTable(figures);
 }
 
 function describeValue(figure: FigureResult): string {

@@ -1,13 +1,13 @@
 /** Lists the benchmarks whose results are published, and the tables that show them. */
-import { describeBalance, describeBalanceTargets } from "../balance/report.ts";
+import { describeBalance } from "../balance/report.ts";
 import { describeWarmUp } from "../capacity/warm-up-figures.ts";
 import { QUANTITIES as REPLICATION_QUANTITIES } from "../corrosion/corrosion.ts";
-import { describeResults, describeTargets } from "../fleet/report.ts";
+import { describeResults } from "../fleet/report.ts";
 import { describeFootprint } from "../footprint/footprint-table.ts";
 import { describeScale } from "../scale/report.ts";
 import { compareProxies, describeAllFigures, selectFigures, type Tables } from "./figure-tables.ts";
 import { describePutLatency, PLATFORM_TABLES } from "./platform-tables.ts";
-import { describeOtherProxies, NGINX_COMPARISON } from "./proxy-tables.ts";
+import { compareWithNginx, describeOtherProxies } from "./proxy-tables.ts";
 
 export interface Job extends Tables {
   /** Name for `--only`, for the file with the saved result, and for the markers in the documents. */
@@ -34,7 +34,6 @@ export const JOBS: readonly Job[] = [
     limitMinutes: 25,
     rivals: ["consul", "traefik", "haproxy"],
     overview: describeResults,
-    details: describeTargets,
   },
   {
     id: "balance",
@@ -42,7 +41,6 @@ export const JOBS: readonly Job[] = [
     limitMinutes: 25,
     rivals: ["haproxy", "envoy"],
     overview: describeBalance,
-    details: describeBalanceTargets,
   },
   {
     id: "platform",
@@ -133,14 +131,14 @@ export const JOBS: readonly Job[] = [
       " --seconds 1 --runs 3 --latency no",
     limitMinutes: 9,
     rivals: ["nginx"],
-    ...NGINX_COMPARISON,
+    overview: compareWithNginx,
   },
   {
     id: "cache",
     args: "proxy --case cache-1k,cache-100k,cache-100k-tls --rival patina,nginx --seconds 1 --runs 3 --latency no",
     limitMinutes: 5,
     rivals: ["nginx"],
-    ...NGINX_COMPARISON,
+    overview: compareWithNginx,
   },
   {
     id: "memory",

@@ -1,11 +1,6 @@
 /** Renders the published tables and notes of the `platform` benchmark. */
 import type { BenchReport } from "../support/measure.ts";
-import {
-  describePutTarget,
-  describeResults,
-  describeTargets,
-  type RowFilter,
-} from "../platform/report.ts";
+import { describePutTarget, describeResults, type RowFilter } from "../platform/report.ts";
 import type { Tables } from "./figure-tables.ts";
 
 export const PLATFORM_TABLES: Tables = {
@@ -16,7 +11,6 @@ export const PLATFORM_TABLES: Tables = {
     ].join("\n\n"),
   details: (report) =>
     [
-      describeTargets(report),
       describeResults(report, (proxy, load) => !isForOperators(proxy, load)),
       describeDisturbances(report),
     ]
@@ -24,7 +18,7 @@ export const PLATFORM_TABLES: Tables = {
       .join("\n\n"),
 };
 
-/** Returns the results of a run with only HAProxy and Patina's `PUT` mode, and their target. */
+/** Returns the results of a run with only HAProxy and Patina's `PUT` mode, and their pauses. */
 export function describePutLatency(report: BenchReport): string {
   const target = describePutTarget(report);
   if (target === "") throw new Error("it did not measure both Patina and HAProxy");

@@ -2,32 +2,18 @@
 import { describeSpread, rounded, type BenchReport } from "../support/measure.ts";
 import { CASES } from "../proxy/cases.ts";
 import { COMPARISON, figureName } from "../proxy/figures.ts";
-import { figureTable, findFigure, markdownTable } from "../support/result-tables.ts";
-import type { Tables } from "./figure-tables.ts";
+import { findFigure, markdownTable } from "../support/result-tables.ts";
 
-/** Publishes the CPU times of both proxies on the operator's page, and their ratios with the details. */
-export const NGINX_COMPARISON: Tables = {
-  overview: (report) =>
-    markdownTable(
-      ["CPU per request", "Patina (µs)", "nginx (µs)"],
-      comparedCases(report).map(({ about, times }) => [about, ...times]),
-    ),
-  details: (report) =>
-    figureTable(
-      comparedCases(report).map(({ about, ratio }) => ({ ...ratio, name: about })),
-      "CPU per request, relative to nginx",
-    ),
-};
-
-function comparedCases(report: BenchReport) {
+/** Returns a table of the CPU times of Patina and nginx. */
+export function compareWithNginx(report: BenchReport): string {
   const cases = CASES.flatMap(({ name, about }) => {
     const cpuOf = (rival: string) => findFigure(report, figureName(name, rival, "CPU"));
     const ratio = cpuOf(COMPARISON.ratio);
     const times = ["patina", "nginx"].map((rival) => rounded(cpuOf(rival)?.median ?? Number.NaN));
-    return ratio === undefined ? [] : [{ about, times, ratio }];
+    return ratio === undefined ? [] : [[about, ...times]];
   });
   if (cases.length === 0) throw new Error("it did not measure both Patina and nginx");
-  return cases;
+  return markdownTable(["CPU per request", "Patina (µs)", "nginx (µs)"], cases);
 }
 
 export function describeOtherProxies(report: BenchReport): string {

@@ -2,7 +2,7 @@
  * Runs the published benchmarks, and regenerates the benchmark pages, the chart and the README's figures.
  *
  * Each result is saved in bench/results/ and written to the documents as soon as its benchmark ends. The
- * exit code is 1 if a benchmark has no result. A missed target is published, and is not a failure.
+ * exit code is 1 if a benchmark has no result. A missed target is printed, and is not a failure.
  * With `--only`, the tables of all other benchmarks stay as they are, even if they have saved results.
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";

@@ -118,7 +118,7 @@ const CPU_TIMES: Readonly<Record<string, Source>> = {
   "Requests with a full TLS handshake each": staticCase(
     "GET, 1 KiB, a full TLS 1.3 handshake per request",
   ),
-  "Handshakes that each load a [stored certificate](internals/benchmarks.md#stored-certificates)": {
+  "Handshakes that each load a [stored certificate](../bench/README.md#stored-certificates)": {
     id: "certificates",
     row: ["CPU per handshake, many certificates"],
     column: "Result",
@@ -126,7 +126,7 @@ const CPU_TIMES: Readonly<Record<string, Source>> = {
   "Responses of 20 KiB, compressed with gzip": staticCase(
     "GET, 20 KiB of HTML, compressed with gzip at level 4",
   ),
-  "[Machine changes](internals/benchmarks.md#cost-of-a-change) received by gossip": {
+  "[Machine changes](../bench/README.md#cost-of-a-change) received by gossip": {
     id: "gossip-cost",
     row: ["CPU per change by gossip"],
     column: "Result",

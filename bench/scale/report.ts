@@ -2,7 +2,6 @@
 import { type BenchReport, describeSpread, type FigureSpec } from "../support/measure.ts";
 import {
   capitalize,
-  describeGoal,
   figureTable,
   markdownTable,
   requireFigure,
@@ -19,7 +18,6 @@ const OVERALL: readonly FigureSpec[] = [
   { name: "outdated responses", unit: "responses", target: { atMost: 0 } },
   { name: "deploy after a takeover, relative to the usual", unit: "times", target: { atMost: 5 } },
   { name: "disk writes at one deploy per second", unit: "kB/s" },
-  { name: "disk writes, relative to 0.4", unit: "times", target: { atMost: 0.1 } },
   { name: "usage counters with many threads", unit: "MiB" },
   { name: "usage counters, relative to 2 threads", unit: "times", target: { atMost: 4 } },
   { name: "apps with wrong usage totals", unit: "apps", target: { atMost: 0 } },
@@ -27,6 +25,7 @@ const OVERALL: readonly FigureSpec[] = [
 
 export const FIGURES: readonly FigureSpec[] = [
   ...OVERALL,
+  { name: "disk writes, relative to 0.4", unit: "times", target: { atMost: 0.1 } },
   ...COSTS.flatMap((name) => [
     ...atBothSizes(name, "ms"),
     { name, unit: "times", target: { atMost: 2 } },
@@ -34,17 +33,14 @@ export const FIGURES: readonly FigureSpec[] = [
   ...Object.entries({ apps: "apps", ...TIMES }).flatMap(([name, unit]) => atBothSizes(name, unit)),
 ];
 
+/** Returns the tables for bench/README.md. */
 export function describeScale(report: BenchReport): string {
   const valueOf = ({ name, unit }: FigureSpec) =>
     withUnit(describeSpread(requireFigure(report, name)), unit);
   const sizes = atBothSizes("apps", "apps").map(valueOf);
   const costs = COSTS.map((name) => {
     const ratio = requireFigure(report, name);
-    return [
-      capitalize(name),
-      ...[...atBothSizes(name, "ms"), ratio].map(valueOf),
-      describeGoal(ratio),
-    ];
+    return [capitalize(name), ...[...atBothSizes(name, "ms"), ratio].map(valueOf)];
   });
   const times = Object.entries(TIMES).map(([name, unit]) => [
     capitalize(name),
@@ -52,7 +48,7 @@ export function describeScale(report: BenchReport): string {
   ]);
   return [
     figureTable(OVERALL.map(({ name }) => requireFigure(report, name))),
-    markdownTable(["CPU time of four edges", ...sizes, "Ratio", "Target"], costs),
+    markdownTable(["CPU time of four edges", ...sizes, "Ratio"], costs),
     markdownTable(["Elapsed time", ...sizes], times),
   ].join("\n\n");
 }

@@ -2,7 +2,7 @@
 import { availableParallelism, loadavg } from "node:os";
 import { LocalCluster, startMachine } from "../support/local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
-import { COSTS, describeScale, FIGURES } from "./report.ts";
+import { COSTS, FIGURES } from "./report.ts";
 import { counterMemory, countWithThreads, measureWrites } from "./single-edge.ts";
 import { Testbed } from "./testbed.ts";
 import { measureRegions } from "./three-regions.ts";
@@ -15,7 +15,6 @@ export const bench: Bench = {
   about: "deploys, commands and edge failures in three regions with 10,000 and 100,000 apps each",
   defaultRuns: 1,
   figures: FIGURES,
-  format: describeScale,
   async *run(context) {
     for (;;) yield await measure(context);
   },

@@ -19,7 +19,7 @@ export default {
   head: [["link", { rel: "icon", href: "data:," }]],
   srcDir: "..",
   srcExclude: globSync("*/", { cwd: root })
-    .filter((name) => name !== "docs" && !name.endsWith(".md"))
+    .filter((name) => !["docs", "bench"].includes(name) && !name.endsWith(".md"))
     .map((name) => `${name}/**`),
   cacheDir: "node_modules/.cache",
   rewrites: toSitePath,
@@ -65,7 +65,7 @@ export default {
             fuzzy: (term) => (/\d/.test(term) || term.length < 5 ? false : 0.2),
             // Most readers are operators, so their pages come first.
             boostDocument: (id) => {
-              if (/\/internals\/|CHANGELOG|upgrading-from/.test(id)) return 0.3;
+              if (/\/(?:internals|bench)\/|CHANGELOG|upgrading-from/.test(id)) return 0.3;
               return id.includes("troubleshooting") ? 1.6 : 1;
             },
             // The filler words of a question would match almost every page.

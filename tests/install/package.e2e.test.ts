@@ -127,7 +127,8 @@ test("the package has the generated files and the addons, has no tests, and is w
   expect(files).toContain("deploy/grafana/fleet.json");
   expect(files).toContain("deploy/Dockerfile");
   expect(files).toContain(`dist/carried/${process.platform}-${process.arch}/http3-addon`);
-  expect(files.filter((path) => NOT_SHIPPED.test(path))).toEqual([]);
+  // The manual links to the benchmark methods.
+  expect(files.filter((path) => NOT_SHIPPED.test(path))).toEqual(["bench/README.md"]);
 });
 
 test("packing omits the prepare script, about which npm would warn, and restores package.json", () => {

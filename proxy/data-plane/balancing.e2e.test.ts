@@ -35,3 +35,14 @@ test.each([
     expect(answererOf(await edge.ask())).toBe("near");
   },
 );
+
+test("a failing session behind a trusted proxy leaves its machine without moving another client", async () => {
+  const edge = await TestEdge.start(stack, { trusted_proxies: ["127.0.0.1/32"] });
+  await edge.machine("near", (_, response) => void response.writeHead(500).end());
+  await edge.machine("far", (_, response) => void response.end(), { region: "syd" });
+  edge.apply([settingsRow({ sticky_cookie: "s" })]);
+  const [cookie = ""] = String((await edge.ask()).headers.get("set-cookie")).split(";");
+  const from = (address: string) => ({ headers: { cookie, "x-forwarded-for": address } });
+  expect((await edge.answerers(6, from("192.0.2.1"))).indexOf("far")).toBe(5);
+  expect(await edge.answerers(2, from("192.0.2.2"))).toEqual(["near", "far"]);
+});

@@ -46,7 +46,7 @@ export interface RequestSummary {
   readonly isTcp: boolean;
   /** The IP address of the direct peer, which may be a trusted proxy or an edge of another region. */
   readonly clientAddress: string;
-  /** The client's address if the peer is trusted, `logsClients` is on and the address is known. */
+  /** The client's address if the peer is trusted, and `logsClients` is on or the request is pinned. */
   readonly proxiedClient?: string;
   readonly requestId: string;
   /**

@@ -4,9 +4,12 @@
  */
 import { performance } from "node:perf_hooks";
 
-/** Returns monotonic time in fractional milliseconds since the system booted. */
-export function sharedNowMs(): number {
-  return performance.now() + AHEAD_MS;
+/**
+ * Returns monotonic time in fractional milliseconds since the system booted. A caller that has just read
+ * `performance.now()` can pass the result, which saves reading the clock again.
+ */
+export function sharedNowMs(threadNowMs = 0): number {
+  return (threadNowMs || performance.now()) + AHEAD_MS;
 }
 
 const AHEAD_MS = systemMs() - performance.now();

@@ -20,8 +20,8 @@ import { ReportWindow } from "./core/report-window.ts";
 
 export interface TableRouterOptions {
   readonly table: TableReader;
-  /** Milliseconds of a monotonic clock that all threads of the process share. */
-  readonly nowMs: () => number;
+  /** Milliseconds of a monotonic clock that all threads of the process share. See `sharedNowMs`. */
+  readonly nowMs: (threadNowMs?: number) => number;
   /** Called when a host's measured distance no longer matches its position in the routing table. */
   readonly onHostMoved: (nodeId: string) => void;
   /** Called every few seconds for each app that receives requests. If absent, only hosts are measured. */
@@ -45,7 +45,7 @@ export interface RouterHealth extends TrackerOptions {
 export class TableRouter implements Router {
   readonly #table: TableReader;
   readonly #picker: SteeredPicker;
-  readonly #nowMs: () => number;
+  readonly #nowMs: TableRouterOptions["nowMs"];
   readonly #onHostMoved: (nodeId: string) => void;
   readonly #onAppUsed: TableRouterOptions["onAppUsed"];
   readonly #reportedApps = new ReportWindow();
@@ -84,7 +84,7 @@ export class TableRouter implements Router {
   }
 
   pick(request: PickRequest): Pick {
-    const nowMs = (this.#pickedAtMs = this.#nowMs());
+    const nowMs = (this.#pickedAtMs = this.#nowMs(request.threadNowMs));
     const { candidate, reason, isPanic } = this.#picker.pick(request, request.excluded, nowMs);
     if (isPanic) {
       this.#health?.onPanic();
@@ -290,7 +290,7 @@ export class TableRouter implements Router {
   }
 
   recordEnd(upstream: Upstream, facts: AttemptFacts): void {
-    this.#tracker?.end(upstream as Candidate, facts, this.#nowMs());
+    this.#tracker?.end(upstream as Candidate, facts, this.#nowMs(facts.endedAtMs));
   }
 
   settingsOf(host: string): StoredSettings | null {

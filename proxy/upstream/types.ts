@@ -8,6 +8,7 @@ import type { RouteParts } from "../../routing/table/app-routes.ts";
 import type { SourceChoice } from "#base/rows/source-address.ts";
 import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { AttemptFacts } from "../../routing/pick/attempt-facts.ts";
+import type { SessionRequest } from "../../routing/pick/failing-sessions.ts";
 import type { Steering } from "../../routing/pick/steering.ts";
 import type { StoredSettings, Via } from "../../routing/types.ts";
 
@@ -57,7 +58,7 @@ export interface Upstream {
  * The request details that a router needs to pick an upstream. The object is reused, so do not keep
  * it.
  */
-export interface PickRequest {
+export interface PickRequest extends Partial<SessionRequest> {
   /**
    * The host in lower case, without port or trailing dot. Empty for an HTTP/1.0 request without
    * Host.
@@ -90,6 +91,8 @@ export interface PickRequest {
   readonly mayOverflow?: boolean;
   /** The request cannot be hedged, and leaves retests of slow machines to requests that can. */
   readonly defersRetest?: boolean;
+  /** The result of `performance.now()` if the caller has just read it, and otherwise 0. */
+  readonly threadNowMs?: number;
 }
 
 /** The reason why no upstream could be picked. */

@@ -22,7 +22,11 @@ export interface AttemptFacts {
   endpoint: number;
   /** Whether the client could choose the machine, and could thus aim slow or failing requests at it. */
   isPinned: boolean;
-  /** The result of `variantOf` for a request that may be compared with a failed one, and otherwise 0. */
+  /** The client's IP address. It is set only if the request is pinned. */
+  visitorAddress: string;
+  /** Whether the endpoint has recently failed, so that its URLs must be distinguished. The router sets it. */
+  needsVariant: boolean;
+  /** The result of `variantOf` if `needsVariant` is set or the status is a 5xx, and otherwise 0. */
   variant: number;
   /** The machine or region that the attempt counts for. The router sets it. */
   subject: Candidate | null;
@@ -40,6 +44,8 @@ export interface AttemptFacts {
   isRedirect: boolean;
   /** Time from the end of the request to the first body byte or the abandonment. Negative if unknown. */
   latencyMs: number;
+  /** The result of `performance.now()` at the end of the attempt, or 0 if the router must read the clock. */
+  endedAtMs: number;
 }
 
 export function createAttemptFacts(): AttemptFacts {
@@ -47,6 +53,8 @@ export function createAttemptFacts(): AttemptFacts {
     host: "",
     endpoint: 0,
     isPinned: false,
+    visitorAddress: "",
+    needsVariant: false,
     variant: 0,
     subject: null,
     load: 0,
@@ -57,6 +65,7 @@ export function createAttemptFacts(): AttemptFacts {
     evidence: "none",
     isRedirect: false,
     latencyMs: -1,
+    endedAtMs: 0,
   };
 }
 

@@ -7,6 +7,7 @@ import type { TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
 import { activeStreams, countStream, noteStreamBytes, uncountStream } from "./active-streams.ts";
 import type { AttemptFacts } from "./attempt-facts.ts";
+import { hasEndpointFailed, recordPage } from "./broken-pages.ts";
 import { OutlierDetector, type OutlierRules, type OutlierVerdict } from "./outlier-detector.ts";
 import { STALE_MS } from "./response-estimate.ts";
 import { ResponseRecorder } from "./response-recorder.ts";
@@ -51,6 +52,7 @@ export class AttemptTracker {
     if (subject.isRegion || cells.streams(subject.cell) > 0)
       facts.load += activeStreams(health, at, nowMs);
     this.#recorder.recordStart(at, subject, nowMs);
+    facts.needsVariant = hasEndpointFailed(this.#table, at, facts, nowMs);
     if (health.time(at, TIME.retested) === nowMs)
       facts.hedgeAfterMs = this.#recorder.patienceMs(at, facts, nowMs);
     if (isAwaited && !facts.isPinned) this.#recorder.recordSilence(at, facts, nowMs);
@@ -93,6 +95,7 @@ export class AttemptTracker {
     const evidence = this.#recorder.recordResult(at, facts, nowMs);
     // A machine that has left service is expected to fail its last requests.
     if (evidence !== "success" && !this.#table.isCurrent(upstream)) return;
+    recordPage(this.#table, at, evidence, facts, nowMs);
     const verdict = this.#detector.record(at, evidence, facts, nowMs);
     if (verdict !== null) this.#onOutlier(facts.subject as Candidate, verdict);
   }

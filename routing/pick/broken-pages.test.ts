@@ -30,6 +30,30 @@ test.each([1, 2, 1_000])(
   },
 );
 
+test.each(["unavailable", "failure"] as const)(
+  "a visitor who reloads one ID of a working path, which ends as %s, does not move the others",
+  (result) => {
+    const app = startApp(1);
+    const inFlight = Array.from({ length: 4 }, () => app.start());
+    let moved = 0;
+    for (let round = 0; round < 200; round += 1) {
+      app.run(0.2, () => result, 10, { variant: 13 });
+      const page = app.start({ variant: 100 + round });
+      moved += Number(page.id === "far");
+      inFlight.push(page);
+      inFlight.shift()?.end(20);
+    }
+    expect(moved).toBeLessThan(5);
+  },
+);
+
+test("a machine that fails the app's only URL, which has an ID, is ejected", () => {
+  const app = new TestApp(2);
+  app.run(5, () => 20, 20, { variant: 13 });
+  app.run(5, (id) => (id === "m0" ? "failure" : 20), 20, { variant: 13 });
+  expect(app.ejections).toMatchObject([{ id: "m0" }]);
+});
+
 function startApp(machines: number): TestApp {
   const app = new TestApp(machines);
   app.table.apply(rowsEvent(machineRows("far", { region: "syd" })));

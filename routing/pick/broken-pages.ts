@@ -4,22 +4,65 @@
  */
 import { AVERAGE, HEALTH, type HealthCells, TIME } from "../table/cells/health-cells.ts";
 import type { TableReader } from "../table/table-reader.ts";
-import type { AttemptFacts } from "./attempt-facts.ts";
+import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
 import { isEquallyNear } from "./pick.ts";
 import { STALE_MS } from "./response-estimate.ts";
+
+/** Records a result for the request's endpoint and, if its variant is known, for its URL. */
+export function recordPage(
+  { health, served }: TableReader,
+  at: number,
+  evidence: Evidence,
+  { endpoint, variant }: Readonly<AttemptFacts>,
+  nowMs: number,
+): void {
+  const appHash = health.words[at + HEALTH.appHash] as number;
+  if (evidence === "success" || evidence === "rejection") {
+    served.recordSuccess(appHash, endpoint, nowMs);
+    if (variant !== 0) served.recordSuccess(appHash, endpoint ^ variant, nowMs);
+  } else if (evidence !== "none") {
+    served.recordFailure(appHash, endpoint, nowMs);
+    served.recordFailure(appHash, endpoint ^ variant, nowMs);
+  }
+}
+
+export function hasEndpointFailed(
+  { health, served }: TableReader,
+  at: number,
+  { endpoint }: Readonly<AttemptFacts>,
+  nowMs: number,
+): boolean {
+  return served.hasFailed(health.words[at + HEALTH.appHash] as number, endpoint, nowMs - STALE_MS);
+}
+
+/** Returns whether any machine has recently served the page. The endpoint stands for a URL that has not failed. */
+export function isServed(
+  { health, served }: TableReader,
+  at: number,
+  { endpoint, variant }: Readonly<AttemptFacts>,
+  nowMs: number,
+): boolean {
+  const appHash = health.words[at + HEALTH.appHash] as number;
+  const sinceMs = nowMs - STALE_MS;
+  const url = endpoint ^ variant;
+  return served.hasSucceeded(
+    appHash,
+    served.hasFailed(appHash, url, sinceMs) ? url : endpoint,
+    sinceMs,
+  );
+}
 
 /** Records a failed request. Returns true if it is no evidence against the candidate at offset `at`. */
 export function isBrokenPage(
   table: TableReader,
   at: number,
-  { host, endpoint }: Readonly<AttemptFacts>,
+  facts: Readonly<AttemptFacts>,
   nowMs: number,
 ): boolean {
-  const { health, served } = table;
-  const appHash = health.words[at + HEALTH.appHash] as number;
-  if (served.hasSucceeded(appHash, endpoint, nowMs - STALE_MS)) return false;
+  const { health } = table;
+  if (isServed(table, at, facts, nowMs)) return false;
   health.words[at + HEALTH.failedUnservedAt] = Math.floor(nowMs / 1_000) + 1;
-  const failing = findFailing(table, host, nowMs);
+  const failing = findFailing(table, facts.host, nowMs);
   const working = failing.filter((record) => isWorking(health, record, nowMs));
   // The errors that led to the comparison must not move other visitors either.
   for (const record of working) {

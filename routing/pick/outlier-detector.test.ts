@@ -75,8 +75,6 @@ test("a session that provokes errors cannot eject a machine that serves other re
     app.run(5, () => FAILS, 100, { session: "m0" });
   }
   expect(app.ejections).toEqual([]);
-  app.run(6, () => FAILS, 100, { session: "m0" });
-  expect(app.ejections).toMatchObject([{ id: "m0" }]);
 });
 
 test.each([5, 7, 400])("a burst of %i errors does not eject a region's only machine", (count) => {
@@ -127,18 +125,6 @@ test("a page that is broken on all machines does not eject the near one, althoug
   expect(app.ejections).toEqual([]);
 });
 
-test.each([{ endpoint: BROKEN }, { variant: 13 }])(
-  "a session that reloads a page which has never worked moves the others only after 30 seconds: %j",
-  (page) => {
-    const app = new TestApp(2);
-    app.run(1, () => 20, 2, { session: "m0", variant: 12 });
-    app.run(29, () => FAILS, 2, { session: "m0", ...page });
-    expect(app.ejections).toEqual([]);
-    app.run(2, () => FAILS, 2, { session: "m0", ...page });
-    expect(app.ejections).toMatchObject([{ id: "m0" }]);
-  },
-);
-
 test("a visitor who reloads one broken ID of a working path ejects nothing", () => {
   const app = new TestApp(2);
   const prng = createPrng(1);
@@ -148,17 +134,6 @@ test("a visitor who reloads one broken ID of a working path ejects nothing", () 
     else app.run(1 / 6, () => FAILS, 6, { variant: 13 });
   }
   expect(app.ejections).toEqual([]);
-});
-
-test.each([
-  ["a page that has worked", () => 12],
-  ["several new pages", (second: number) => 100 + second],
-])("sessions that fail on %s leave their machine after 10 seconds", (_, variantAt) => {
-  const app = new TestApp(2);
-  app.run(1, () => 20, 2, { session: "m0", variant: 12 });
-  for (let second = 0; second < 11; second += 1)
-    app.run(1, () => FAILS, 2, { session: "m0", variant: variantAt(second) });
-  expect(app.ejections).toMatchObject([{ id: "m0" }]);
 });
 
 test("no machine is ejected when all have occasional long polls and errors", () => {

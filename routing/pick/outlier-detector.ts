@@ -9,11 +9,13 @@
  * the cause, and an ejection would only overload the rest. Latency and load shedding eject nothing.
  *
  * `shortlist.ts` moves new requests away from a failing service sooner, and returns them sooner. An ejection
- * also moves its sticky sessions, so it needs evidence that a visitor cannot produce.
+ * also moves its sticky sessions, so it needs evidence that a visitor cannot produce. Until then,
+ * `failing-sessions.ts` moves only the sessions that fail.
  */
 import { backoffMs } from "#base/backoff.ts";
 import { AVERAGE, HEALTH, type HealthCells, STANDING, TIME } from "../table/cells/health-cells.ts";
 import type { TableReader } from "../table/table-reader.ts";
+import { FailingSessions } from "./failing-sessions.ts";
 import { isEquallyNear } from "./pick.ts";
 import { STALE_MS } from "./response-estimate.ts";
 import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
@@ -31,8 +33,10 @@ export interface OutlierRules {
 /** The label values of the ejections metric. `latency` stays at 0, and exists for released queries. */
 export const OUTLIER_CAUSES = ["consecutive-failures", "failure-share", "latency"] as const;
 
+type Cause = (typeof OUTLIER_CAUSES)[number];
+
 export interface OutlierVerdict {
-  readonly cause: (typeof OUTLIER_CAUSES)[number];
+  readonly cause: Cause;
   /**
    * Duration of the ejection. It is 0 if the service was not ejected because too many of the
    * route's services are already ejected.
@@ -45,11 +49,13 @@ export class OutlierDetector {
   readonly #table: TableReader;
   readonly #health: HealthCells;
   readonly #rules: OutlierRules;
+  readonly #sessions: FailingSessions;
 
   constructor(table: TableReader, rules: OutlierRules) {
     this.#table = table;
     this.#health = table.health;
     this.#rules = rules;
+    this.#sessions = new FailingSessions(table);
   }
 
   /** Counts a result that `ResponseRecorder` has weighed. Returns a verdict if the service is an outlier. */
@@ -62,8 +68,7 @@ export class OutlierDetector {
     if (evidence === "none" || evidence === "unavailable") return null;
     const health = this.#health;
     const { words, floats } = health;
-    const { host, endpoint, variant, isPinned, load } = facts;
-    const appHash = words[at + HEALTH.appHash] as number;
+    const { isPinned } = facts;
     if (!isPinned) {
       const responses = Math.min((words[at + HEALTH.responses] as number) + 1, RATE_RESPONSES);
       const rate = health.average(at, AVERAGE.lastingFailures);
@@ -73,27 +78,39 @@ export class OutlierDetector {
     }
     if (evidence === "success" || evidence === "rejection") {
       words[at + HEALTH.consecutiveFailures] = 0;
-      this.#table.served.record(appHash, endpoint, nowMs);
-      if (variant !== 0) this.#table.served.record(appHash, endpoint ^ variant, nowMs);
+      if (isPinned) this.#sessions.recordSuccess(at);
       return null;
     }
+    const cause = isPinned
+      ? this.#countSessionFailure(at, facts, nowMs)
+      : this.#countFailure(at, facts, nowMs);
+    return cause === null ? null : { cause, ejectedMs: this.#eject(at, facts.host, nowMs) };
+  }
+
+  #countSessionFailure(at: number, facts: Readonly<AttemptFacts>, nowMs: number): Cause | null {
+    const { consecutiveFailures } = this.#rules;
+    if (consecutiveFailures === 0) return null;
+    if (!this.#sessions.recordFailure(at, facts, consecutiveFailures, nowMs)) return null;
+    return this.#isAnyServing(at, facts, nowMs) ? "consecutive-failures" : null;
+  }
+
+  #countFailure(at: number, facts: Readonly<AttemptFacts>, nowMs: number): Cause | null {
+    const health = this.#health;
+    const { words } = health;
+    const { host, endpoint, variant } = facts;
     const failures = (words[at + HEALTH.consecutiveFailures] as number) + 1;
     words[at + HEALTH.consecutiveFailures] = Math.min(failures, this.#rules.consecutiveFailures);
     if (failures === 1) health.setTime(at, TIME.failingSince, nowMs);
     const isSameTarget = failures === 1 || words[at + HEALTH.failedTarget] === (endpoint ^ variant);
     words[at + HEALTH.failedTarget] = isSameTarget ? endpoint ^ variant : -1;
-    if (failures === this.#rules.consecutiveFailures - 1 && !isPinned) this.#giveNextRequest(at);
-    let cause: OutlierVerdict["cause"] | null = null;
-    const pinnedRunMs = load > 0 ? POLLED_RUN_MS : PINNED_RUN_MS;
-    if (this.#failsAlways(at, isPinned ? pinnedRunMs : RUN_MS, nowMs)) {
-      // A region whose clients time out may be overloaded, and its ejection would overload the next.
-      const isNearOnly = evidence === "abandoned";
-      const peers = this.#peersOf(at, host, isNearOnly);
-      if (this.#isAnyServing(peers, at, facts, nowMs)) cause = "consecutive-failures";
-    } else if (!isPinned && this.#table.served.hasSucceeded(appHash, endpoint, nowMs - STALE_MS)) {
-      if (this.#failsMoreOften(at, host, nowMs)) cause = "failure-share";
+    if (failures === this.#rules.consecutiveFailures - 1) this.#giveNextRequest(at);
+    if (this.#failsAlways(at, nowMs)) {
+      const isOutlier = !this.#isReloading(at) && this.#isAnyServing(at, facts, nowMs);
+      return isOutlier ? "consecutive-failures" : null;
     }
-    return cause === null ? null : { cause, ejectedMs: this.#eject(at, host, nowMs) };
+    const appHash = words[at + HEALTH.appHash] as number;
+    if (!this.#table.served.hasSucceeded(appHash, endpoint, nowMs - STALE_MS)) return null;
+    return this.#failsMoreOften(at, host, nowMs) ? "failure-share" : null;
   }
 
   /**
@@ -106,44 +123,41 @@ export class OutlierDetector {
   }
 
   /** A service that was responding must fail for a while, so that other visitors' requests can clear it. */
-  #failsAlways(at: number, runMs: number, nowMs: number): boolean {
+  #failsAlways(at: number, nowMs: number): boolean {
     const health = this.#health;
     const { consecutiveFailures } = this.#rules;
     const failures = health.words[at + HEALTH.consecutiveFailures] as number;
     if (consecutiveFailures === 0 || failures < consecutiveFailures) return false;
     if (health.time(at, TIME.responded) === 0) return true;
-    return nowMs - health.time(at, TIME.failingSince) >= runMs;
+    return nowMs - health.time(at, TIME.failingSince) >= RUN_MS;
   }
 
-  /**
-   * Returns whether the failures may be those of a visitor who reloads one page that has never worked. A session
-   * cannot try a peer, so it must not stay on a broken machine forever for lack of other evidence.
-   */
-  #isReloading(at: number, nowMs: number): boolean {
+  /** Returns whether the failures may be those of a visitor who reloads one page that has never worked. */
+  #isReloading(at: number): boolean {
     const health = this.#health;
     const target = health.words[at + HEALTH.failedTarget] as number;
     if (target < 0 || health.time(at, TIME.responded) === 0) return false;
-    if (nowMs - health.time(at, TIME.failingSince) >= RELOADED_RUN_MS) return false;
     return !this.#table.served.hasSucceeded(health.words[at + HEALTH.appHash] as number, target, 0);
   }
 
   /** Returns whether a peer has mostly succeeded since `own` began to fail, also on the failing endpoint. */
   #isAnyServing(
-    peers: readonly number[],
     own: number,
-    { endpoint, isPinned }: Readonly<AttemptFacts>,
+    { host, endpoint, evidence, isPinned }: Readonly<AttemptFacts>,
     nowMs: number,
   ): boolean {
     const health = this.#health;
-    const sinceMs = Math.max(health.time(own, TIME.failingSince), nowMs - STALE_MS, 1);
+    const failingMs = health.time(own, isPinned ? TIME.sessionsFailingSince : TIME.failingSince);
+    const sinceMs = Math.max(failingMs, nowMs - STALE_MS, 1);
     const appHash = health.words[own + HEALTH.appHash] as number;
-    if (this.#isReloading(own, nowMs)) return false;
-    if (!isPinned && !this.#table.served.hasSucceeded(appHash, endpoint, sinceMs)) return false;
-    const tried = peers.filter((at) => health.time(at, TIME.reported) >= sinceMs);
-    const isServing = (at: number): boolean =>
-      health.words[at + HEALTH.consecutiveFailures] === 0 &&
-      health.average(at, AVERAGE.failures) < SERVING_FAILURES_MAX;
-    return (tried.length === 0 && isPinned ? peers : tried).some(isServing);
+    if (!this.#table.served.hasSucceeded(appHash, endpoint, sinceMs)) return false;
+    // A region whose clients time out may be overloaded, and its ejection would overload the next.
+    return this.#peersOf(own, host, evidence === "abandoned").some(
+      (at) =>
+        health.time(at, TIME.responded) >= sinceMs &&
+        !this.#sessions.isFailing(at, nowMs) &&
+        health.average(at, AVERAGE.failures) < SERVING_FAILURES_MAX,
+    );
   }
 
   #failsMoreOften(own: number, host: string, nowMs: number): boolean {
@@ -221,12 +235,6 @@ const FAILURE_FACTOR = 2;
 const SERVING_FAILURES_MAX = 0.3;
 /** Minimum duration of a run of failures. It spans the first two retests. */
 const RUN_MS = 1_000;
-/** The minimum if the client has chosen the machine, whose other sessions may be quiet for seconds. */
-const PINNED_RUN_MS = 10_000;
-/** The minimum if other requests are waiting too. They may be long polls, which Socket.IO holds for 25 s. */
-const POLLED_RUN_MS = 30_000;
-/** The minimum if all failures are of one page, which has never worked. */
-const RELOADED_RUN_MS = 30_000;
 const PEERS_MAX = 64;
 /** The count is a 32-bit word. This many doublings reach any `ejectionMaxMs`. */
 const EJECTIONS_COUNTED_MAX = 32;

@@ -10,7 +10,7 @@ import { hashText } from "../table/memory/texts.ts";
 import type { TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
 import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
-import { isBrokenPage } from "./broken-pages.ts";
+import { isBrokenPage, isServed } from "./broken-pages.ts";
 import { learnSensitivity } from "./load-sensitivity.ts";
 import {
   classify,
@@ -258,7 +258,7 @@ export class ResponseRecorder {
 
   /**
    * A machine is full, and not broken, if it has been serving requests at a lower load. Its capacity is known
-   * only if load explains the response: the endpoint works, and either the load is higher than any that the
+   * only if load explains the response: the page works, and either the load is higher than any that the
    * machine has recently served, or such responses are frequent, as when other edges fill the machine.
    */
   #weighUnavailable(at: number, facts: Readonly<AttemptFacts>, nowMs: number): Evidence {
@@ -267,7 +267,7 @@ export class ResponseRecorder {
     const isServing = silenceMs < SHED_MS + 2 * health.average(at, AVERAGE.usualMs);
     if (!isServing || facts.load <= health.average(at, AVERAGE.load) / 2) return "failure";
     if (facts.isPinned) return "none";
-    if (!this.#isServed(at, facts, nowMs)) return "unavailable";
+    if (!isServed(this.#table, at, facts, nowMs)) return "unavailable";
     const isRare = health.average(at, AVERAGE.unsuccessful) < 2 * RESULT_RATE;
     if (isRare && facts.load <= health.average(at, AVERAGE.servedLoad)) return "unavailable";
     const isKnown = nowMs < health.time(at, TIME.shedUntil);
@@ -275,11 +275,6 @@ export class ResponseRecorder {
     health.floats[at + AVERAGE.shedLoad] = facts.load;
     health.setTime(at, TIME.shedUntil, nowMs + SHED_MS);
     return "unavailable";
-  }
-
-  #isServed(at: number, { endpoint }: Readonly<AttemptFacts>, nowMs: number): boolean {
-    const appHash = this.#health.words[at + HEALTH.appHash] as number;
-    return this.#table.served.hasSucceeded(appHash, endpoint, nowMs - STALE_MS);
   }
 
   #entryOf(

@@ -8,6 +8,7 @@
  */
 import type { CandidateFilter, PickSlot, PickTraits, TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
+import { FailingSessions, type SessionRequest } from "./failing-sessions.ts";
 
 /**
  * The routing constraints of a request. Region names are lower case. An empty list, an empty string
@@ -64,7 +65,7 @@ export const NO_STEERING: Steering = {
   sessionTag: -1,
 };
 
-interface SteeredRequest extends PickTraits {
+interface SteeredRequest extends PickTraits, Partial<SessionRequest> {
   /** The request's host, or an internal name that selects an app directly (see `appRouteOf`). */
   readonly route: string;
   readonly steering: Steering;
@@ -74,6 +75,7 @@ interface SteeredRequest extends PickTraits {
 export class SteeredPicker implements CandidateFilter {
   pinTag = -1;
   readonly #table: TableReader;
+  readonly #sessions: FailingSessions;
   #request: SteeredRequest = { route: "", isLocal: false, steering: NO_STEERING };
   #excluded: readonly string[] = [];
   #nowMs = 0;
@@ -100,6 +102,7 @@ export class SteeredPicker implements CandidateFilter {
 
   constructor(table: TableReader) {
     this.#table = table;
+    this.#sessions = new FailingSessions(table);
   }
 
   /** Like `TableReader.pick`, but applies the request's steering constraints. */
@@ -107,8 +110,31 @@ export class SteeredPicker implements CandidateFilter {
     const { route, steering } = request;
     if (steering === NO_STEERING) return this.#table.pick(route, excluded, nowMs, request);
     this.#request = request;
-    this.#excluded = excluded;
     this.#nowMs = nowMs;
+    const slot = this.#pickSteered(excluded);
+    const { candidate } = slot;
+    if (candidate === null || steering.forcedMachine !== "" || !isPinned(steering)) return slot;
+    const at = this.#table.health.find(candidate.cell, candidate.generation);
+    if (!this.#sessions.isReleased(at, request, nowMs)) return slot;
+    return this.#pickWorking([...excluded, candidate.key]) ?? this.#pickSteered(excluded);
+  }
+
+  /** Picks another machine for a released session. Returns null if the others fail too. */
+  #pickWorking(excluded: string[]): Readonly<PickSlot> | null {
+    for (let choice = 0; choice < SESSION_CHOICES; choice += 1) {
+      const slot = this.#pickSteered(excluded);
+      if (!isHealthy(slot)) break;
+      const { cell, generation, key } = slot.candidate as Candidate;
+      const at = this.#table.health.find(cell, generation);
+      if (!this.#sessions.isFailing(at, this.#nowMs)) return slot;
+      excluded.push(key);
+    }
+    return null;
+  }
+
+  #pickSteered(excluded: readonly string[]): Readonly<PickSlot> {
+    const { steering } = this.#request;
+    this.#excluded = excluded;
     this.#region = "";
     this.#machine = steering.forcedMachine || steering.preferredMachine;
     this.#hasMetMachine = false;

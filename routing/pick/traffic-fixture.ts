@@ -16,6 +16,7 @@ interface TestRequest {
   readonly variant?: number;
   /** The machine that the request's sticky cookie names. */
   readonly session?: string;
+  readonly visitorAddress?: string;
   readonly isTunnel?: boolean;
   readonly defersRetest?: boolean;
 }
@@ -52,16 +53,21 @@ export class TestApp {
   /** Starts a request, which stays in flight until `end`. */
   start(options: TestRequest = {}) {
     const { endpoint = 0, variant = 0, session, isTunnel = false, defersRetest = false } = options;
+    const { visitorAddress = "192.0.2.1" } = options;
     const thread = this.threads[this.#sent++ % 2];
     assert(thread !== undefined, "there are two threads");
     const { reader, tracker, picker } = thread;
     const steering = session ? { ...NO_STEERING, machineTag: tagOf(session) } : NO_STEERING;
     const request = { route: "a.test", isLocal: false, mayOverflow: true, isTunnel, steering };
-    const { candidate } = picker.pick({ ...request, defersRetest }, [], this.nowMs);
+    const { candidate } = picker.pick(
+      { ...request, defersRetest, endpoint, visitorAddress },
+      [],
+      this.nowMs,
+    );
     assert(candidate !== null, "no machine was picked");
     const id = candidate.machineId;
     const facts = { ...createAttemptFacts(), host: "a.test", endpoint, isPinned: !!session };
-    facts.variant = variant;
+    facts.visitorAddress = visitorAddress;
     this.countById.set(id, (this.countById.get(id) ?? 0) + 1);
     reader.started(candidate);
     tracker.start(candidate, facts, this.nowMs);
@@ -74,6 +80,7 @@ export class TestApp {
       const outcome = result === "redirect" ? 1 : result;
       facts.evidence = typeof outcome === "number" ? "success" : outcome;
       facts.latencyMs = typeof outcome === "number" ? outcome + candidate.rttMs : ABANDONED_MS;
+      if (facts.needsVariant || facts.evidence !== "success") facts.variant = variant;
       tracker.end(candidate, facts, this.nowMs);
       reader.finished(candidate);
     };

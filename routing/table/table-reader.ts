@@ -477,7 +477,7 @@ export class TableReader implements PickContext {
   /** Starts a read and then determines which buffer is active. */
   #begin(): void {
     this.#epochs.advance(this.#reader);
-    const active = Atomics.load(this.#active, 0);
+    const active = loadAcquire(this.#active, 0);
     if (active === this.#activeBefore) return;
     this.#activeBefore = active;
     this.memory = this.#memories[activeBufferIndex(active)] as TableMemory;

@@ -5,7 +5,7 @@ import {
   setResponseKind,
 } from "../../../routing/pick/attempt-facts.ts";
 import { isPinned, NO_STEERING } from "../../../routing/pick/steering.ts";
-import { endpointOf, variantOf } from "../../../routing/table/cells/endpoint-cells.ts";
+import { variantOf } from "../../../routing/table/cells/endpoint-cells.ts";
 import type { AttemptOutcome, Router, Upstream } from "../../upstream/types.ts";
 import type { RequestRecord } from "../request/request-record.ts";
 import type { AttemptResult } from "../types.ts";
@@ -28,19 +28,17 @@ export class AttemptEvidence {
   }
 
   start(upstream: Upstream, atMs: number): void {
-    const { route, head, methodEnd, steering, pickReason, policy } = this.#record;
+    const { route, head, methodEnd, steering, pickReason, endpoint } = this.#record;
     const facts = this.#facts;
     facts.host = route;
-    facts.endpoint = endpointOf(head, methodEnd);
+    facts.endpoint = endpoint;
     facts.isPinned = pickReason === "bound" || (steering !== NO_STEERING && isPinned(steering));
+    if (facts.isPinned) facts.visitorAddress = this.#record.visitorAddress;
     this.#sentAtMs = atMs;
     this.#isDiscarded = false;
     this.#record.grpcStatus = 0;
     this.#router.recordStart(upstream, facts);
-    // Other requests need the hash only if they fail. Apps with sessions are among those that cannot overflow.
-    const hasSessions = facts.isPinned || !policy.mayOverflow;
-    const isCompared = hasSessions || facts.hedgeAfterMs >= 0 || pickReason === "hedge";
-    facts.variant = isCompared ? variantOf(head, methodEnd) : 0;
+    facts.variant = facts.needsVariant ? variantOf(head, methodEnd) : 0;
   }
 
   /** If the attempt is a retest, the time after which it is late. Otherwise -1. */
@@ -85,10 +83,17 @@ export class AttemptEvidence {
     this.#router.recordBody(this.#facts);
   }
 
-  /** `hasLeftEarly` is true if the request has moved on from a host that may only have paused. */
-  end(outcome: AttemptOutcome, result: AttemptResult, hasLeftEarly: boolean): void {
+  /**
+   * Reports the end of the attempt, and returns its time. `hasLeftEarly` is true if the request has moved on
+   * from a host that may only have paused.
+   */
+  end(outcome: AttemptOutcome, result: AttemptResult, hasLeftEarly: boolean): number {
     const record = this.#record;
     const facts = this.#facts;
+    const hasEndedWithHead =
+      outcome === "answered" && facts.open === "" && record.firstByteMs >= this.#sentAtMs;
+    const endMs = hasEndedWithHead ? record.firstByteMs : record.elapsedMs();
+    facts.endedAtMs = record.startedAtMs + endMs;
     this.#awaitsBody = false;
     facts.latencyMs = -1;
     // The close of a tunnel does not show that its machine still serves requests.
@@ -97,13 +102,14 @@ export class AttemptEvidence {
       this.#describeResponse();
     else if (result === "aborted" && this.#body.isComplete && !this.#isDiscarded) {
       facts.evidence = "abandoned";
-      facts.latencyMs = record.elapsedMs() - this.#sentAtMs;
+      facts.latencyMs = endMs - this.#sentAtMs;
     } else {
       const isFailure = outcome === "failed" && !hasLeftEarly && this.#blamesMachine(result);
       facts.evidence = isFailure ? "failure" : "none";
     }
     this.#router.recordEnd(record.upstream as Upstream, facts);
     facts.open = "";
+    return endMs;
   }
 
   #describeResponse(): void {

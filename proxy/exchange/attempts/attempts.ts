@@ -136,7 +136,9 @@ export class Attempts {
         ? settings.waker.pickBehind(record)
         : ALL_FULL;
     }
+    if (this.#exchange.phase === "idle") record.threadNowMs = record.startedAtMs;
     const pick = this.#pickOrLastResort();
+    record.threadNowMs = 0;
     this.#isBound = pick.kind === "upstream" && bindings.bind(peer, record, pick.upstream);
     return pick;
   }
@@ -453,8 +455,9 @@ export class Attempts {
   #end(outcome: AttemptOutcome, result: AttemptResult): void {
     const { router, observer } = this.#parts.settings;
     const upstream = this.#record.upstream as Upstream;
-    this.#record.attemptLog.end(result, this.#record.cause, this.#record.elapsedMs());
-    this.evidence.end(outcome, result, this.#leftEarlyAttempt === this.#record.attempts);
+    const hasLeftEarly = this.#leftEarlyAttempt === this.#record.attempts;
+    const endMs = this.evidence.end(outcome, result, hasLeftEarly);
+    this.#record.attemptLog.end(result, this.#record.cause, endMs);
     if (!this.#isBound) router.finished(upstream, outcome);
     // Unbind the client connection from this machine, so that its next request picks a machine
     // again. Otherwise a machine ejected as unhealthy would keep its clients.

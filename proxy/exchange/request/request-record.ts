@@ -7,6 +7,7 @@
 import { performance } from "node:perf_hooks";
 import { LoggedHeaders } from "../../http/core/logged-headers.ts";
 import { isSteered, NO_STEERING } from "../../../routing/pick/steering.ts";
+import { endpointOf } from "../../../routing/table/cells/endpoint-cells.ts";
 import type { AppPolicy } from "../app-policy.ts";
 import type { PickRequest, Upstream } from "../../upstream/types.ts";
 import type { CacheResult } from "../filter.ts";
@@ -62,6 +63,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   decodedLength = -1;
   /** Deadline for queueing and connecting to a machine, on the engine's deadline clock. */
   reachByMs = Infinity;
+  threadNowMs = 0;
   steering = NO_STEERING;
   policy: AppPolicy;
 
@@ -123,6 +125,14 @@ export class RequestRecord implements PickRequest, RequestSummary {
   /** The target without the parts that can hold credentials. See `pathOf`. */
   get path(): string {
     return pathOf(this.target);
+  }
+
+  get endpoint(): number {
+    return endpointOf(this.head, this.methodEnd);
+  }
+
+  get visitorAddress(): string {
+    return this.proxiedClient || this.clientAddress;
   }
 
   get requestId(): string {

@@ -1,5 +1,5 @@
 /** Presents an exchange's request to the filters, and records what they decide. */
-import type { Steering } from "../../../routing/pick/steering.ts";
+import { isPinned, type Steering } from "../../../routing/pick/steering.ts";
 import type { UpstreamOverrides } from "../../../routing/rules/rule-effects.ts";
 import type { Arrival } from "../../../routing/rules/rule-request.ts";
 import {
@@ -253,7 +253,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   set steering(steering: Steering) {
-    this.#context.record.steering = steering;
+    const { client, record } = this.#context;
+    record.steering = steering;
+    // Load balancing counts the failures of sessions by client.
+    if (client.peer.isTrusted && isPinned(steering)) record.proxiedClient = this.clientAddress;
   }
 
   /** Prepares for the next request. */

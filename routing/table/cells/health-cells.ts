@@ -103,6 +103,8 @@ export const TIME = {
   punctual: 30,
   /** The start of the latest overload for which a farther candidate's `floorMs` was measured. */
   floorSince: 31,
+  /** The first of the failures in `SESSIONS.failures`. */
+  sessionsFailingSince: 39,
 } as const;
 
 /** Offsets of the integers of `active-streams.ts`, in `words`. */
@@ -128,6 +130,17 @@ export const FIT = {
   /** Sum of the products of the deviations from `logLoad` and `logRatio`. */
   products: 72,
   slope: 73,
+} as const;
+
+/** Offsets of the integers of `failing-sessions.ts`, in `words`. */
+export const SESSIONS = {
+  /** Number of consecutive failures of sessions, up to the number that an ejection needs. */
+  failures: 74,
+  /** Number of different clients among them, with the same limit. */
+  clients: 75,
+  /** 1 if the failures have lasted long enough to release sessions. */
+  isBroken: 76,
+  failedSecond: 77,
 } as const;
 
 /** How a candidate compares with its equally near peers. */
@@ -240,11 +253,11 @@ function placeOf(cell: number, generation: number): number {
   return (1 + index) * WORDS;
 }
 
-/** Number of records shared by region candidates. Must be a power of two. They use at most 19 MiB. */
+/** Number of records shared by region candidates. Must be a power of two. They use at most 20 MiB. */
 const REGION_RECORDS = 65_536;
 /** Services beyond this number share records, which limits the address space. Must be a power of two. */
 const SERVICE_RECORDS = 2 ** 20;
-const WORDS = 74;
+const WORDS = 80;
 /**
  * Minimum weight during slow start, so that a service gets enough requests to be evaluated from the
  * beginning.

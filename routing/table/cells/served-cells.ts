@@ -1,9 +1,10 @@
 /**
- * Shared-memory table of the time at which each endpoint of an app last succeeded, on whichever machine.
- * Outlier ejection uses it to distinguish a broken machine from a page that is broken on all machines.
+ * Shared-memory table of the times at which each page last succeeded and failed. Load balancing uses it to
+ * distinguish a broken machine from a page that is broken on all machines.
  *
- * An endpoint replaces any other with the same position, and writes are not atomic. Both can only lose a
- * success, which postpones an ejection until the next one.
+ * `page` is the hash of an endpoint or of one URL. `scope` is the hash of an app, or of a client on one machine.
+ * An entry replaces any other with the same position, and writes are not atomic. Both can only lose a
+ * result, which the next request provides again.
  */
 
 /** One thread's view of the table. */
@@ -14,24 +15,46 @@ export class ServedCells {
     this.#entries = new Float64Array(buffer);
   }
 
-  /** Allocates the table, which uses at most 1 MiB. */
+  /** Allocates the table, which uses at most 1.5 MiB. */
   static allocate(): SharedArrayBuffer {
-    return new SharedArrayBuffer(ENTRIES * 2 * Float64Array.BYTES_PER_ELEMENT);
+    return new SharedArrayBuffer(ENTRIES * FIELDS * Float64Array.BYTES_PER_ELEMENT);
   }
 
-  record(appHash: number, endpoint: number, nowMs: number): void {
-    const key = appHash ^ endpoint;
-    const at = (key & (ENTRIES - 1)) * 2;
+  recordSuccess(scope: number, page: number, nowMs: number): void {
+    this.#entries[this.#claim(scope ^ page) + SUCCEEDED] = nowMs;
+  }
+
+  recordFailure(scope: number, page: number, nowMs: number): void {
+    this.#entries[this.#claim(scope ^ page) + FAILED] = nowMs;
+  }
+
+  /** Returns whether the page has succeeded at `sinceMs` or later. */
+  hasSucceeded(scope: number, page: number, sinceMs: number): boolean {
+    return this.#isSince(scope ^ page, SUCCEEDED, sinceMs);
+  }
+
+  /** Returns whether the page has failed at `sinceMs` or later. */
+  hasFailed(scope: number, page: number, sinceMs: number): boolean {
+    return this.#isSince(scope ^ page, FAILED, sinceMs);
+  }
+
+  #isSince(key: number, field: number, sinceMs: number): boolean {
+    const at = (key & (ENTRIES - 1)) * FIELDS;
+    return this.#entries[at] === key && (this.#entries[at + field] as number) >= sinceMs;
+  }
+
+  #claim(key: number): number {
+    const at = (key & (ENTRIES - 1)) * FIELDS;
+    if (this.#entries[at] === key) return at;
+    this.#entries[at + SUCCEEDED] = -Infinity;
+    this.#entries[at + FAILED] = -Infinity;
     this.#entries[at] = key;
-    this.#entries[at + 1] = nowMs;
-  }
-
-  /** Returns whether the endpoint has succeeded at `sinceMs` or later. */
-  hasSucceeded(appHash: number, endpoint: number, sinceMs: number): boolean {
-    const key = appHash ^ endpoint;
-    const at = (key & (ENTRIES - 1)) * 2;
-    return this.#entries[at] === key && (this.#entries[at + 1] as number) >= sinceMs;
+    return at;
   }
 }
 
 const ENTRIES = 2 ** 16;
+/** An entry consists of its key and two times. */
+const FIELDS = 3;
+const SUCCEEDED = 1;
+const FAILED = 2;

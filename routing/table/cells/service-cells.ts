@@ -15,6 +15,7 @@
  * enforced. Its first word holds the highest allocated slot number.
  */
 import { backoffMs } from "#base/backoff.ts";
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { AutostartCells } from "../../autostart/autostart-cells.ts";
 import { LimitCells, type LimitCellsPlan, type LimitedService } from "../../limits/limit-cells.ts";
 
@@ -193,7 +194,7 @@ export class ServiceCells {
       if (found === before) break;
       before = found;
     }
-    const isCurrent = Atomics.load(cells, at + 1) === generation;
+    const isCurrent = loadAcquire(cells, at + 1) === generation;
     if (isCurrent && (max <= 0 || this.limits.admits(service, before + 1, max))) {
       this.#share[cell] = (this.#share[cell] as number) + 1;
       return true;

@@ -7,7 +7,7 @@
  * workers, and about 1 for a machine with a single worker. Logarithms keep rare slow requests from dominating.
  */
 import { ENDPOINT } from "../table/cells/endpoint-cells.ts";
-import { FIT, HEALTH, type HealthCells } from "../table/cells/health-cells.ts";
+import { AVERAGE, FIT, HEALTH, type HealthCells } from "../table/cells/health-cells.ts";
 import type { AttemptFacts } from "./attempt-facts.ts";
 import { NOTICEABLE_MS } from "./response-estimate.ts";
 
@@ -59,7 +59,10 @@ export function predictedWaitMs(health: HealthCells, at: number, load: number): 
   const excessMax = Math.LN2 + Math.sqrt(health.average(at, FIT.squares));
   const logLoad = health.average(at, FIT.logLoad);
   const excess = Math.min(excessMax, Math.max(0, Math.log(load + 1) - logLoad));
-  return typicalLatencyMs(health, at) * Math.expm1(health.average(at, FIT.slope) * excess);
+  // The usual latency remains too high for a while after a cold start or a faster release.
+  const usualMs = health.average(at, AVERAGE.usualMs) + NOTICEABLE_MS;
+  const share = Math.min(1, 1 + health.average(at, AVERAGE.delayMs) / usualMs);
+  return share * typicalLatencyMs(health, at) * Math.expm1(health.average(at, FIT.slope) * excess);
 }
 
 /** Returns the slope that the responses alone have shown. It is 0 until they have met different loads. */
@@ -74,7 +77,7 @@ export function typicalLatencyMs(health: HealthCells, at: number): number {
 
 /** Returns the fraction of requests that must meet a predicted wait, so that a wrong line is corrected. */
 export function trialShare(health: HealthCells, at: number): number {
-  return 1 / (2 + health.average(at, FIT.squares));
+  return 0.25 / (2 + health.average(at, FIT.squares));
 }
 
 /** Number of responses that the line's center covers. */

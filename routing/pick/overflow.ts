@@ -17,6 +17,7 @@ import {
   isDelayed,
   isQueued,
   isRetestDue,
+  isSurging,
   isTimed,
   NOTICEABLE_MS,
   provenLagMs,
@@ -175,11 +176,21 @@ export class Overflow {
   #hasHeadroom(far: Choice, timed: number): boolean {
     const health = this.#health;
     const usualMs = health.average(timed || this.#near.record, AVERAGE.usualMs);
-    // A floor that exceeds a few database round trips is more likely the overflow of other edges.
-    const floorMs = Math.min(health.average(timed, AVERAGE.floorMs), usualMs + 4 * far.rttMs);
+    // A slower release or a few database round trips explain a floor. The rest is the overflow of other edges.
+    const tripsMs = 4 * far.rttMs;
+    const floorMs = Math.min(health.average(timed, AVERAGE.floorMs), usualMs + tripsMs);
     const delayMs = Math.max(floorMs, health.average(timed, AVERAGE.delayMs));
-    const toleratedMs = SLOWDOWN_MAX * (usualMs + floorMs) + NOTICEABLE_MS;
-    const ratio = Math.min(2, toleratedMs / (usualMs + delayMs));
+    let toleratedMs = SLOWDOWN_MAX * (usualMs + floorMs);
+    // A surge explains the overload without a slower release, so only the round trips can justify a floor.
+    const isSurge = isSurging(health, this.#near.record);
+    if (isSurge) {
+      const provenMs = floorMs - 3 * Math.sqrt(health.average(timed, AVERAGE.variance));
+      const explainedMs = Math.min(SLOWDOWN_MAX * (usualMs + provenMs), usualMs + tripsMs);
+      toleratedMs = Math.max(SLOWDOWN_MAX * usualMs, explainedMs);
+    }
+    let ratio = Math.min(2, (toleratedMs + NOTICEABLE_MS) / (usualMs + delayMs));
+    // Many edges with one request each must back off too.
+    if (isSurge && ratio < 1) ratio *= ratio;
     // A request that stays would fail, so shedding starts less gently.
     const rampLoad = this.#pressure === "shedding" ? 4 * this.#rampLoad : this.#rampLoad;
     const scaledLoad = (health.average(timed, AVERAGE.load) + 1) * ratio;
@@ -193,7 +204,7 @@ const QUEUED_MS = 2_000;
 const GAIN_MIN = 1 / 8;
 /** Factor by which overflow may raise a farther candidate's latency. */
 const SLOWDOWN_MAX = 4 / 3;
-/** Scaled like the load, so that a candidate without history starts with about three requests per machine. */
-const RAMP_LOAD = { machine: 6, region: 12 };
+/** Scaled like the load, so that a candidate without history starts with about four requests per machine. */
+const RAMP_LOAD = { machine: 9, region: 18 };
 /** Clients can cause 4xx statuses, so only about 20 in a row are a reason to try another region. */
 const ALL_REJECTED = 0.93;

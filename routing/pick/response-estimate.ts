@@ -123,16 +123,37 @@ export function scheduleRetest(
  */
 export function needsWarmUp(health: HealthCells, at: number, peer: number, nowMs: number): boolean {
   if ((health.words[at + HEALTH.samples] as number) >= WARM_SAMPLES) return false;
-  if (health.average(at, AVERAGE.floorMs) < health.average(at, AVERAGE.delayMs) / 2) return false;
+  if (hasBeenFaster(health, at)) return false;
   return (
     recentRequests(health, at, nowMs) + 1 < recentRequests(health, peer, nowMs) * WARM_UP_SHARE
   );
+}
+
+/** Returns whether the candidate has had less than half of its current delay. */
+export function hasBeenFaster(health: HealthCells, at: number): boolean {
+  return health.average(at, AVERAGE.floorMs) < health.average(at, AVERAGE.delayMs) / 2;
 }
 
 /** Returns the approximate number of requests that the candidate has received in the last five seconds. */
 export function recentRequests(health: HealthCells, at: number, nowMs: number): number {
   const ageMs = Math.max(0, nowMs - health.time(at, TIME.sent));
   return ageMs > STALE_MS ? 0 : health.average(at, AVERAGE.requests) * Math.exp(-ageMs / RECENT_MS);
+}
+
+/** Returns whether the candidate receives more than twice as many requests as before it had a queue. */
+export function isSurging(health: HealthCells, at: number): boolean {
+  return health.average(at, AVERAGE.requests) > 2 * (health.average(at, AVERAGE.usualRequests) + 1);
+}
+
+/** Applies the decay of the recent requests, and updates their usual number. */
+export function decayRequests(health: HealthCells, at: number, nowMs: number): void {
+  const requests = recentRequests(health, at, nowMs);
+  const usual = health.average(at, AVERAGE.usualRequests);
+  const rate = Math.min(1, (nowMs - health.time(at, TIME.sent)) / (2 * RECENT_MS));
+  if (!isQueued(health, at, nowMs))
+    health.floats[at + AVERAGE.usualRequests] = usual + (requests - usual) * rate;
+  health.floats[at + AVERAGE.requests] = requests;
+  health.setTime(at, TIME.sent, nowMs);
 }
 
 /** A cold machine's requests, relative to a healthy peer's. They are retests, so most can be hedged. */

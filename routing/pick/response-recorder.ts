@@ -14,9 +14,9 @@ import { isBrokenPage, isServed } from "./broken-pages.ts";
 import { learnSensitivity } from "./load-sensitivity.ts";
 import {
   classify,
+  decayRequests,
   isQueued,
   NOTICEABLE_MS,
-  recentRequests,
   SAMPLES_MIN,
   STALE_MS,
   WARM_SAMPLES,
@@ -41,10 +41,7 @@ export class ResponseRecorder {
     if (health.words[at + HEALTH.appHash] === 0)
       health.words[at + HEALTH.appHash] = hashText(appId, ...this.#table.memory.salt) >>> 2 || 1;
     // The count decays in steps, which saves an exponential for most requests.
-    if (nowMs - health.time(at, TIME.sent) > DECAY_STEP_MS) {
-      health.floats[at + AVERAGE.requests] = recentRequests(health, at, nowMs);
-      health.setTime(at, TIME.sent, nowMs);
-    }
+    if (nowMs - health.time(at, TIME.sent) > DECAY_STEP_MS) decayRequests(health, at, nowMs);
     (health.floats[at + AVERAGE.requests] as number) += 1;
   }
 
@@ -204,6 +201,10 @@ export class ResponseRecorder {
     const spreadMs = this.#endpoints.floats[entry + ENDPOINT.spreadMs] as number;
     const ageMs = Math.max(0, nowMs - health.time(at, TIME.timed));
     const samples = ageMs > STALE_MS ? 0 : (words[at + HEALTH.samples] as number);
+    const ownWeight = 1 / Math.max(spreadMs, PRECISE_MS);
+    const replacedWeight = (floats[at + AVERAGE.weight] as number) * forgottenAfter(ageMs, false);
+    this.#sampleMs = facts.latencyMs - usualMs;
+    if (samples >= 2 && ownWeight < replacedWeight * WEIGHT_SHARE_MIN) return;
     const delayMs = samples === 0 ? 0 : (floats[at + AVERAGE.delayMs] as number);
     const lastMs = samples === 0 ? 0 : (floats[at + AVERAGE.lastDelayMs] as number);
     const sentMs = nowMs - facts.latencyMs;
@@ -221,7 +222,6 @@ export class ResponseRecorder {
     const hasChanged = Math.abs(sampleMs - delayMs) > 3 * spreadMs;
     // The first response may have met a cold machine, so the second replaces it.
     const keep = samples < 2 ? 0 : 1 - forgottenAfter(ageMs, hasChanged);
-    const ownWeight = 1 / Math.max(spreadMs, PRECISE_MS);
     const weight = (floats[at + AVERAGE.weight] as number) * keep + ownWeight;
     const rate = ownWeight / weight;
     const rest = 1 - rate;
@@ -232,15 +232,24 @@ export class ResponseRecorder {
     floats[at + AVERAGE.load] = (floats[at + AVERAGE.load] as number) * rest + facts.load * rate;
     floats[at + AVERAGE.variance] =
       (floats[at + AVERAGE.variance] as number) * rest * rest + spreadMs * spreadMs * rate * rate;
-    const boundMs = nextMs + Math.sqrt(floats[at + AVERAGE.variance] as number);
-    if (samples < FLOOR_SAMPLES) floats[at + AVERAGE.floorMs] = Math.max(0, nextMs);
-    else if (boundMs < (floats[at + AVERAGE.floorMs] as number))
-      floats[at + AVERAGE.floorMs] = Math.max(0, boundMs);
+    this.#updateFloor(at, samples, facts.load);
     words[at + HEALTH.samples] = Math.min(samples + 1, WARM_SAMPLES);
     health.setTime(at, TIME.timed, nowMs);
     if (delayMs > spreadMs && sampleMs < delayMs / 4) health.setTime(at, TIME.retest, 0);
     classify(health, at, nowMs);
     this.#sampleMs = sampleMs;
+  }
+
+  #updateFloor(at: number, samples: number, load: number): void {
+    const health = this.#health;
+    const delayMs = health.average(at, AVERAGE.delayMs);
+    const boundMs = delayMs + Math.sqrt(health.average(at, AVERAGE.variance));
+    let floorMs = health.average(at, AVERAGE.floorMs);
+    floorMs = samples < FLOOR_SAMPLES ? delayMs : Math.min(floorMs, boundMs);
+    // A floor that is too low by chance would stop overflow. Requests that meet no load correct it.
+    if (load < 1 && delayMs > floorMs && health.words[at + HEALTH.isAtypical] === 1)
+      floorMs += (delayMs - floorMs) * RESULT_RATE;
+    health.floats[at + AVERAGE.floorMs] = Math.max(0, floorMs);
   }
 
   /** An abandoned request counts only if it has waited much longer than its endpoint needs. */
@@ -314,6 +323,8 @@ const LEARNING_MS = 30_000;
 const LATE_LEARNING_MS = 300_000;
 /** All endpoints with a smaller spread have the same weight. Otherwise static files would hide a queue. */
 const PRECISE_MS = 50;
+/** A sample must have this share of the weight that it replaces. Otherwise long polls would erase the average. */
+const WEIGHT_SHARE_MIN = 1 / 16;
 const RESULT_RATE = 1 / 8;
 /** Visitors often cancel a request sooner than this, for example by typing another letter. */
 const PATIENCE_MIN_MS = 200;

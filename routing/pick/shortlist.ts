@@ -7,6 +7,7 @@ import { measuredSlope } from "./load-sensitivity.ts";
 import {
   FAILURE_MARGIN,
   fractionOf,
+  hasBeenFaster,
   isDelayed,
   isRetestDue,
   isTimed,
@@ -185,6 +186,8 @@ export class Shortlist {
     const ownMs = usualMs + Math.min(delayMs, queueDelayMs(health, record, load));
     const bestMs = usualMs + Math.max(0, health.average(fastest, AVERAGE.delayMs));
     const slowdown = Math.min(latencyFactor, ownMs / Math.max(NOTICEABLE_MS, bestMs));
+    // A delay that may be a queue already counts as load, and the square would overload the peers in turn.
+    if (load >= 1 && hasBeenFaster(health, record)) return Math.max(1, slowdown);
     const sensitivity = Math.min(1, Math.max(1 / 2, measuredSlope(health, fastest)));
     return Math.max(1, slowdown) ** (1 / sensitivity);
   }

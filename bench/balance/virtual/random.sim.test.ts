@@ -20,17 +20,33 @@ test("the picker keeps up with least-requests on generated scenarios", { timeout
   expect(geometricMean(ratios.map(({ toBest }) => toBest))).toBeLessThanOrEqual(1.07);
 });
 
+test.each([
+  ["a slower release whose paths differ in latency", 2_987],
+  ["a slow machine of an app with long polls", 1_737],
+  ["streams on machines of different sizes", 1_587],
+])("the picker takes less than twice as long as least-requests with %s", (_, seed) => {
+  expect(compareOnSeed(seed).toBest).toBeLessThan(2);
+});
+
+test("an app that has become much faster does not overflow because of its earlier latency", () => {
+  expect(compareOnSeed(1_002).toLocal).toBeLessThan(1.1);
+});
+
 test("a seed always generates the same scenario", () => {
   expect(drawScenario(7)).toEqual(drawScenario(7));
   expect(drawScenario(7)).not.toEqual(drawScenario(8));
 });
 
-test.each(["constant", "exponential"] as const)(
-  "a lasting overflow less than doubles a healthy region's own latency, with %s service times",
-  (distribution) => {
+test.each([
+  { edges: 1, distribution: "constant" },
+  { edges: 1, distribution: "exponential" },
+  { edges: 20, distribution: "constant" },
+] as const)(
+  "a lasting overflow less than doubles a healthy region's own latency: %j",
+  (changes) => {
     const scenario: RandomScenario = {
       ...twoRegions({ workers: 8, meanMs: 200, load: 0.4, ownLoad: 0.5 }),
-      distribution,
+      ...changes,
       event: { kind: "spike", load: 2.25, durationMs: Infinity },
       endMs: 300_000,
     };

@@ -54,7 +54,7 @@ export const AVERAGE = {
   /** Total weight of the samples in the four averages above. */
   weight: 18,
   lastDelayMs: 19,
-  /** The first `delayMs`, or a lower one since. Less load would not remove this part of the delay. */
+  /** The part of `delayMs` that less load from this edge would not remove. */
   floorMs: 20,
   /** Fraction of recent requests that did not succeed, for any reason. */
   unsuccessful: 21,
@@ -71,6 +71,8 @@ export const AVERAGE = {
   rttMs: 27,
   /** The highest load that a recent successful request has met. */
   servedLoad: 28,
+  /** The average of `requests` while the candidate has no queue. */
+  usualRequests: 80,
 } as const;
 
 /** Offsets of a record's timestamps, from half of the record's offset, in `times`. */
@@ -253,11 +255,11 @@ function placeOf(cell: number, generation: number): number {
   return (1 + index) * WORDS;
 }
 
-/** Number of records shared by region candidates. Must be a power of two. They use at most 20 MiB. */
+/** Number of records shared by region candidates. Must be a power of two. They use at most 21 MiB. */
 const REGION_RECORDS = 65_536;
 /** Services beyond this number share records, which limits the address space. Must be a power of two. */
 const SERVICE_RECORDS = 2 ** 20;
-const WORDS = 80;
+const WORDS = 82;
 /**
  * Minimum weight during slow start, so that a service gets enough requests to be evaluated from the
  * beginning.

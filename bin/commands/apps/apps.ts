@@ -35,6 +35,8 @@ interface App {
   readonly node: string;
   readonly default_service?: string | null;
   readonly settings?: Readonly<Record<string, unknown>>;
+  readonly empty_rules?: readonly string[];
+  readonly unreadable_settings?: readonly string[];
 }
 
 export async function list(options: AppsOptions): Promise<void> {
@@ -123,7 +125,15 @@ async function putRow(
 ): Promise<number | null> {
   const app = await readApp(id, options);
   if (app !== null && (service === undefined || service === app.default_service)) return null;
-  const body = { name: app?.name, settings: app?.settings, default_service: service || null };
+  if (app?.unreadable_settings !== undefined) {
+    throw usage(
+      `changing default_service would remove settings of ${id} that this host cannot read` +
+        ` (${app.unreadable_settings.join(", ")}); correct them, or upgrade the host first`,
+    );
+  }
+  const emptyRules = Object.fromEntries((app?.empty_rules ?? []).map((name) => [name, null]));
+  const settings = { ...emptyRules, ...app?.settings };
+  const body = { name: app?.name, settings, default_service: service || null };
   const call = { method: "PUT", path: objectPath("apps", id), body } as const;
   return (await callJson<{ version: number | null }>(apiTarget(options), call)).version;
 }

@@ -51,6 +51,10 @@ const App = withDefaultsApplied(AppDocument, {
     .array(z.string())
     .optional()
     .describe("The access rules that were published as null."),
+  unreadable_settings: z
+    .array(z.string())
+    .optional()
+    .describe("The stored settings that this version cannot read, and omits from `settings`."),
 });
 const Hostname = withDefaultsApplied(DOCUMENTS.hostnames, owned);
 const Machine = withDefaultsApplied(DOCUMENTS.machines, {

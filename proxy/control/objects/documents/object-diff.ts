@@ -41,4 +41,10 @@ function flatten(object: unknown): Map<string, string> {
 }
 
 /** The fields that the replica adds to a document. */
-const REPLICA_FIELDS: ReadonlySet<string> = new Set(["id", "node", "cordoned_at", "updated_at"]);
+const REPLICA_FIELDS: ReadonlySet<string> = new Set([
+  "id",
+  "node",
+  "cordoned_at",
+  "updated_at",
+  "unreadable_settings",
+]);

@@ -21,6 +21,12 @@ export function printObject(
   return TO_JSON[kind](stored as never, schema);
 }
 
+function printSettings(schema: SettingsSchema, column: string): object {
+  const { settings, problems, brokenRules } = schema.readColumn(column);
+  const unreadable = new Set([...problems.map(({ name }) => name), ...brokenRules].filter(Boolean));
+  return { settings, ...(unreadable.size > 0 && { unreadable_settings: [...unreadable] }) };
+}
+
 /** Converts a stored check to its API form. This is the inverse of `toCheck`. */
 export function printCheck({ service, name, status, definition }: CheckDocument): unknown {
   if (definition === undefined) return { service, name, status };
@@ -59,7 +65,7 @@ const TO_JSON: {
     id: app.id,
     name: app.name,
     default_service: app.defaultService ?? null,
-    settings: schema.readColumn(app.settings ?? "").settings,
+    ...printSettings(schema, app.settings ?? ""),
     ...printEmptyRules(schema, app.settings ?? ""),
     node: app.nodeId,
     updated_at: app.updatedAtMs,

@@ -60,8 +60,7 @@ function isContainer(value: unknown): value is object {
 
 function hintFor(key: string, fields: ReadonlyMap<string, Outline>): string {
   // The API adds these fields to the objects that it returns.
-  if (["id", "node", "cordoned_at", "updated_at", "resolved_address", "empty_rules"].includes(key))
-    return "";
+  if (PRINTED_FIELDS.has(key)) return "";
   if (key === "via" && fields.has("address")) return "";
   const hint = didYouMean(key, [...fields.keys()]);
   return hint === "" && fields.has("settings")
@@ -73,3 +72,13 @@ function hintFor(key: string, fields: ReadonlyMap<string, Outline>): string {
 const OUTLINES = new WeakMap<z.ZodType, Outline>();
 /** Maximum number of suggestions per document, because a client controls the number of fields. */
 const HINTS_MAX = 100;
+
+const PRINTED_FIELDS: ReadonlySet<string> = new Set([
+  "id",
+  "node",
+  "cordoned_at",
+  "updated_at",
+  "resolved_address",
+  "empty_rules",
+  "unreadable_settings",
+]);

@@ -8,7 +8,7 @@ import { isIP } from "node:net";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { canonicalAddress } from "./core/swim/address.ts";
 import type { Address } from "./types.ts";
 

@@ -4,7 +4,7 @@
  * Field names match the captured vectors in `tests/vectors/`. 64-bit timestamps and INTEGER values
  * become strings, keys and blobs become hex, and compressed changes are decompressed.
  */
-import { success, type Result } from "#base/machine.ts";
+import { success, type Result } from "#base/result.ts";
 import type { Actor } from "./core/swim/actor.ts";
 import { decodePacket } from "./core/swim/codec.ts";
 import type { SwimMessage, SwimPacket } from "./core/swim/packet.ts";

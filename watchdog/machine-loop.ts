@@ -2,7 +2,7 @@
  * Drives a state machine with this process's monotonic clock. Outputs are performed immediately,
  * and a timer sends a tick at the state machine's deadline.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 
 /** The input that a state machine receives at its deadline. */
 interface Tick {

@@ -12,7 +12,7 @@ import { mkdir, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import { readStateFile, readStateFileSync } from "#base/state-file.ts";
 import type { StallReport } from "./types.ts";
 

@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import { userInfo } from "node:os";
 import { InvalidArgumentError } from "commander";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 
 /** Expands `~` and variables in a path. On failure, returns a description of what is allowed. */
 export function expandPath(

@@ -7,7 +7,7 @@ import { getSystemErrorName } from "node:util";
 import { raiseCondition } from "#base/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import type { Http3Grant } from "../../watchdog/supervisor/http3-sockets.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";

@@ -6,7 +6,7 @@
  * so its imports must stay small.
  */
 import type { X509Certificate } from "node:crypto";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { claimedIdentityOf, voucherOf } from "./restricted-claim.ts";

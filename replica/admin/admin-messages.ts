@@ -7,7 +7,7 @@
  * encoding: a variant without fields is a string, and a variant with fields is an object with one
  * key. `Status`, `EnableCollection`, `AcceptLoss`, `Removed`, `Edge` and `Schema` are Patina extensions.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { errorText } from "#base/errors.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { actorIdToBytes } from "../core/wire/actor-id.ts";

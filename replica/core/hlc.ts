@@ -7,7 +7,7 @@
  * go backwards.
  */
 import { assert } from "#base/errors.ts";
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 
 /**
  * Error for a remote timestamp that is too far ahead of the wall clock. The local clock is left

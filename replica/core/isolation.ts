@@ -10,7 +10,7 @@
  * first host of a cluster, is not isolated. Time during which this process was suspended is not
  * counted.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { Address } from "../types.ts";
 
 export type IsolationInput =

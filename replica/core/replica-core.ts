@@ -20,7 +20,7 @@
  * The driver is responsible for encoding and decoding, for resolving bootstrap hostnames, and for
  * storage.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import { type ActorId, type Address, type ApplyOutcome, type Changeset } from "../types.ts";
 import { ACTORS_DEFAULT, Admission } from "./bookkeeping/admission.ts";
 import { Bookkeeping } from "./bookkeeping/bookkeeping.ts";

@@ -1,6 +1,6 @@
 /** Converts between SWIM member records and the store rows that persist them across restarts. */
 import type { Logger } from "#base/logger.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { GossipConfig } from "../config.ts";
 import type { RingTable } from "../core/ring-table.ts";
 import { NIL_ACTOR_ID } from "../core/swim/actor.ts";

@@ -8,7 +8,7 @@
  * gets the next number where it first appears. With this numbering an array works for every form,
  * as in Corrosion, and mismatches can be reported.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { SqlValue, Statement } from "../types.ts";
 import { scanSql } from "../store/sql/sql-text.ts";
 

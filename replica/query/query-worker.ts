@@ -9,7 +9,7 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { SqlValue, Statement } from "../types.ts";
 import { printCells } from "../api/body/api-json.ts";
 import { deserializeValue } from "../driver/serialized-value.ts";

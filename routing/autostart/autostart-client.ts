@@ -3,7 +3,7 @@
  * that run the machines, and retries until they respond. A host that never responds, such as one
  * running an older version, is treated as having refused.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { ActorId } from "../../replica/types.ts";
 import type { AutostartMessage, Send } from "./autostart-message.ts";
 

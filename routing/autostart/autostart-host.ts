@@ -2,7 +2,7 @@
  * The worker host side of autostart (starting and stopping machines on demand). It runs one
  * `MachineLifecycle` per machine, all driven by a single timer.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { ActorId } from "../../replica/types.ts";
 import type { AutostartMessage } from "./autostart-message.ts";
 import {

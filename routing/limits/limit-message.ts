@@ -7,7 +7,7 @@
  */
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 
 /** One edge's usage of one service. */
 export interface Usage {

@@ -6,7 +6,7 @@
  * While no service with a hard limit receives traffic, it sends no messages and sets no timer.
  */
 import { backoffMs } from "#base/backoff.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { ServiceCells } from "../table/cells/service-cells.ts";
 import {
   decodeLimitMessage,

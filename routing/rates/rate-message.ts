@@ -6,7 +6,7 @@
  */
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { RateReport } from "./rate-table.ts";
 
 interface RateMessage {

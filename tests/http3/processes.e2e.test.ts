@@ -5,7 +5,7 @@ import { mkdtempDisposableSync, readFileSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { success } from "#base/machine.ts";
+import { success } from "#base/result.ts";
 import { endProcess } from "../../bench/support/local-cluster.ts";
 import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
 import { Http3Sockets } from "../../watchdog/supervisor/http3-sockets.ts";

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { errorText } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import { ROOT } from "./source-tree.ts";
 
 /**

@@ -17,7 +17,7 @@
  */
 import { CONDITION_CODES, CONDITIONS, isAlerting } from "#base/conditions/declarations.ts";
 import { backoffMs } from "#base/backoff.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { Alert, AlertKind, SupervisorAlertKind } from "../types.ts";
 
 interface AlertRule {

@@ -20,7 +20,7 @@
  * This state machine does no I/O.
  */
 import { backoffMs } from "#base/backoff.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 
 /** Signals that shut the supervisor down. */
 type StopSignal = "SIGTERM" | "SIGINT";

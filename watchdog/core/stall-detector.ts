@@ -32,7 +32,7 @@
  * `silence-clock.ts` decides which time counts. Waiting for a CPU does not. This state machine does
  * no I/O.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { LoopPhase, StallAction, StallBudgets } from "../types.ts";
 import { idleMsPerSign } from "./liveness.ts";
 import { SilenceClock, type ThreadTimes } from "./silence-clock.ts";

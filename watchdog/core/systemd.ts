@@ -2,7 +2,7 @@
  * Parses the environment variables of systemd's service protocols: socket activation
  * (sd_listen_fds), status notifications (sd_notify) and the service watchdog (sd_watchdog_enabled).
  */
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 
 /** Environment variables by name. */
 export type Environment = Readonly<Record<string, string | undefined>>;

@@ -18,7 +18,7 @@
  * If the old process exits during an upgrade, its resources are free and the candidate takes over
  * immediately. No upgrade starts after `stop`. This state machine does no I/O.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 
 /**
  * Inputs of an upgrade. The "edge" is the process that is active at `begin`, and the "candidate" is

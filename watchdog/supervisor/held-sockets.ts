@@ -11,7 +11,7 @@ import { lookup } from "node:dns/promises";
 import { type ListenOptions, type Server, createServer, isIP, isIPv6 } from "node:net";
 import { Worker } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import {
   type Environment,
   assignSockets,

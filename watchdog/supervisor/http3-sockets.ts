@@ -17,7 +17,7 @@ import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import type { FileQueue } from "./driver/file-queue.ts";
 
 /** The IP address and port of the HTTPS listener. */

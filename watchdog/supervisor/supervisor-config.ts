@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { isAbsolute } from "node:path";
 import { errorText } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import { parseSecretJson } from "#base/text/secrets.ts";
 
 /** An address that the edge serves and the supervisor keeps open. */

@@ -6,7 +6,7 @@ import { readFile, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import { objectWith, readStateFileSync } from "#base/state-file.ts";
 import type { UpgradeFailure, UpgradeRefusal } from "../core/upgrade.ts";
 import { type SupervisorConfig, parseSupervisorConfig } from "./supervisor-config.ts";

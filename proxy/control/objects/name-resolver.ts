@@ -7,7 +7,7 @@ import { lookup, Resolver } from "node:dns/promises";
 import { isIP } from "node:net";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { isOpenToChecks } from "./documents/machine-address.ts";
 
 /** Returns all IP addresses of a name, or rejects. */

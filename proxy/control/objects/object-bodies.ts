@@ -4,7 +4,7 @@
  */
 import { type BlockListChange, readBlockListChange } from "#base/rows/block-list.ts";
 import { lazyImport } from "#base/lazy-import.ts";
-import type { Result } from "#base/machine.ts";
+import type { Result } from "#base/result.ts";
 import type { ApiRequest } from "../../../replica/api/server/api-request.ts";
 import type { ObjectKind } from "../../../replica/store/write/objects.ts";
 import type { UncheckedPatch } from "./documents/app-settings.ts";

@@ -29,7 +29,7 @@ import { cacheEnabledByOption, ineffectiveSettings } from "./documents/setting-e
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
-import { success, type Result } from "#base/machine.ts";
+import { success, type Result } from "#base/result.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
 import { type ObjectBody, readObjectBody } from "./object-bodies.ts";

@@ -3,7 +3,7 @@
  * data, so that `settings-runner.ts` can run them on a worker thread.
  */
 import { PatinaError } from "#base/errors.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import { patchSettingsColumn, type SettingsPatch } from "#base/settings/settings-patch.ts";
 import { type ErrorRecord, errorToRecord } from "../../../replica/store/errors.ts";

@@ -1,6 +1,6 @@
 /** Validates an object that a source declares, with the same rules as the API's strict mode. */
 import { hash } from "node:crypto";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import { checkApp, settingWarnings } from "../objects/documents/app-settings.ts";
 import { readDocument } from "../objects/documents/documents.ts";

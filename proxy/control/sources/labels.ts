@@ -2,7 +2,7 @@
 import { hash } from "node:crypto";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { declare } from "./declaration.ts";
 import type { Declaration } from "./source-update.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";

@@ -1,5 +1,5 @@
 /** Tracks a source's containers or services, and builds updates that contain only what changed. */
-import type { Result } from "#base/machine.ts";
+import type { Result } from "#base/result.ts";
 import type { Declaration, SourceUpdate, UnitAddress } from "./source-update.ts";
 import type { Declared } from "./labels.ts";
 

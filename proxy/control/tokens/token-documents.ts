@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { readNetwork } from "#base/net/network-set.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "../objects/documents/hostname.ts";

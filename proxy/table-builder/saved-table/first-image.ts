@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import { renameDamaged } from "#base/atomic-file.ts";
 import type { Logger } from "#base/logger.ts";
-import type { Result } from "#base/machine.ts";
+import type { Result } from "#base/result.ts";
 import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import type { RoutingConfig } from "../../config/routing-section.ts";

@@ -23,7 +23,7 @@ import { type FileHandle, open, rm } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import type { Watermark } from "../../../replica/types.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import {

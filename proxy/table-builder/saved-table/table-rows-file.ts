@@ -14,7 +14,7 @@
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import type { RowChange, SqlValue, Watermark } from "../../../replica/types.ts";
 
 /** The contents of a snapshot in the row format. */

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { Result } from "#base/machine.ts";
+import type { Result } from "#base/result.ts";
 import { parseJson, printCells, printSqlValue } from "./api-json.ts";
 
 test("parseJson returns integers as bigint and other numbers as number", () => {

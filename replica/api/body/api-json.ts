@@ -5,7 +5,7 @@
  * therefore parsed from their source text as `bigint` and written as plain digits. A REAL with no
  * fractional part is written with `.0` or an exponent, as serde does.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { SqlValue } from "../../types.ts";
 import { parseLossless, type JsonParserOptions } from "./json-parser.ts";
 

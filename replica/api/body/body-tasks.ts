@@ -6,7 +6,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
-import type { Result } from "#base/machine.ts";
+import type { Result } from "#base/result.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import type { Statement } from "../../types.ts";
 import { queryError } from "../../query/errors.ts";

@@ -9,7 +9,7 @@
  *
  * The JSON parser may have turned any array of integers from 0 to 255 into a `Uint8Array`.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { SqlValue, Statement } from "../../types.ts";
 import { readSqlValue } from "./api-json.ts";
 

@@ -7,7 +7,7 @@
  * ever missing while the rows replicate.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
-import { failure, success, type Result } from "../machine.ts";
+import { failure, success, type Result } from "../result.ts";
 import { readNetwork } from "../net/network-set.ts";
 import { SaltedHash } from "../bytes/salted-hash.ts";
 import { isObject } from "../settings/setting-values.ts";

@@ -1,5 +1,5 @@
 /** Inputs, outputs, configuration and statistics of the broadcast state machines. */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { ActorId, Address, Changeset } from "../../types.ts";
 import type { PlumtreeMessage } from "../wire/types.ts";
 import { PLUMTREE_DEFAULTS, type PlumtreeConfig, type PlumtreeStats } from "./plumtree-types.ts";

@@ -14,7 +14,7 @@
  * A fresh edge cannot become stale before its remaining budget has elapsed, so it grants that time
  * as a lease (a promise to stay ready) in each response.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { ActorId, Staleness } from "../../types.ts";
 import type { ReplicaCore } from "../replica-core.ts";
 import { countFloor, SILENT_PERIODS, type Peer } from "./floor.ts";

@@ -5,7 +5,7 @@
  *
  * Unknown parameters are skipped, including the reserved ones that peers send for greasing.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { CONNECTION_ID_BYTES_MAX } from "./packet.ts";
 import { varintBytes, WireReader, WireWriter } from "./wire.ts";
 

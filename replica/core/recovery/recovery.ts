@@ -22,7 +22,7 @@
  * Known limitation: if a lost version reached only replicas that are unreachable during recovery,
  * its number is reused. This replica cannot detect that.
  */
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { ActorId } from "../../types.ts";
 
 export type RecoveryInput =

@@ -8,7 +8,7 @@
  */
 import { assert } from "#base/errors.ts";
 import { addressText, ipv4Bytes, ipv6Bytes } from "#base/net/ip-address.ts";
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import type { Address } from "../../types.ts";
 
 /** A parsed socket address. `octets` has 4 or 16 bytes. */

@@ -17,7 +17,7 @@
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
 import { assert } from "#base/errors.ts";
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import type { ActorId } from "../../types.ts";
 import type { Actor } from "./actor.ts";
 import { formatAddress, parseAddress } from "./address.ts";

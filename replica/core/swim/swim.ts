@@ -30,7 +30,7 @@
  * The driver is responsible for sockets, resolving bootstrap hostnames and persistence.
  */
 import { assert } from "#base/errors.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { Prng } from "#base/prng.ts";
 import { type DueTimer, TimerTable } from "#base/timer-table.ts";
 import type { ActorId, Address } from "../../types.ts";

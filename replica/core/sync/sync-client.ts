@@ -17,7 +17,7 @@
  */
 import { backoffMs } from "#base/backoff.ts";
 import type { ActorId, ApplyOutcome, Changeset } from "../../types.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { Prng } from "#base/prng.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { SyncGate } from "../collection/messages.ts";

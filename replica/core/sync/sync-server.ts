@@ -12,7 +12,7 @@
  * a single thread. The protocol is described in docs/internals/wire-protocol.md.
  */
 import type { ActorId, Changeset, ReadVersionsRequest } from "../../types.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { CollectionMessage, SyncGate } from "../collection/messages.ts";
 import { changeWeight } from "../replica-stats.ts";

@@ -24,7 +24,7 @@
  * Decoded keys and blobs are views of the input. The store validates keys, tables and columns.
  */
 import { assert } from "#base/errors.ts";
-import { failure, success } from "#base/machine.ts";
+import { failure, success } from "#base/result.ts";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { bytesToText } from "#base/bytes/byte-text.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";

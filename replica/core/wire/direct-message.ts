@@ -10,7 +10,7 @@
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
 import { assert } from "#base/errors.ts";
-import { failure, success } from "#base/machine.ts";
+import { failure, success } from "#base/result.ts";
 import { DIRECT_PAYLOAD_BYTES_MAX, type ActorId } from "../../types.ts";
 import { actorIdToBytes, readActorId } from "./actor-id.ts";
 import type { Decoded } from "./types.ts";

@@ -11,7 +11,7 @@
  * reach the fields after them. The changes are only validated when the store decodes them, and
  * `problem` reports the outcome.
  */
-import { failure, success } from "#base/machine.ts";
+import { failure, success } from "#base/result.ts";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import type { ByteWriter } from "#base/bytes/byte-writer.ts";
 import type { ActorId, Changeset, ColumnChange, FullChangeset, SeqRange } from "../../types.ts";

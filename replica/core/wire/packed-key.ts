@@ -16,7 +16,7 @@
  * store.
  */
 import { assert } from "#base/errors.ts";
-import { failure, success } from "#base/machine.ts";
+import { failure, success } from "#base/result.ts";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
 import type { SqlValue } from "../../types.ts";

@@ -12,7 +12,7 @@
  *    Request      count(4) { actorId(16) count(4) { 0 Full range | 1 Partial version(8) ranges
  *                                                 | 2 Empty ts(option) } }
  */
-import { failure, success } from "#base/machine.ts";
+import { failure, success } from "#base/result.ts";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
 import type { ActorId, Changeset, SyncNeed } from "../../types.ts";

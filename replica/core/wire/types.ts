@@ -2,7 +2,7 @@
  * Types of the messages that replicas exchange on QUIC streams. See
  * docs/internals/wire-protocol.md.
  */
-import type { Result } from "#base/machine.ts";
+import type { Result } from "#base/result.ts";
 import type {
   ActorId,
   Changeset,

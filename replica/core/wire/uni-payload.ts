@@ -5,7 +5,7 @@
  *
  *    UniPayload  0 V1 { 0 Broadcast body | 1 Plumtree message } clusterId(2, may be absent)
  */
-import { failure, success } from "#base/machine.ts";
+import { failure, success } from "#base/result.ts";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { ByteWriter } from "#base/bytes/byte-writer.ts";
 import type { ActorId, Changeset } from "../../types.ts";

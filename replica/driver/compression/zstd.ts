@@ -11,7 +11,7 @@ import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
 import { errorText } from "#base/errors.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { encodeBody, encodeCompressedBody } from "../../core/wire/uni-payload.ts";
 import { decodeChange } from "../../core/wire/changeset-codec.ts";
 import { changeBytes, decodeSyncResponseLazily } from "../../core/wire/encoded-changeset.ts";

@@ -8,7 +8,7 @@
  * supports it.
  */
 import { assert } from "#base/errors.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import type { SyncClientInput, SyncClientOutput } from "../../core/sync/client-types.ts";
 import type { SessionMessage } from "../../core/sync/messages.ts";
 import type { SyncServerInput, SyncServerOutput } from "../../core/sync/sync-server.ts";

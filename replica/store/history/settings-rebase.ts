@@ -1,7 +1,7 @@
 /** Applies a patch of an app's settings to other settings than those it was made for. */
 import { isDeepStrictEqual } from "node:util";
 import { stringifySettings } from "#base/settings/long-settings.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { protect, unprotect } from "#base/settings/protected-settings.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import type { SettingsSwap } from "../write/objects.ts";

@@ -1,5 +1,5 @@
 /** Parses a regular expression in RE2 syntax, in time linear in its length. */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { isRepetition, tokenAt } from "#base/text/regex-outline.ts";
 import type { Assertion } from "./assertions.ts";
 import { type CharacterSet, characterSetOf } from "./character-sets.ts";

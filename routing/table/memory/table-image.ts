@@ -11,7 +11,7 @@
  *
  * In-flight requests are not saved. Saving and loading copy raw memory and run no code per row.
  */
-import { type Result, failure, success } from "#base/machine.ts";
+import { type Result, failure, success } from "#base/result.ts";
 import { HostCells } from "../cells/host-cells.ts";
 import * as layout from "./layout.ts";
 import { ServiceCells, type ServiceCellsPlan } from "../cells/service-cells.ts";

@@ -4,7 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { type Result, failure } from "#base/machine.ts";
+import { type Result, failure } from "#base/result.ts";
 import { workText } from "../../core/alert-outbox.ts";
 import type { LateWork } from "../../core/pipe-messages.ts";
 import type { StallFacts } from "../../core/stall-detector.ts";

@@ -15,7 +15,7 @@
  * checks run concurrently.
  */
 import { DelayQueue } from "#base/delay-queue.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { CheckDefinition } from "../../../../replica/store/write/check-definition.ts";
 import { CheckSlots, type SlotLimits } from "./check-slots.ts";
 

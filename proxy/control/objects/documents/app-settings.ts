@@ -4,7 +4,7 @@
  */
 import { z } from "zod";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
-import { success, type Result } from "#base/machine.ts";
+import { success, type Result } from "#base/result.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import { nestKeys, readSettingPath, type SettingsPatch } from "#base/settings/settings-patch.ts";
 import {

@@ -10,7 +10,7 @@ import { z } from "zod";
 import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { isMarker } from "#base/settings/protected-settings.ts";
 import { CONNECT_AS } from "#base/rows/source-address.ts";
 import { TCP_MODES } from "#base/rows/tcp-claims.ts";

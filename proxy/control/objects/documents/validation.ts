@@ -1,7 +1,7 @@
 /** Validates a request body, and describes each error with its position and the allowed values. */
 import type { z } from "zod";
 import { quotableValue } from "#base/text/secrets.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 
 export function parse<Output>(
   schema: z.ZodType<Output>,

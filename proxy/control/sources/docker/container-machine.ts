@@ -1,6 +1,6 @@
 /** Converts a Docker container to a machine, its hostnames and its app's settings. */
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import {
   declareWorkload,
   machineIdOf,

@@ -2,7 +2,7 @@
  * Assigns machine IDs to containers, and decides which objects a container declares in each state. A
  * machine keeps its ID, and thus its cordon, from a container's start to its stop.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { machineIdOf, type Declared } from "../labels.ts";
 import type { Declaration, PublishedMachine } from "../source-update.ts";
 import type { ContainerContext } from "./container-address.ts";

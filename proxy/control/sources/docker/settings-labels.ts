@@ -4,7 +4,7 @@
  */
 import { closestName, didYouMean } from "#base/text/did-you-mean.ts";
 import { findRepeatedKey } from "#base/text/key-positions.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { guardColumn, guardedRulesOf } from "#base/rows/route-guards.ts";
 import {
   describeUnknownKey,

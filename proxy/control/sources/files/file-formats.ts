@@ -18,7 +18,7 @@ import {
   type KeyLocator,
   type Position,
 } from "#base/text/key-positions.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { decodeUserText, TOML_COMMENTS } from "#base/text/user-text.ts";
 import type { FileFormat } from "./file-extensions.ts";
 

@@ -2,7 +2,7 @@
  * Test fixture: a translator with builders for its inputs, and Patina's own rule engine to check
  * its outputs.
  */
-import { success } from "#base/machine.ts";
+import { success } from "#base/result.ts";
 import { patternsCovering } from "#base/net/hostname-patterns.ts";
 import { AppRules, type RuleOutcome } from "../../../../routing/rules/app-rules.ts";
 import { RuleRequest } from "../../../../routing/rules/rule-request.ts";

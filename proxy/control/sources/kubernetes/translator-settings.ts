@@ -6,7 +6,7 @@ import { hash, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { parse as parseYaml } from "yaml";
 import { errorText } from "#base/errors.ts";
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import { DEFAULT_CERTIFICATE_SUFFIX } from "#base/rows/kubernetes-ids.ts";
 import { locateProblem } from "#base/settings/setting-shapes.ts";

@@ -6,7 +6,7 @@
  * host keeps dialing, and switches only after a better member has sent its offer.
  */
 import { backoffMs } from "#base/backoff.ts";
-import type { StateMachine } from "#base/machine.ts";
+import type { StateMachine } from "#base/state-machine.ts";
 import type { Prng } from "#base/prng.ts";
 
 export interface MemberAddress {

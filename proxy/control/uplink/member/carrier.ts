@@ -3,7 +3,7 @@ import { randomUUID, type X509Certificate } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { TLSSocket } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { failure, type Result } from "#base/machine.ts";
+import { failure, type Result } from "#base/result.ts";
 import { Repeats } from "#base/repeats.ts";
 import { isOutboundOnly, restrictedHostOf } from "#base/rows/grants.ts";
 import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";

@@ -1,7 +1,7 @@
 /** Verifies the clients of a member's uplink port. */
 import type { X509Certificate } from "node:crypto";
 import { assert } from "#base/errors.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
 import {
   HOST_POLICIES,

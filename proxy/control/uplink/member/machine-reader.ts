@@ -1,6 +1,6 @@
 /** Validates a machine that a restricted host has sent, with the rules of the API. */
 import { withAttributes } from "#base/rows/service-attributes.ts";
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { restrictedMachineId, type RestrictedIdentity } from "#base/rows/grants.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import type { HostedMachine } from "#base/rows/hosted-machine.ts";

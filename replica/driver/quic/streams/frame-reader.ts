@@ -5,7 +5,7 @@
  * Input can be split at any byte. A frame's buffer grows with the data received instead of being
  * allocated from the length prefix, so a peer cannot reserve 100 MiB by sending four bytes.
  */
-import { failure, success, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/result.ts";
 
 /** The reason why a stream could not be parsed. */
 type FrameFailure = "frameTooLarge" | "streamTooLarge" | "cutShort";

@@ -3,7 +3,7 @@
  * networks, and clients see a check's response. A namespace may therefore use only its own Services, those
  * that a ReferenceGrant permits, and the origins in `sources.kubernetes.auth_destinations`.
  */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
 import { backendAppId, findPort, resolveBackend } from "./backends.ts";
 import { coveringNames } from "./hostnames.ts";

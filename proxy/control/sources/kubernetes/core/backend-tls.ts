@@ -2,7 +2,7 @@
  * Applies BackendTLSPolicies, which make the edges verify a Service's pods. A port that has a policy never
  * receives plain text, so an invalid policy makes its requests fail.
  */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { compareAge, compareText, type Fault, type Model } from "./model.ts";
 import { type BackendTlsPolicy, keyOf, type Port, type Service } from "./resources.ts";
 

@@ -7,7 +7,7 @@
  * Anyone who can write an EndpointSlice can put any address into it. An endpoint is therefore used
  * only if a pod of the same namespace has its address, or if the operator has listed its network.
  */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";

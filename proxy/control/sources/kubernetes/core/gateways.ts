@@ -1,5 +1,5 @@
 /** Validates a Gateway and its listeners, without regard to other Gateways. */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { certificateNamesFor, covers, withinDomains } from "./hostnames.ts";
 import type { Fault, FrontendRequest, Listener, Model, Standing } from "./model.ts";
 import { mayRefer } from "./permissions.ts";

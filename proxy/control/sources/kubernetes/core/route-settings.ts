@@ -2,7 +2,7 @@
  * Limits the app settings that a namespace may attach to its routes. It has the powers of an app token, and
  * may also set authentication and, up to the operator's ceiling, the body size.
  */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import type { Model } from "./model.ts";
 import type { AttachedSettings } from "./resources.ts";
 

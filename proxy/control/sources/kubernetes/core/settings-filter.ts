@@ -3,7 +3,7 @@
  * ConfigMap of the route's namespace. Unlike an annotation, a filter fails the rule's requests in a
  * controller that cannot apply it, and a ConfigMap needs no custom resource definition.
  */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import { resolveAuthUrl } from "./auth-destinations.ts";
 import type { Fault, Model } from "./model.ts";

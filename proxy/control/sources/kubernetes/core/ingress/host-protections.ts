@@ -6,7 +6,7 @@
  * ingress-nginx skips canaries when it reads snippets and passthrough (`createServers`), but not
  * when it reads the two certificate settings (`getBackendServers`).
  */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 import { findTlsSecret } from "../gateways.ts";
 import type { CertificateRule, HostProtections } from "./host-facts.ts";
 import { coveringNames } from "../hostnames.ts";

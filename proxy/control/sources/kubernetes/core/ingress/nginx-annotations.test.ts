@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { success } from "#base/machine.ts";
+import { success } from "#base/result.ts";
 import { settingsOf, TranslatorFixture } from "../../translator-fixture.ts";
 import { expandConstants } from "./nginx-headers.ts";
 

@@ -1,5 +1,5 @@
 /** Parses the snippets of nginx config that only set headers. Any other directive may restrict access. */
-import { failure, type Result, success } from "#base/machine.ts";
+import { failure, type Result, success } from "#base/result.ts";
 
 export interface HeaderDirective {
   readonly directive: string;

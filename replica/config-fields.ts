@@ -4,7 +4,7 @@
  */
 import { isIP } from "node:net";
 import { z } from "zod";
-import type { SettingReaders, SettingsSchema } from "#base/settings/settings-schema.ts";
+import type { SettingReaders, SettingsSchema } from "#model/settings/settings-schema.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { SECRET, redactUrlAndPath, redactUrl } from "#base/text/secrets.ts";

@@ -16,7 +16,7 @@ import { readSchemaFolder } from "./database/schema-folder.ts";
 import { startStore } from "./store/thread/store-thread.ts";
 import { REPLICA_METRICS } from "./metrics.ts";
 import { startReplica, type Replica } from "./replica.ts";
-import { SettingsSchema } from "#base/settings/settings-schema.ts";
+import { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { serviceHandlers } from "../proxy/control/handlers-fixture.ts";
 import { createObjectBackend } from "../proxy/control/objects/object-backend.ts";
 

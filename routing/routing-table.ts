@@ -15,8 +15,8 @@
  *
  * This module does no I/O and reads no clock.
  */
-import { protocolSuffix } from "#base/rows/http-protocols.ts";
-import { decodeTcpService } from "#base/rows/tcp-claims.ts";
+import { protocolSuffix } from "#model/rows/http-protocols.ts";
+import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { ActorId, ChangeStreamEvent, Watermark } from "../replica/types.ts";
 import { TableAutostart } from "./autostart/table-autostart.ts";
 import { DirectoryWriter } from "./directory/directory-writer.ts";

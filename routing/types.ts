@@ -2,8 +2,8 @@
  * Shared routing types: the edge's location, candidate upstreams, load-balancing results and
  * explanations.
  */
-import type { SourceChoice } from "#base/rows/source-address.ts";
-import type { TcpMode } from "#base/rows/tcp-claims.ts";
+import type { SourceChoice } from "#model/rows/source-address.ts";
+import type { TcpMode } from "#model/rows/tcp-claims.ts";
 import type { RowChange } from "../replica/types.ts";
 
 /** Geographic coordinates in degrees. North and east are positive. */

@@ -2,7 +2,7 @@
  * Declares the metrics that the watchdog thread writes. The `loop` label holds the declared loop
  * names.
  */
-import { CONDITION_CODES } from "#base/conditions/declarations.ts";
+import { CONDITION_CODES } from "#model/conditions/declarations.ts";
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import { ALERT_KINDS } from "./core/alert-outbox.ts";
 import { DISK_FAULTS } from "./disk-state.ts";

@@ -1,7 +1,7 @@
 /** Shares one table of conditions between the threads of a process. */
 import { getEnvironmentData, setEnvironmentData, threadId } from "node:worker_threads";
-import { ConditionTable, type RaisedCondition } from "#base/conditions/condition-table.ts";
-import { ConditionWriter } from "#base/conditions/condition-writer.ts";
+import { ConditionTable, type RaisedCondition } from "#model/conditions/condition-table.ts";
+import { ConditionWriter } from "#model/conditions/condition-writer.ts";
 
 const writerByCluster = new Map<boolean, ConditionWriter>();
 

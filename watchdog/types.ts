@@ -2,7 +2,7 @@
  * The watchdog's data types: loop status, stall reports, alerts and options. All of them are plain
  * data that can be sent between threads.
  */
-import type { AlertingCode } from "#base/conditions/declarations.ts";
+import type { AlertingCode } from "#model/conditions/declarations.ts";
 import type { MetricSlotsPlan } from "#base/shared-memory/metric-slots.ts";
 
 /**

@@ -8,7 +8,7 @@ import { performServerHandshake } from "node:http2";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "node:tls";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { NO_ADDRESS } from "#base/rows/grants.ts";
+import { NO_ADDRESS } from "#model/rows/grants.ts";
 import { configOf } from "../../bin/commands/client/targets.ts";
 import { createRestrictedCredentials } from "../../proxy/control/enrollment/restricted-certificate.ts";
 import { SimulatedHost } from "../../proxy/control/uplink/host-fixture.ts";

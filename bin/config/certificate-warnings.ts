@@ -1,8 +1,8 @@
 /** Finds, for `patina check`, the hostnames and DNS providers for which an edge will get no certificate. */
-import { firstItems } from "#base/conditions/conditions.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { isBroadPattern } from "#base/net/hostname-patterns.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import {
   type AdviceConfig,
   CertificateAdvice,

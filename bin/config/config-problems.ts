@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { closestName } from "#base/text/did-you-mean.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
-import { syntaxWarnings } from "#base/text/foreign-syntax.ts";
+import { syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import { formatLocation, locateKeys } from "#base/text/key-positions.ts";
 import { CONFIG_SYNTAX } from "../../proxy/config/config-syntax.ts";
 import { configFile } from "../../proxy/config/config.ts";

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { CONFIG_SYNTAX } from "../../proxy/config/config-syntax.ts";
 import { configFile } from "../../proxy/config/config.ts";
 import { path, pathOrStdout, pathOrUrl } from "../../replica/config-fields.ts";

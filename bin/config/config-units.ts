@@ -3,7 +3,7 @@
  * key's name states its unit, so a new key that follows the naming convention accepts units too.
  */
 import { DURATION_UNITS, readDuration } from "#base/text/duration.ts";
-import { bytes } from "#base/settings/setting-values.ts";
+import { bytes } from "#model/settings/setting-values.ts";
 
 /** The unit in which a numeric config key is stored. */
 export interface Unit {

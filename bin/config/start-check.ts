@@ -6,7 +6,7 @@
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { errorText, PatinaError, withCode } from "#base/errors.ts";
-import { type Expiring, ExpiryLog } from "#base/expiry-log.ts";
+import { type Expiring, ExpiryLog } from "#model/conditions/expiry-log.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
 import { isStandardOutput } from "#base/standard-output.ts";

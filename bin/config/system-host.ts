@@ -4,7 +4,7 @@
  */
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import type { Installation } from "#base/conditions/remedies.ts";
+import type { Installation } from "#model/conditions/remedies.ts";
 
 export const SYSTEM_CONFIG = "/etc/patina/patina.toml";
 export const SYSTEM_DATA = "/var/lib/patina";

@@ -9,7 +9,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { recordMove } from "../../proxy/control/addresses/former-addresses.ts";
 import { ownRecordOf } from "../../proxy/control/enrollment/host-identity.ts";

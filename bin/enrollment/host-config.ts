@@ -4,7 +4,7 @@ import { stringify } from "smol-toml";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import { ipOfHost } from "../../proxy/control/enrollment/certified-record.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";

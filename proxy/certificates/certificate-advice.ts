@@ -3,7 +3,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { isPublicName, redirectsToHttps } from "#base/net/public-names.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { namesOf } from "../tls/certificate-files.ts";
 import { ServerNames } from "../tls/core/server-names.ts";

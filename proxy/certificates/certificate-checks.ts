@@ -3,7 +3,7 @@ import { createPrivateKey, X509Certificate, type KeyObject } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
 import { errorText } from "#base/errors.ts";
-import { DEFAULT_CERTIFICATE_SUFFIX } from "#base/rows/kubernetes-ids.ts";
+import { DEFAULT_CERTIFICATE_SUFFIX } from "#model/rows/kubernetes-ids.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { namesOf } from "../tls/certificate-files.ts";
 import { ServerNames } from "../tls/core/server-names.ts";

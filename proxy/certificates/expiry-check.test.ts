@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { listExpiringCertificates, ExpirySurveyor } from "./expiry-check.ts";
 import type { RecordReader } from "./record-reader.ts";
 

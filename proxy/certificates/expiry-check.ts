@@ -3,8 +3,8 @@
  * lifetime, because lifetimes range from six days to a year.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { firstItems, setCondition } from "#base/conditions/conditions.ts";
-import { EXPIRING_SHARE } from "#base/expiry-log.ts";
+import { firstItems, setCondition } from "#model/conditions/conditions.ts";
+import { EXPIRING_SHARE } from "#model/conditions/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RecordReader } from "./record-reader.ts";
 import { parseRecord, SOURCES, type StoredCertificate } from "./records.ts";

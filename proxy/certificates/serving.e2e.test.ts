@@ -7,7 +7,7 @@ import { connect, type ConnectionOptions } from "node:tls";
 import { writeFileSync } from "node:fs";
 import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { defaultCertificateName } from "#base/rows/kubernetes-ids.ts";
+import { defaultCertificateName } from "#model/rows/kubernetes-ids.ts";
 import { HOUR_MS } from "#base/text/duration.ts";
 import { HandleSocket } from "../sockets/handle-socket.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";

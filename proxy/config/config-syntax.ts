@@ -11,7 +11,7 @@ import {
   type Syntax,
   type SyntaxTree,
   unchecked,
-} from "#base/text/foreign-syntax.ts";
+} from "#model/settings/foreign-syntax.ts";
 import { SETTING_SYNTAX } from "../filters/settings.ts";
 
 /** A secret that consists of a variable's name is easy to guess. The warning does not quote it. */

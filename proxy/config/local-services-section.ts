@@ -1,6 +1,6 @@
 /** Schema of the `[local_services]` section, which limits what reaches the programs on this host. */
 import { z } from "zod";
-import { CONNECT_AS } from "#base/rows/source-address.ts";
+import { CONNECT_AS } from "#model/rows/source-address.ts";
 
 export const localServicesSection = z.strictObject({
   tcp_connect_as: z

@@ -1,6 +1,6 @@
 /** Completes a config that another version of Patina has validated, and that may lack this version's keys. */
 import { z } from "zod";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { agentConfigFile, configFile, type PatinaConfig } from "./config.ts";
 import type { Mode } from "./host-role.ts";
 

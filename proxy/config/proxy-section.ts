@@ -4,7 +4,7 @@
  */
 import { availableParallelism } from "node:os";
 import { z } from "zod";
-import { isProxyHeader } from "#base/settings/setting-values.ts";
+import { isProxyHeader } from "#model/settings/setting-values.ts";
 import {
   appSettings,
   hostPort,

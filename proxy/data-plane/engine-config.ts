@@ -1,5 +1,5 @@
 /** Translates the `[proxy]` section into the HTTP engine's options. All defaults are in the config schema. */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { CACHE_DEFAULTS } from "../config/cache-defaults.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { BLOCK_BYTES } from "../exchange/core/body-buffer.ts";

@@ -3,7 +3,7 @@
  * name without a healthy machine gets NODATA instead of NXDOMAIN, which resolvers also apply to all
  * names below it (RFC 8020).
  */
-import { restrictedHostOf } from "#base/rows/grants.ts";
+import { restrictedHostOf } from "#model/rows/grants.ts";
 import type { ListedMachine, ListedService } from "../../routing/directory/listed-machine.ts";
 import { encodedLabelOf, labelOf } from "./labels.ts";
 

@@ -1,5 +1,5 @@
 /** The authoritative DNS server: connects the UDP and TCP sockets to a `Responder`. */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { bindDns, type DnsSockets } from "./dns-sockets.ts";

@@ -2,15 +2,15 @@
  * Compiles an app's settings and the edge's defaults into the form that the engine uses. A policy is compiled
  * on the first request after a change, and later requests only look it up.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
 import type { MetricCounter, MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { bytes, duration, flag, oneOf, share } from "#base/settings/setting-values.ts";
+import { bytes, duration, flag, oneOf, share } from "#model/settings/setting-values.ts";
 import type {
   AppSettings,
   SettingReaders,
   SettingsOf,
   SettingsSchema,
-} from "#base/settings/settings-schema.ts";
+} from "#model/settings/settings-schema.ts";
 import { DIRECTORY_SETTINGS } from "../../routing/directory/directory-settings.ts";
 import { AUTOSTART_SETTINGS } from "../../routing/autostart/autostart-settings.ts";
 import { allowsOverflow, OVERFLOW_SETTINGS } from "../../routing/pick/overflow-settings.ts";
@@ -24,8 +24,8 @@ import type { SizeLimits, TimeLimits } from "./engine-limits.ts";
 import { FilterChain } from "./filter-chain.ts";
 import { PROXY_ERRORS } from "./errors.ts";
 import type { Filter, FilterDefinition, FilterThread } from "./filter.ts";
-import { longRowOf } from "#base/settings/long-settings.ts";
-import { DENY_LISTS, guardedRulesOf } from "#base/rows/route-guards.ts";
+import { longRowOf } from "#model/settings/long-settings.ts";
+import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
 
 /**
  * Reads a timeout of at least 100 ms. Deadlines are checked only that often, and a smaller value

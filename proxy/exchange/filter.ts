@@ -7,8 +7,8 @@
  */
 import type { Duplex } from "node:stream";
 import type { MetricCounter, MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
-import type { SettingDefinitions } from "#base/settings/setting-definition.ts";
-import type { AppSettings, SettingReaders, SettingsOf } from "#base/settings/settings-schema.ts";
+import type { SettingDefinitions } from "#model/settings/setting-definition.ts";
+import type { AppSettings, SettingReaders, SettingsOf } from "#model/settings/settings-schema.ts";
 import type { Steering } from "../../routing/pick/steering.ts";
 import type { RateTable } from "../../routing/rates/rate-table.ts";
 import type { StoredSettings } from "../../routing/types.ts";

@@ -1,7 +1,7 @@
 /** Redacts the parts of app settings that can be secret, such as the values of header rules. */
 import { isSecretKey, SECRET } from "#base/text/secrets.ts";
-import { isObject } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { APP_SETTINGS } from "./settings.ts";
 
 /**

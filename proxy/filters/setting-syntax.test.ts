@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "./settings.ts";
 
 const rule = (fields: object) => ({ routes: [fields] });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { patchSettingsColumn, readSettingPath } from "#base/settings/settings-patch.ts";
+import { patchSettingsColumn, readSettingPath } from "#model/settings/settings-patch.ts";
 import { APP_SETTINGS } from "./settings.ts";
-import { SETTINGS_LENGTH_MAX } from "#base/settings/settings-schema.ts";
+import { SETTINGS_LENGTH_MAX } from "#model/settings/settings-schema.ts";
 
 test.each([
   [

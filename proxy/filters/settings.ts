@@ -1,12 +1,12 @@
 /** Assembles what the filters declare: the schema of app settings, the errors, and the config they read. */
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
-import type { SettingDefinitions, SettingPolicy } from "#base/settings/setting-definition.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import type { SettingDefinitions, SettingPolicy } from "#model/settings/setting-definition.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import {
   SettingsSchema,
   type AppSettings,
   type SettingReaders,
-} from "#base/settings/settings-schema.ts";
+} from "#model/settings/settings-schema.ts";
 import { ENGINE_SETTINGS } from "../exchange/app-policy.ts";
 import { PROXY_ERRORS } from "../exchange/errors.ts";
 import type { FilterDefinition } from "../exchange/filter.ts";

@@ -1,7 +1,7 @@
 /** Tests that the text which an app puts into its settings never changes how they are stored or found. */
 import { afterEach, expect, test } from "vitest";
-import { longRowOf } from "#base/settings/long-settings.ts";
-import { isProtected } from "#base/settings/protected-settings.ts";
+import { longRowOf } from "#model/settings/long-settings.ts";
+import { isProtected } from "#model/settings/protected-settings.ts";
 import { readDocument } from "../control/objects/documents/documents.ts";
 import { splitSettings } from "../../replica/store/write/long-settings-rows.ts";
 import { groupOfColumn } from "../../routing/directory/directory-settings.ts";

@@ -4,7 +4,7 @@
  * The first edge enforces them on the response that the client receives, and its cache obeys them too. The
  * header rules of each region have already enforced those of the last machine and its app.
  */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import {
   applyChanges,
   type HeaderChanges,

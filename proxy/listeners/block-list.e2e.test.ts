@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { afterEach, expect, test } from "vitest";
-import { BLOCK_LIST_ROWS, changeColumns } from "#base/rows/block-list.ts";
+import { BLOCK_LIST_ROWS, changeColumns } from "#model/rows/block-list.ts";
 import { tableRowsOf } from "../../routing/regions/global-rows.ts";
 import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
 import { listRegionProblems } from "../control/problems/region-problems.ts";

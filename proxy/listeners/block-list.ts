@@ -6,7 +6,7 @@ import {
   BLOCK_LIST_ROWS,
   PLATFORM_BLOCK_LIST_ROWS,
   rangesOfColumn,
-} from "#base/rows/block-list.ts";
+} from "#model/rows/block-list.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { addressValue, NetworkSet } from "#base/net/network-set.ts";

@@ -2,8 +2,8 @@
  * Builds the listener options of a data-plane thread from the config: HTTP, and HTTPS and the
  * gateway if configured.
  */
-import { raiseCondition, setCondition } from "#base/conditions/conditions.ts";
-import { defaultCertificateName } from "#base/rows/kubernetes-ids.ts";
+import { raiseCondition, setCondition } from "#model/conditions/conditions.ts";
+import { defaultCertificateName } from "#model/rows/kubernetes-ids.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";

@@ -3,7 +3,7 @@
  * handshake, and passes the connection to the engine.
  */
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { decodeTcpService, portClaimOf } from "#base/rows/tcp-claims.ts";
+import { decodeTcpService, portClaimOf } from "#model/rows/tcp-claims.ts";
 import type { RouteParts } from "../../routing/table/app-routes.ts";
 import type { Place } from "../../routing/types.ts";
 import type { NamedClient } from "../exchange/listener-share.ts";

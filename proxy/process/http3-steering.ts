@@ -4,7 +4,7 @@
  * missing, the process logs the reason and serves only TCP.
  */
 import { getSystemErrorName } from "node:util";
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { type Result, failure, success } from "#base/result.ts";

@@ -6,7 +6,7 @@
  * stale. It passes `/readyz` after a bounded wait for its first sync. A new edge has no such table. It
  * becomes ready when it has caught up with a peer, or has found that there is no peer.
  */
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../replica/store/errors.ts";

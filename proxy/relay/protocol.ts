@@ -7,7 +7,7 @@
  *     edge -> host   request    length (2) | JSON [machine, app, service, address]
  *     host -> edge   reply      status (1) | instance (8)
  */
-import { placeText } from "#base/rows/service-via.ts";
+import { placeText } from "#model/rows/service-via.ts";
 import type { Place } from "../../routing/types.ts";
 import { FrameOutput } from "../http2/core/frame-output.ts";
 import { FRAME, HTTP2_ERROR } from "../http2/core/frames.ts";

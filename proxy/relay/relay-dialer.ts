@@ -2,10 +2,10 @@
  * Connects an edge to the services that are local to a host: directly on its own host, and otherwise through
  * that host's relay. It never falls back to a direct connection. There is one instance per data-plane thread.
  */
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { placeText } from "#base/rows/service-via.ts";
+import { placeText } from "#model/rows/service-via.ts";
 import { isOutboundService } from "../../routing/table/service-place.ts";
 import type { Place, Via } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";

@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { expect, onTestFinished, vi } from "vitest";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import type { Place } from "../../routing/types.ts";

@@ -1,10 +1,10 @@
 /** Runs a `RelayServer` on the host's port, and connects it to the replica's thread. */
 import { once } from "node:events";
 import { createServer, isIP } from "node:net";
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { isSocketPlace } from "#base/rows/service-via.ts";
+import { isSocketPlace } from "#model/rows/service-via.ts";
 import type { Place } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { acceptsRestrictedHosts, type Mode } from "../config/host-role.ts";

@@ -1,6 +1,6 @@
 /** The host's end of relay connections. It authenticates edges, and connects each of their requests to one service. */
 import { randomBytes } from "node:crypto";
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { FairLimit } from "#base/shared-memory/fair-limit.ts";

@@ -2,7 +2,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { forgetExpired } from "../control/removals/removal-expiry.ts";
 import { createAuthority, keyOf, statementOf } from "./removal-fixture.ts";
 import { RemovalStore, storeRemovals } from "./removal-store.ts";

@@ -13,7 +13,7 @@ import { readdirSync, readFileSync, statSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { firstItems, listCondition } from "#base/conditions/conditions.ts";
+import { firstItems, listCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { LruCache } from "#base/lru-cache.ts";

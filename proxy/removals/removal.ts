@@ -8,7 +8,7 @@
  */
 import { hash, sign, verify, type KeyObject } from "node:crypto";
 import { promisify } from "node:util";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 
 export interface RemovalStatement {
   /** The host's node name. */

@@ -4,9 +4,9 @@
  */
 import { normaliseHost } from "#base/net/host-port.ts";
 import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
-import { longRowOf } from "#base/settings/long-settings.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
-import type { TcpMode } from "#base/rows/tcp-claims.ts";
+import { longRowOf } from "#model/settings/long-settings.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import type { TcpMode } from "#model/rows/tcp-claims.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
 import type { EdgeQuery, GlobalClaims } from "./edge-query.ts";
 import { explainShares } from "./views/traffic-shares.ts";

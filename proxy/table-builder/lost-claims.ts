@@ -2,9 +2,9 @@
  * Raises an alert when a claimed port passes to another app without having been released. The API rejects
  * such a write, so this happens when two hosts have each accepted a claim and their rows are merged.
  */
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { RowChange, TableRow } from "../../routing/types.ts";
 
 export function reportLostClaim(

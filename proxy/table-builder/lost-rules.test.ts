@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { guardToId } from "#base/rows/route-guards.ts";
-import { protect } from "#base/settings/protected-settings.ts";
+import { guardToId } from "#model/rows/route-guards.ts";
+import { protect } from "#model/settings/protected-settings.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import { hostnameRow, rowsEvent, settingsRow } from "../../routing/rows-fixture.ts";
 import { LostRules } from "./lost-rules.ts";

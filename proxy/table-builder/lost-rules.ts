@@ -4,7 +4,7 @@
  */
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { guardedRulesOf } from "#base/rows/route-guards.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { ImageRow, RowChange } from "../../routing/types.ts";

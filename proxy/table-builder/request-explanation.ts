@@ -3,11 +3,11 @@ import {
   BLOCK_LIST_ROWS,
   PLATFORM_BLOCK_LIST_ROWS,
   rangesOfColumn,
-} from "#base/rows/block-list.ts";
+} from "#model/rows/block-list.ts";
 import { SECRET } from "#base/text/secrets.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
-import { decodeTcpService } from "#base/rows/tcp-claims.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { ExplainedRequest } from "../../replica/types.ts";
 import { admitsVersion } from "../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";

@@ -4,7 +4,7 @@
  * regional and the global replica.
  */
 import { fileURLToPath } from "node:url";
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { assert } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { joinHostPort } from "#base/net/host-port.ts";

@@ -1,5 +1,5 @@
 /** Shows how an app's settings affect its route, for `patina explain`. */
-import type { AppSettings, SettingProblem } from "#base/settings/settings-schema.ts";
+import type { AppSettings, SettingProblem } from "#model/settings/settings-schema.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { regionRefusal, type Steering } from "../../routing/pick/steering.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
@@ -7,7 +7,7 @@ import type { Candidate, CandidateView, Explanation } from "../../routing/types.
 import { steeringOfSettings } from "../../routing/pick/region-lists.ts";
 import { redactSettings } from "../filters/redacted-settings.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
-import { longRowOf } from "#base/settings/long-settings.ts";
+import { longRowOf } from "#model/settings/long-settings.ts";
 
 export interface ExplainedSetting {
   readonly name: string;

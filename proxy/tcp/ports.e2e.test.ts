@@ -6,7 +6,7 @@ import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
-import { BLOCK_LIST_ROWS, changeColumns } from "#base/rows/block-list.ts";
+import { BLOCK_LIST_ROWS, changeColumns } from "#model/rows/block-list.ts";
 import { machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
 import type { RowChange } from "../../routing/types.ts";
 import { TestEdge } from "../testing/test-edge.ts";

@@ -1,7 +1,7 @@
 /** Publishes TCP services on a `TestEdge`, and connects to them. */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
-import { encodeTcpService, type TcpMode } from "#base/rows/tcp-claims.ts";
+import { encodeTcpService, type TcpMode } from "#model/rows/tcp-claims.ts";
 import { type MachineFacts, machineRows, rowOf } from "../../routing/rows-fixture.ts";
 import type { RowChange } from "../../routing/types.ts";
 import type { TestEdge } from "./test-edge.ts";

@@ -1,6 +1,6 @@
 /** Reads the certificates of restricted hosts. `control/enrollment/restricted-certificate.ts` has their format. */
 import { verify, type X509Certificate } from "node:crypto";
-import type { RestrictedIdentity } from "#base/rows/grants.ts";
+import type { RestrictedIdentity } from "#model/rows/grants.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 
 export interface CertifiedHost extends RestrictedIdentity {

@@ -7,10 +7,10 @@
  * handshake.
  */
 import { hash, randomBytes, hkdfSync } from "node:crypto";
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
-import { ExpiryLog, mostUrgent, renewByMs } from "#base/expiry-log.ts";
+import { ExpiryLog, mostUrgent, renewByMs } from "#model/conditions/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { LruCache } from "#base/lru-cache.ts";

@@ -7,7 +7,7 @@
  */
 import { createSecureContext } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { Expiring } from "#base/expiry-log.ts";
+import type { Expiring } from "#model/conditions/expiry-log.ts";
 import { watchFiles, type FileReader, type FileWatch } from "#base/file-watch.ts";
 import {
   readCertificate,

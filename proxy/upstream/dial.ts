@@ -6,7 +6,7 @@
 import { connect, type Socket } from "node:net";
 import { Duplex } from "node:stream";
 import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "node:tls";
-import { connectOptionsOf, isSocketPlace } from "#base/rows/service-via.ts";
+import { connectOptionsOf, isSocketPlace } from "#model/rows/service-via.ts";
 
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import { KEEPALIVE_RETRIES, KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";

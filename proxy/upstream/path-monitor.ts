@@ -17,7 +17,7 @@
  * outbound-only host, pings on its session replace both TCP's state and the new connections.
  */
 import { connect } from "node:net";
-import { connectOptionsOf } from "#base/rows/service-via.ts";
+import { connectOptionsOf } from "#model/rows/service-via.ts";
 
 import { Deadlines, type DeadlineEntry } from "../sockets/core/deadlines.ts";
 import { KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";

@@ -5,7 +5,7 @@
  * result object, so nothing is allocated per request.
  */
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { decodeTcpService } from "#base/rows/tcp-claims.ts";
+import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { AppUse } from "../../routing/table/places/distance-survey.ts";
 import type { TableReader } from "../../routing/table/table-reader.ts";
 import { isAppRoute, type RouteParts } from "../../routing/table/app-routes.ts";

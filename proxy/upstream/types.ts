@@ -5,7 +5,7 @@
  * not allocate. Their arguments are reused objects that are valid only during the call.
  */
 import type { RouteParts } from "../../routing/table/app-routes.ts";
-import type { SourceChoice } from "#base/rows/source-address.ts";
+import type { SourceChoice } from "#model/rows/source-address.ts";
 import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { AttemptFacts } from "../../routing/pick/attempt-facts.ts";
 import type { SessionRequest } from "../../routing/pick/failing-sessions.ts";

@@ -3,7 +3,7 @@
  * `read-buffers.ts` explains how long received bytes stay valid.
  */
 import { PassThrough } from "node:stream";
-import { type ConnectAs, sourceIpOf } from "#base/rows/source-address.ts";
+import { type ConnectAs, sourceIpOf } from "#model/rows/source-address.ts";
 import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buffers.ts";
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";

@@ -2,7 +2,7 @@
  * The upstream connection pool of one data-plane thread. It reuses idle connections and dials new
  * ones. `core/idle-pool.ts` decides which idle connections to keep, and this file closes the rest.
  */
-import type { ConnectAs } from "#base/rows/source-address.ts";
+import type { ConnectAs } from "#model/rows/source-address.ts";
 import { LastInstances } from "../sockets/last-instances.ts";
 import type { ReadBuffers } from "../sockets/read-buffers.ts";
 import type { Sockets } from "../sockets/types.ts";

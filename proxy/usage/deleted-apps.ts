@@ -7,7 +7,7 @@
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { readStateFile } from "#base/state-file.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 
 export interface DeletedAppsOptions {
   readonly retentionMs: number;

@@ -11,7 +11,7 @@
 import { readFile } from "node:fs/promises";
 import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { type PlacedTotal, TOTALS_BY_SET } from "./usage-counters.ts";
 
 /** The numbers of an entry, in the order of its `FileSet`'s columns. */

@@ -7,7 +7,7 @@
  */
 
 import { visibleJson } from "./text/visible-text.ts";
-import type { ConditionSink } from "./conditions/condition-sink.ts";
+import type { ConditionSink } from "./condition-sink.ts";
 
 /**
  * Log levels, most severe first. `error` means that an operator must act. `warn` means that service

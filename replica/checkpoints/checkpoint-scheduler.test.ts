@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { checkpointsSection } from "../config.ts";
 import { PATINA_METRICS } from "../metrics.ts";

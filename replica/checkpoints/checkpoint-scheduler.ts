@@ -6,7 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
-import { clearCondition, setCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { CheckpointsConfig } from "../config.ts";

@@ -8,7 +8,7 @@
  *
  *     query:  0, name        response:  1, name
  */
-import { clearCondition, listCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, listCondition } from "#model/conditions/conditions.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ReplicaIdentityConfig } from "../config.ts";

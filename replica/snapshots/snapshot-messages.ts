@@ -1,6 +1,6 @@
 /** Encodes the frames of a snapshot stream. See "Snapshots" in docs/internals/wire-protocol.md. */
 import { z } from "zod";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { partSum } from "../checkpoints/manifest.ts";
 import { RELATIVES_MAX } from "../core/collection/lineage.ts";
 

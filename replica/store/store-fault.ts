@@ -6,7 +6,7 @@
  * persists, the `storeFault` event fires so that the process reports itself as not ready. Queries
  * and routing continue to work during a fault, but no write is acknowledged.
  */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { StoreFault } from "./store.ts";
 

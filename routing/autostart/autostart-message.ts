@@ -3,7 +3,7 @@
  * start and stop machines. Each datagram is a JSON array of messages. Unknown kinds and fields are
  * ignored, so that later versions can extend the format.
  */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import type { ActorId } from "../../replica/types.ts";
 
 /** One edge's report on how a machine is being used. */

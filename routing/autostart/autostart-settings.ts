@@ -1,7 +1,7 @@
 /** The app settings that decide when machines are started and stopped. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { duration, flag, wholeNumber } from "#base/settings/setting-values.ts";
-import { type SettingsOf, SettingsSchema } from "#base/settings/settings-schema.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { duration, flag, wholeNumber } from "#model/settings/setting-values.ts";
+import { type SettingsOf, SettingsSchema } from "#model/settings/settings-schema.ts";
 
 export const AUTOSTART_SETTINGS = {
   auto_start_machines: defineSetting(flag, { writers: [], label: "owned", syntax: null }),

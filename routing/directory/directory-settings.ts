@@ -1,7 +1,7 @@
 /** The app setting that lets apps resolve each other's DNS names. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { plainName } from "#base/text/foreign-syntax.ts";
-import { parseObject, token } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { plainName } from "#model/settings/foreign-syntax.ts";
+import { parseObject, token } from "#model/settings/setting-values.ts";
 
 export const DIRECTORY_SETTINGS = {
   dns_group: defineSetting(token, { writers: [], label: "owned", syntax: plainName }),

@@ -2,8 +2,8 @@
  * Builds the output of `patina explain`: which service a route uses, and why some machines receive
  * no requests.
  */
-import { FOREIGN_VALUE } from "#base/rows/foreign-value.ts";
-import { decodeTcpService, isTcpProtocol } from "#base/rows/tcp-claims.ts";
+import { FOREIGN_VALUE } from "#model/rows/foreign-value.ts";
+import { decodeTcpService, isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { CandidateView, ExcludedMachine, ServiceChoice } from "../types.ts";
 import { ownListenerAt } from "../table/own-listeners.ts";
 import { chooseService } from "./service-choice.ts";

@@ -1,7 +1,7 @@
 /** The app settings that decide whether requests may leave an overloaded region or a slow machine. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { flag } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { flag } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 
 export const OVERFLOW_SETTINGS = {
   region_overflow: defineSetting(flag, {

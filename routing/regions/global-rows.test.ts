@@ -1,7 +1,7 @@
 /** Tests how rows from the global cluster affect the routing table of an edge in region `ams`. */
 import { expect, test } from "vitest";
-import { guardColumn } from "#base/rows/route-guards.ts";
-import { protect } from "#base/settings/protected-settings.ts";
+import { guardColumn } from "#model/rows/route-guards.ts";
+import { protect } from "#model/settings/protected-settings.ts";
 import { RoutingTable } from "../routing-table.ts";
 import type { RowChange } from "../types.ts";
 import { gatewaysBehindOf, gatewaysOf, ROOM, tableRowsOf } from "./global-rows.ts";

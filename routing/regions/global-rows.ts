@@ -14,8 +14,8 @@
  * A gateway is therefore picked like any machine, using distance and connect backoff. No request
  * can use these internal hostnames, because they contain a slash.
  */
-import { BLOCK_LIST_ROWS, PLATFORM_BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
-import { GATEWAY_PROTOCOL } from "#base/rows/http-protocols.ts";
+import { BLOCK_LIST_ROWS, PLATFORM_BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
+import { GATEWAY_PROTOCOL } from "#model/rows/http-protocols.ts";
 import type { RowChange } from "../../replica/types.ts";
 import { OWNING_REGION, regionGuardKey, regionGuardRow } from "./region-guards.ts";
 

@@ -1,7 +1,7 @@
 /** Finds the protections in which this region's rows differ from those in the global cluster. */
-import { BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
-import { guardedRulesOf } from "#base/rows/route-guards.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { TableRow } from "../types.ts";
 
 export interface RegionConflicts {

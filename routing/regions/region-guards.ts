@@ -17,7 +17,7 @@ import {
   guardToId,
   idToGuard,
   missingRules,
-} from "#base/rows/route-guards.ts";
+} from "#model/rows/route-guards.ts";
 import type { RowChange, TableRow } from "../types.ts";
 
 type Key = Pick<RowChange, "table" | "key">;

@@ -1,6 +1,6 @@
 /** Derives the rows of `apps` and `hostnames` ("names") that a region publishes from its routing table. */
-import { grantKeyOf } from "#base/rows/grants.ts";
-import { type Guard, guardToId, idToGuard } from "#base/rows/route-guards.ts";
+import { grantKeyOf } from "#model/rows/grants.ts";
+import { type Guard, guardToId, idToGuard } from "#model/rows/route-guards.ts";
 import type { RowChange, TableRow } from "../types.ts";
 import { appOfRegionGuard, OWNING_REGION, regionGuardRow } from "./region-guards.ts";
 

@@ -3,7 +3,7 @@
  * routing table.
  */
 import { expect, test } from "vitest";
-import { guardColumn } from "#base/rows/route-guards.ts";
+import { guardColumn } from "#model/rows/route-guards.ts";
 import { ROOM, type Room } from "./global-rows.ts";
 import type { StreamNumber, TableRow } from "../types.ts";
 import type { PublishedTable } from "./region-comparison.ts";

@@ -1,6 +1,6 @@
 /** Keeps one customer's app from sending requests to another customer's app without its consent. */
-import { isObject } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 
 interface SettingsByApp {
   /** Returns an app's settings with the platform's defaults merged in. */

@@ -5,7 +5,7 @@
  * request. Rules from an earlier version, a source or SQL can still have one. See `regex-search.ts`.
  */
 import { assert } from "#base/errors.ts";
-import type { ValueProblem } from "#base/settings/setting-values.ts";
+import type { ValueProblem } from "#model/settings/setting-values.ts";
 import { outlineOf, type RegexOutline } from "#base/text/regex-outline.ts";
 import { findGroups } from "./regex/backtracker.ts";
 import { countOperations } from "./regex/bit-streams.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { locateProblem } from "#base/settings/setting-shapes.ts";
+import { locateProblem } from "#model/settings/setting-shapes.ts";
 import { AppRules } from "./app-rules.ts";
 import { RuleRequest } from "./rule-request.ts";
 import { RULE_SETTINGS } from "./rule-settings.ts";

@@ -3,7 +3,7 @@
  * to stored rules. `app-regexes.ts` checks the cost of matching.
  */
 import { LruCache } from "#base/lru-cache.ts";
-import type { ValueProblem } from "#base/settings/setting-values.ts";
+import type { ValueProblem } from "#model/settings/setting-values.ts";
 import { outlineOf, REGEX_SIZE_MAX, type RegexOutline } from "#base/text/regex-outline.ts";
 import { parseRegex } from "./regex/parser.ts";
 import type { ValueSource } from "./rule-request.ts";

@@ -1,8 +1,8 @@
 /** Validates the app settings `routes` and `split`. See docs/guides/routing-rules.md. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
 import { isUsablePattern } from "#base/net/hostname-patterns.ts";
 import { addressText, ipv4Bytes, ipv6Bytes } from "#base/net/ip-address.ts";
-import { fields, listOf, mapOf, textLike, id } from "#base/settings/setting-shapes.ts";
+import { fields, listOf, mapOf, textLike, id } from "#model/settings/setting-shapes.ts";
 import {
   duration,
   flag,
@@ -10,7 +10,7 @@ import {
   isObject,
   oneOf,
   type ValueReader,
-} from "#base/settings/setting-values.ts";
+} from "#model/settings/setting-values.ts";
 import { normalizeRulePath } from "./request-path.ts";
 import { findRegexProblem } from "./rule-regex.ts";
 import { headerKeyOf } from "./rule-request.ts";

@@ -1,5 +1,5 @@
 /** Assigns a check for the syntax of other proxies to every string in rules and splits. */
-import { clientKey, headerMap } from "#base/settings/setting-syntax.ts";
+import { clientKey, headerMap } from "#model/settings/setting-syntax.ts";
 import {
   headerName,
   hostname,
@@ -11,8 +11,8 @@ import {
   rulePath,
   sentText,
   unchecked,
-} from "#base/text/foreign-syntax.ts";
-import { pathRegex, regexRewrite, valueRegex } from "#base/text/regex-syntax.ts";
+} from "#model/settings/foreign-syntax.ts";
+import { pathRegex, regexRewrite, valueRegex } from "#model/settings/regex-syntax.ts";
 
 const respond = { headers: headerMap, body: sentText };
 const destination = { app: unchecked, service: unchecked, version: unchecked, respond };

@@ -19,7 +19,7 @@ export interface OrderingRun {
 const run = workerData as OrderingRun;
 // The table's modules read `process.arch` when they load.
 Object.defineProperty(process, "arch", { value: run.arch });
-const { VERSION_ROW } = await import("#base/rows/machine-version.ts");
+const { VERSION_ROW } = await import("#model/rows/machine-version.ts");
 const directories = await import("../directory/directory-reader.ts");
 const { RoutingTable } = await import("../routing-table.ts");
 const { changeAmong, changeOf, HOSTS, id, SIZE, WATERMARK } =

@@ -1,6 +1,6 @@
-/** Parses the `address` column of a service, including the forms of `base/rows/service-via.ts`. */
-import { restrictedHostOf } from "#base/rows/grants.ts";
-import { socketPathOf, splitVia } from "#base/rows/service-via.ts";
+/** Parses the `address` column of a service, including the forms of `#model/rows/service-via.ts`. */
+import { restrictedHostOf } from "#model/rows/grants.ts";
+import { socketPathOf, splitVia } from "#model/rows/service-via.ts";
 import type { Place, ServicePlace, Via } from "../types.ts";
 import { parseAddress } from "./table-rows.ts";
 

@@ -1,6 +1,6 @@
 /** Reads hosts and machines from the routing table for display. It runs on the table's own thread. */
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/rows/tcp-claims.ts";
+import { decodeTcpService, encodeTcpService, TCP_MODES } from "#model/rows/tcp-claims.ts";
 import type { ActorId } from "../../replica/types.ts";
 import { explainMachines, hasServingService, isUsable } from "../pick/explanation.ts";
 import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";

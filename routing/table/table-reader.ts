@@ -8,9 +8,9 @@
  * The result is a thread-local `Candidate` object. It is created the first time a service is picked
  * and then cached, so later picks allocate nothing.
  */
-import { sourceChoiceOf } from "#base/rows/source-address.ts";
+import { sourceChoiceOf } from "#model/rows/source-address.ts";
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
-import { GATEWAY_PROTOCOL, protocolSuffix, httpProtocolOf } from "#base/rows/http-protocols.ts";
+import { GATEWAY_PROTOCOL, protocolSuffix, httpProtocolOf } from "#model/rows/http-protocols.ts";
 import type {
   Candidate,
   CandidateView,

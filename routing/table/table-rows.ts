@@ -5,8 +5,8 @@
  * of the wrong type is treated as the column's default, and an invalid address excludes its service
  * from routing.
  */
-import { SETTINGS_LENGTH_MAX } from "#base/settings/settings-schema.ts";
-import { httpProtocolOf } from "#base/rows/http-protocols.ts";
+import { SETTINGS_LENGTH_MAX } from "#model/settings/settings-schema.ts";
+import { httpProtocolOf } from "#model/rows/http-protocols.ts";
 import { addressText, ipv4Bytes, ipv6Bytes } from "#base/net/ip-address.ts";
 import type { ImageRow, Place, RowChange } from "../types.ts";
 import { REGION_APPS, ROOM, type Room } from "../regions/global-rows.ts";

@@ -2,7 +2,7 @@
  * Applies batches of row changes to the routing table's memory, and rebuilds the upstream lists of
  * the affected apps once per batch. It also decides what happens when the memory is full.
  */
-import { splitVia } from "#base/rows/service-via.ts";
+import { splitVia } from "#model/rows/service-via.ts";
 import type { ChangeStreamEvent, Watermark } from "../../replica/types.ts";
 import type { TableAutostart } from "../autostart/table-autostart.ts";
 import type { DirectoryWriter } from "../directory/directory-writer.ts";

@@ -5,7 +5,7 @@
  * cannot reach that service. The candidates are on a second route of the app, which only `tcpRouteOf`
  * names.
  */
-import { encodeTcpService, TCP_MODES } from "#base/rows/tcp-claims.ts";
+import { encodeTcpService, TCP_MODES } from "#model/rows/tcp-claims.ts";
 import { appRouteOf } from "./app-routes.ts";
 import type { Apps } from "./records/apps.ts";
 import type { Names } from "./memory/names.ts";

@@ -1,7 +1,7 @@
 /** Runs `patina hash-password` with a password on its standard input. */
 import { compareSync } from "bcryptjs";
 import { expect, test } from "vitest";
-import { passwordLines, splitPasswordLine } from "#base/settings/password-lines.ts";
+import { passwordLines, splitPasswordLine } from "#model/settings/password-lines.ts";
 import { runPatina } from "../support/process-fixture.ts";
 
 test("hash-password prints a line for basic_auth, and ignores only the final line break", async () => {

@@ -3,7 +3,7 @@ import { X509Certificate } from "node:crypto";
 import type { RequestListener, ServerResponse } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { BLOCK_LIST_ROWS, changeColumns } from "#base/rows/block-list.ts";
+import { BLOCK_LIST_ROWS, changeColumns } from "#model/rows/block-list.ts";
 import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
 import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { TlsAcceptor } from "../../proxy/tls/tls-acceptor.ts";

@@ -3,9 +3,9 @@ import { closeSync, mkdtempDisposableSync, openSync, readFileSync } from "node:f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
-import { CONDITION_CODES, CONDITIONS } from "#base/conditions/declarations.ts";
-import { installationOf, remedyOf } from "#base/conditions/remedies.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
+import { CONDITION_CODES, CONDITIONS } from "#model/conditions/declarations.ts";
+import { installationOf, remedyOf } from "#model/conditions/remedies.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { conditionLines } from "../../bin/commands/monitor/problem-lines.ts";
 import { installationFor, startHint, SYSTEM_CONFIG } from "../../bin/config/system-host.ts";

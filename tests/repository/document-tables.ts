@@ -3,8 +3,8 @@
  * the config file's keys and defaults.
  */
 import { z } from "zod";
-import { CONDITION_CODES, CONDITIONS } from "#base/conditions/declarations.ts";
-import { remedyOf } from "#base/conditions/remedies.ts";
+import { CONDITION_CODES, CONDITIONS } from "#model/conditions/declarations.ts";
+import { remedyOf } from "#model/conditions/remedies.ts";
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { COMMAND_ERRORS } from "../../bin/errors.ts";

@@ -49,9 +49,16 @@ test("base imports nothing outside itself, except Node's modules in the listed f
   expect(shown(found)).toEqual([]);
 });
 
+test("the model imports no Node module or npm package", () => {
+  const found = productImports.filter(
+    ({ from, target }) => areaOf(from) === "model" && target === null,
+  );
+  expect(shown(found)).toEqual([]);
+});
+
 test("no sans-I/O core module, simulator or other replica/base file imports a replica/base file that does I/O", () => {
   const found = productImports
-    .filter(({ from }) => isCore(from) || /^replica\/(?:base|sim)\//.test(from))
+    .filter(({ from }) => isCore(from) || /^replica\/(?:base|model|sim)\//.test(from))
     .filter(({ target }) => BASE_WITH_IO.has(target ?? ""));
   expect(shown(found)).toEqual([]);
 });
@@ -66,10 +73,10 @@ test("routing imports only types from the replica", () => {
   expect(shown(found)).toEqual([]);
 });
 
-test("a sans-I/O core module imports only replica/base and the core modules, types and config of its own top-level directory", () => {
+test("a sans-I/O core module imports only base, the model and the core modules, types and config of its own top-level directory", () => {
   const found = cores.flatMap(importsOf).filter(({ from, target, isTypeOnly }) => {
     if (target === null) return true;
-    if (areaOf(target) === "base") return false;
+    if (areaOf(target) === "base" || areaOf(target) === "model") return false;
     const isOwn = areaOf(target) === areaOf(from);
     if (isOwn && (isCore(target) || /\/(?:types|config)\.ts$/.test(target))) return false;
     if (isTypeOnly && target === "replica/store/write/check-definition.ts") return false;
@@ -331,10 +338,11 @@ test("tests of sans-I/O core modules use no timers or wall clock", () => {
 
 /**
  * Returns the area (top-level directory) of a path, or null for files in the root. `replica/base`
- * is the separate area `base`.
+ * and `replica/model` are separate areas.
  */
 function areaOf(path: string): string | null {
   if (path.startsWith("replica/base/")) return "base";
+  if (path.startsWith("replica/model/")) return "model";
   const top = path.split("/")[0] ?? "";
   return path.includes("/") && Object.hasOwn(ALLOWED_IMPORTS, top) ? top : null;
 }
@@ -368,7 +376,7 @@ function isCore(path: string): boolean {
 function isDriver(path: string | null): boolean {
   if (path === null) return false;
   if (path.startsWith("replica/"))
-    return !/^replica\/(?:core\/|base\/|sim\/|types\.ts$)/.test(path);
+    return !/^replica\/(?:core\/|base\/|model\/|sim\/|types\.ts$)/.test(path);
   return path.includes("/driver/");
 }
 
@@ -443,13 +451,14 @@ const BASE_WITH_IO: ReadonlySet<string> = new Set([
 /** The areas that each area may import from. */
 const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   base: [],
-  replica: ["base"],
-  routing: ["base", "replica"],
-  watchdog: ["base"],
-  proxy: ["base", "replica", "routing", "watchdog"],
-  bin: ["base", "replica", "routing", "watchdog", "proxy"],
-  bench: ["base", "replica", "routing", "watchdog", "proxy", "bin", "tests"],
-  tests: ["base", "replica", "routing", "watchdog", "proxy", "bin", "bench"],
+  model: ["base"],
+  replica: ["base", "model"],
+  routing: ["base", "model", "replica"],
+  watchdog: ["base", "model"],
+  proxy: ["base", "model", "replica", "routing", "watchdog"],
+  bin: ["base", "model", "replica", "routing", "watchdog", "proxy"],
+  bench: ["base", "model", "replica", "routing", "watchdog", "proxy", "bin", "tests"],
+  tests: ["base", "model", "replica", "routing", "watchdog", "proxy", "bin", "bench"],
 };
 
 /** The directories under `proxy/`. Each may import only from those before it, even for types. */
@@ -489,6 +498,7 @@ const FILTER_IMPORTS = [
   "proxy/exchange/errors.ts",
   "proxy/http/",
   "replica/base/",
+  "replica/model/",
   "routing/",
 ];
 /** The files through which the control plane purges the cache. */

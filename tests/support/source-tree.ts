@@ -142,7 +142,7 @@ function isDocumented(lines: readonly string[], index: number): boolean {
 }
 
 function targetOf(from: string, specifier: string): string | null {
-  if (specifier.startsWith("#base/")) return `replica/base/${specifier.slice("#base/".length)}`;
+  if (specifier.startsWith("#")) return `replica/${specifier.slice(1)}`;
   if (!specifier.startsWith(".")) return null;
   return normalize(join(dirname(from), specifier)).replace(/\/$/, "");
 }

@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { GUARD_PREFIX } from "#base/rows/route-guards.ts";
+import { GUARD_PREFIX } from "#model/rows/route-guards.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
 import { readSchemaFolder } from "../../replica/database/schema-folder.ts";
 import {

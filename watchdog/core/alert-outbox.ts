@@ -15,7 +15,7 @@
  * The queue is persisted across restarts, so an alert may be delivered twice. Receivers can
  * deduplicate by its ID. This state machine does no I/O and reads no clock.
  */
-import { CONDITION_CODES, CONDITIONS, isAlerting } from "#base/conditions/declarations.ts";
+import { CONDITION_CODES, CONDITIONS, isAlerting } from "#model/conditions/declarations.ts";
 import { backoffMs } from "#base/backoff.ts";
 import type { StateMachine } from "#base/state-machine.ts";
 import type { Alert, AlertKind, SupervisorAlertKind } from "../types.ts";

@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import type { Logger } from "#base/logger.ts";
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { readStateFile } from "#base/state-file.ts";
 import {

@@ -7,7 +7,7 @@
 import { constants } from "node:fs";
 import { type FileHandle, open, rm, statfs } from "node:fs/promises";
 import { join } from "node:path";
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ThreadTimes } from "../core/silence-clock.ts";
 import { type DiskFault, type DiskState, diskFaultText } from "../disk-state.ts";

@@ -1,6 +1,6 @@
 /** Handles for the watchdog thread's own metrics, including process-wide resource usage. */
-import { affectedCount } from "#base/conditions/condition-table.ts";
-import { CONDITION_CODES } from "#base/conditions/declarations.ts";
+import { affectedCount } from "#model/conditions/condition-table.ts";
+import { CONDITION_CODES } from "#model/conditions/declarations.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { DISK_FAULTS, DiskState } from "../disk-state.ts";
 import { sharedLogQueue } from "../log/shared-queue.ts";

@@ -1,6 +1,6 @@
 /** Raises `edge-stalled` while this host has recent stall reports, including those of earlier processes. */
-import { setCondition } from "#base/conditions/conditions.ts";
-import { RECENT_MS } from "#base/conditions/declarations.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
+import { RECENT_MS } from "#model/conditions/declarations.ts";
 import type { Logger } from "#base/logger.ts";
 
 export class RecentStalls {

@@ -1,6 +1,6 @@
 /** `patina apply`: publishes the objects in a file or directory, or shows what would change. */
 import { PatinaError } from "#base/errors.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import {
   type SiteDefaults,

@@ -5,13 +5,13 @@ import { findRepeatedKey } from "#base/text/key-positions.ts";
 import { formatPem } from "#base/net/pem.ts";
 import { isPkcs7 } from "#base/net/pkcs7.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import {
   describeUnknownKey,
   isListField,
   readSettingPath,
   type SettingPath,
-} from "#base/settings/settings-patch.ts";
+} from "#model/settings/settings-patch.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { callApi, requireSuccess } from "../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../client/objects-client.ts";

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { addressValue, NetworkSet, readNetwork } from "#base/net/network-set.ts";
-import { network, syntaxHint } from "#base/text/foreign-syntax.ts";
+import { network, syntaxHint } from "#model/settings/foreign-syntax.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";

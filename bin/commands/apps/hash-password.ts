@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import { isUtf8 } from "node:buffer";
 import { hash, truncates } from "bcryptjs";
 import { PatinaError } from "#base/errors.ts";
-import { COST_MAX, COST_MIN, isUserName } from "#base/settings/password-lines.ts";
+import { COST_MAX, COST_MIN, isUserName } from "#model/settings/password-lines.ts";
 import { print, remark } from "../../terminal/output.ts";
 
 export async function hashPassword(

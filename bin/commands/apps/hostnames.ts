@@ -1,6 +1,6 @@
 /** `patina hostnames`: lists, adds and removes the hostnames of apps. */
 import { PatinaError } from "#base/errors.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { fitColumns } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";

@@ -11,7 +11,7 @@ import {
   locateOffsets,
   type KeyLocator,
 } from "#base/text/key-positions.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { unquoteValues } from "../../../proxy/control/sources/files/quoted-values.ts";

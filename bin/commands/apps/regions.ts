@@ -3,7 +3,7 @@
  * to it, and removes them.
  */
 import { PatinaError } from "#base/errors.ts";
-import { guardToId } from "#base/rows/route-guards.ts";
+import { guardToId } from "#model/rows/route-guards.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import type { SqlValue } from "../../../replica/types.ts";
 import { ownerOf } from "../../../routing/regions/global-rows.ts";

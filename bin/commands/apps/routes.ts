@@ -1,7 +1,7 @@
 /** `patina routes` and `patina explain`: show the contents of an edge's routing table. */
-import type { SettingProblem } from "#base/settings/settings-schema.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
-import { placeText } from "#base/rows/service-via.ts";
+import type { SettingProblem } from "#model/settings/settings-schema.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
+import { placeText } from "#model/rows/service-via.ts";
 import type { ExplainedSetting } from "../../../proxy/table-builder/settings-view.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { formatListing } from "../../terminal/listing.ts";

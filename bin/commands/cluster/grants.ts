@@ -1,7 +1,7 @@
 /** `patina grants`: lists, replaces and revokes the grants of restricted hosts. */
 import { PatinaError } from "#base/errors.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
-import type { Grant, GrantKey } from "#base/rows/grants.ts";
+import type { Grant, GrantKey } from "#model/rows/grants.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";

@@ -1,7 +1,7 @@
 /** `patina hosts`: lists the hosts that have joined, and removes hosts. */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import { isRestricted, type HostRecord } from "../../../proxy/control/enrollment/protocol.ts";
 import { RemovalIssuer } from "../../../proxy/control/enrollment/removal-issuer.ts";
 import { exchangeHosts } from "../../../proxy/control/enrollment/signer-peers.ts";

@@ -1,7 +1,7 @@
 /** `patina join-token`: creates, lists and revokes the tokens with which hosts join. */
 import { ambiguousUnitWarning, readDuration } from "#base/text/duration.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { NO_ADDRESS } from "#base/rows/grants.ts";
+import { NO_ADDRESS } from "#model/rows/grants.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
 import type { ClusterAuthorities } from "../../../proxy/control/enrollment/ca-directory.ts";
 import { decodeToken, termsOf } from "../../../proxy/control/enrollment/join-tokens.ts";

@@ -1,8 +1,8 @@
 /** `patina relay check`: tests this edge's connections to the relays of all hosts. */
 import { PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
-import { joinVia, placeText, type ServiceTarget } from "#base/rows/service-via.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
+import { joinVia, placeText, type ServiceTarget } from "#model/rows/service-via.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../proxy/relay/failures.ts";
 import { probeHost } from "../../../proxy/relay/outbound/hub-client.ts";

@@ -1,6 +1,6 @@
 /** `patina cache purge`: removes an app's responses from the cache of every edge. */
 import { PatinaError } from "#base/errors.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import type { EdgeConfirmation } from "../../../proxy/filters/cache/purge-messages.ts";
 import { formatListing } from "../../terminal/listing.ts";

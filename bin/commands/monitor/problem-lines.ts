@@ -1,5 +1,5 @@
 /** Formats conditions and problems for `patina status` and `patina explain`. */
-import type { ConditionView } from "#base/conditions/condition-views.ts";
+import type { ConditionView } from "#model/conditions/condition-views.ts";
 import type { FleetProblem } from "../../../proxy/table-builder/views/dashboard-types.ts";
 
 /** Returns one line for each entry. Consecutive entries with the same remedy share its line. */

@@ -1,5 +1,5 @@
 /** Formats the state of restricted hosts for `patina status`, on such a host and on a member. */
-import { firstItems } from "#base/conditions/conditions.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
 import type { HostSessions } from "../../../proxy/table-builder/views/dashboard-types.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { downHostsMax, hiddenHostsText, upHostsMax } from "./gone-hosts.ts";

@@ -1,5 +1,5 @@
 /** The admin socket's reply to a `Status` request. */
-import type { ConditionView } from "#base/conditions/condition-views.ts";
+import type { ConditionView } from "#model/conditions/condition-views.ts";
 import type { Http3Status } from "../../../replica/admin/admin-commands.ts";
 import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
 import type { RemovedSummary } from "../../../replica/store/collection/removed-row.ts";

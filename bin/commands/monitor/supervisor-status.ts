@@ -1,5 +1,5 @@
 /** Checks for `patina status` whether the running supervisor is from this build. */
-import { type Installation, phrasesOf } from "#base/conditions/remedies.ts";
+import { type Installation, phrasesOf } from "#model/conditions/remedies.ts";
 import { recordedBuild, runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
 import { installedBuild } from "../../../watchdog/supervisor/supervisor-build.ts";
 

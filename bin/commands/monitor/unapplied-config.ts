@@ -1,6 +1,6 @@
 /** Detects that the config file has changes which the running process lacks. */
 import { statSync } from "node:fs";
-import { firstItems } from "#base/conditions/conditions.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import {
   effectiveConfigFile,

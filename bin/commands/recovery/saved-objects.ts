@@ -7,7 +7,7 @@ import type Database from "better-sqlite3";
 import { z } from "zod";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#base/rows/grants.ts";
+import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#model/rows/grants.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { CERTIFICATES_TABLE, parseRecord } from "../../../proxy/certificates/records.ts";
 import { printCheck } from "../../../proxy/control/objects/documents/print-object.ts";

@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { socketPathOf } from "#base/rows/service-via.ts";
+import { socketPathOf } from "#model/rows/service-via.ts";
 import type { Mode } from "../../../proxy/config/host-role.ts";
 import {
   accessWarnings,

@@ -6,9 +6,9 @@
  */
 import type { Logger } from "#base/logger.ts";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
-import { displacementText, type Displacements } from "#base/rows/displacements.ts";
-import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { displacementText, type Displacements } from "#model/rows/displacements.ts";
+import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { ClusterView } from "../uplink/member/cluster-view.ts";
 import type { AddressStore, PlacedService } from "./address-store.ts";
 import type { Arrival } from "./arrival.ts";

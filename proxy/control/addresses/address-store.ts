@@ -3,10 +3,10 @@
  * only machine is its gateway, which counts as being at the host's gossip address.
  */
 import { joinHostPort } from "#base/net/host-port.ts";
-import { displacementsColumn, parseDisplacements } from "#base/rows/displacements.ts";
-import type { Displacement, Displacements } from "#base/rows/displacements.ts";
-import { grantKeyOf, grantRowId, type GrantKey } from "#base/rows/grants.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { displacementsColumn, parseDisplacements } from "#model/rows/displacements.ts";
+import type { Displacement, Displacements } from "#model/rows/displacements.ts";
+import { grantKeyOf, grantRowId, type GrantKey } from "#model/rows/grants.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { SqlValue } from "../../../replica/types.ts";
 import { globalNodeOf } from "../../../routing/regions/global-rows.ts";
 import { parseAddress } from "../../../routing/table/table-rows.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { displacementsColumn } from "#base/rows/displacements.ts";
+import { displacementsColumn } from "#model/rows/displacements.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { writePrivately } from "../enrollment/record-files.ts";
 

@@ -8,7 +8,7 @@
 import { randomUUID } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import { evenPauses, resendQuery } from "../edge-queries.ts";

@@ -4,7 +4,7 @@
  * the `HostDriver`.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { restrictedHostOf } from "#base/rows/grants.ts";
+import { restrictedHostOf } from "#model/rows/grants.ts";
 import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import {

@@ -7,7 +7,7 @@
  */
 import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";

@@ -3,8 +3,8 @@
  * results.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
-import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
+import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { StoredMachine } from "../../../replica/replica.ts";

@@ -12,7 +12,7 @@
  * | `GET /v1/certificates/-/root` | 200 `{"certificate", "zones"}`; or 404 |
  * | `POST /v1/certificates/-/reseal?after=&discard=` | 200 `{"resealed", "unreadable", "next"}` |
  */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../objects/documents/hostname.ts";
 import {

@@ -1,5 +1,5 @@
 /** Provides the app settings that decide how requests reach a machine, so that its checks can do the same. */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import type { AppTls } from "../../tls/upstream-tls.ts";
 

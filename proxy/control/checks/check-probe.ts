@@ -1,7 +1,7 @@
 /** Derives the target and protocol of a health check probe from the stored check and service. */
-import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { isSocketPlace, socketPathOf, splitVia } from "#base/rows/service-via.ts";
+import { isSocketPlace, socketPathOf, splitVia } from "#model/rows/service-via.ts";
 import {
   CHECK_TYPES,
   type CheckDefinition,

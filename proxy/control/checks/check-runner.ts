@@ -7,10 +7,10 @@
  * has failed.
  */
 import { connect } from "node:net";
-import { clearCondition, setCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { connectOptionsOf, isSocketPlace, joinVia } from "#base/rows/service-via.ts";
+import { connectOptionsOf, isSocketPlace, joinVia } from "#model/rows/service-via.ts";
 import { PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
 import {
   CheckSchedule,

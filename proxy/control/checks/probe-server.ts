@@ -10,7 +10,7 @@
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { errorText } from "#base/errors.ts";
-import { connectOptionsOf } from "#base/rows/service-via.ts";
+import { connectOptionsOf } from "#model/rows/service-via.ts";
 import { authorityOf, type CheckProbe } from "./check-probe.ts";
 
 /**

@@ -8,7 +8,7 @@ import type { IncomingMessage, RequestListener, Server, ServerResponse } from "n
 import { dirname, join } from "node:path";
 import { normaliseHost } from "#base/net/host-port.ts";
 import { http } from "#base/net/node-http.ts";
-import { dashboardSocketOf } from "#base/rows/dashboard-address.ts";
+import { dashboardSocketOf } from "#model/rows/dashboard-address.ts";
 
 export class DashboardSite {
   readonly #path: string;

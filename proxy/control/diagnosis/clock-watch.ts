@@ -5,9 +5,9 @@
  *     request:  {"sentMs"}                     the sender's monotonic time
  *     response: {"sentMs", "wallMs", "node"}
  */
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
 
 interface ClockWatchOptions {

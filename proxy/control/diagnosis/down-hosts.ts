@@ -1,5 +1,5 @@
 /** Raises a condition for each host of the regional cluster that is down. */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { HostView } from "../../../routing/table/table-inspector.ts";
 import type { PatinaConfig } from "../../config/config.ts";

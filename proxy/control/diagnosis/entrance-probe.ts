@@ -3,7 +3,7 @@
  * because a customer chooses those.
  */
 import { lookup } from "node:dns/promises";
-import { firstItems } from "#base/conditions/conditions.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isInterfaceAddress } from "#base/net/own-address.ts";

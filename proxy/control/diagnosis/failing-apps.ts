@@ -2,7 +2,7 @@
  * Raises `app-failing` and `gateway-unreachable`. The sample of failed requests names the apps and the
  * causes, and the usage counters of only those apps give the rates. Successful requests cost nothing more.
  */
-import { firstItems, raiseCondition, setCondition } from "#base/conditions/conditions.ts";
+import { firstItems, raiseCondition, setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RecordedRequest } from "../../data-plane/request-types.ts";
 import { APP, STATUS_CLASSES } from "../../usage/usage-counters.ts";

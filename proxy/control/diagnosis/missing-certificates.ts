@@ -2,7 +2,7 @@
  * Raises `certificate-missing` for the hostnames whose handshakes have found no certificate. It lists only
  * names as they are published, so a visitor can neither add entries nor choose their text.
  */
-import { firstItems, setCondition } from "#base/conditions/conditions.ts";
+import { firstItems, setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 
 interface MissingCertificatesOptions {

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { expect, onTestFinished, test } from "vitest";
 import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
 import { configFile } from "../../config/config.ts";

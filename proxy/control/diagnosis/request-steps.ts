@@ -1,7 +1,7 @@
 /** Checks each step of a request in the order in which a client meets them, for `patina explain`. */
 import { redirectsToHttps } from "#base/net/public-names.ts";
 import { normaliseHost, splitHostPort } from "#base/net/host-port.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { DiagnosisQuery } from "../../../replica/admin/admin-commands.ts";
 import { mayCheck } from "../../../routing/rules/app-consent.ts";
 import { appRouteOf } from "../../../routing/table/app-routes.ts";

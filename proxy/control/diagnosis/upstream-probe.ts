@@ -4,7 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { isSocketPlace, placeText } from "#base/rows/service-via.ts";
+import { isSocketPlace, placeText } from "#model/rows/service-via.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../../routing/regions/global-rows.ts";
 import { loadGatewayTls } from "../../tls/reloading-tls.ts";
 import {

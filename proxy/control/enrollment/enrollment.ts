@@ -3,7 +3,7 @@
  * stops the process, because an edge must keep serving. Failures are logged and retried.
  */
 import { readFile } from "node:fs/promises";
-import { clearCondition, raiseCondition, setCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition, setCondition } from "#model/conditions/conditions.ts";
 import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";

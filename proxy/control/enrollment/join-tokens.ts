@@ -16,7 +16,7 @@ import {
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import { hostPort, name } from "../../../replica/config-fields.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
 import { isRestricted, role, tokenId } from "./protocol.ts";

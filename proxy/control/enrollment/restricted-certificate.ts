@@ -11,7 +11,7 @@
  * and a rotation of the cluster's CA covers restricted hosts too.
  */
 import { generateKeyPairSync, sign, type KeyObject } from "node:crypto";
-import type { RestrictedIdentity } from "#base/rows/grants.ts";
+import type { RestrictedIdentity } from "#model/rows/grants.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import {
   certifyKey,

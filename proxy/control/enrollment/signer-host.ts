@@ -1,5 +1,5 @@
 /** Runs a signer next to a replica: its listener, its surveys and its exchanges with peers. */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import { backoffMs } from "#base/backoff.ts";
 import { assert, errorText } from "#base/errors.ts";
 import { createLogger, type Logger } from "#base/logger.ts";

@@ -12,7 +12,7 @@ import { createServer as createTcpServer, type Socket } from "node:net";
 import type { SecureContext, TLSSocket } from "node:tls";
 import { callbackify } from "node:util";
 import type { z } from "zod";
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";

@@ -1,7 +1,7 @@
 /** Follows the `nodes` table, and derives from it which hosts exist, are up and can expire. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { idToRegistration } from "../../../replica/core/change-stream/owner-rule.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { TableFollower } from "../../../replica/store/thread/table-follower.ts";

@@ -2,7 +2,7 @@
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { grantRowId } from "#base/rows/grants.ts";
+import { grantRowId } from "#model/rows/grants.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { SavedRow } from "../../../replica/store/collection/removed-row.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";

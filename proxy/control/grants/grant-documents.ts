@@ -1,6 +1,6 @@
 /** The JSON form of a grant in the API. */
 import { z } from "zod";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
+import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { readNetwork } from "#base/net/network-set.ts";
 
 const appId = z.string().regex(OBJECT_ID, "an app ID of 1 to 128 letters, digits, . _ : -");

@@ -10,7 +10,7 @@
  * `/v1/grants/pools/{name}` works in the same way.
  */
 import { readNetwork } from "#base/net/network-set.ts";
-import { parseGrant, type Grant, type GrantKey } from "#base/rows/grants.ts";
+import { parseGrant, type Grant, type GrantKey } from "#model/rows/grants.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
 import {
   pathParameter,

@@ -1,5 +1,5 @@
-/** Reads and writes the rows of `#base/rows/grants.ts`. They have no owner, so any member can change them. */
-import { GRANT_PREFIX, grantKeyOf, grantRowId, type GrantKey } from "#base/rows/grants.ts";
+/** Reads and writes the rows of `#model/rows/grants.ts`. They have no owner, so any member can change them. */
+import { GRANT_PREFIX, grantKeyOf, grantRowId, type GrantKey } from "#model/rows/grants.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { Statement } from "../../../replica/types.ts";
 

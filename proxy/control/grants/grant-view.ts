@@ -15,7 +15,7 @@ import {
   type CheckedMachine,
   type ParsedGrant,
   type RestrictedIdentity,
-} from "#base/rows/grants.ts";
+} from "#model/rows/grants.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import { watchKeys } from "../../../replica/store/thread/table-follower.ts";
 import { readGrantRows, type GrantReplica } from "./grant-rows.ts";

@@ -2,7 +2,7 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { identityColumn, NO_ADDRESS } from "#base/rows/grants.ts";
+import { identityColumn, NO_ADDRESS } from "#model/rows/grants.ts";
 import { MEMBERS } from "./grant-view.ts";
 import { Grants } from "./grants.ts";
 

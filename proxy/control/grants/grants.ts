@@ -12,7 +12,7 @@ import {
   type Grant,
   type GrantKey,
   type RestrictedIdentity,
-} from "#base/rows/grants.ts";
+} from "#model/rows/grants.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import { readEdges } from "../objects/drain/machine-drains.ts";
 import { edgeNames, EdgePoll } from "./edge-poll.ts";

@@ -7,7 +7,7 @@
  * | `PUT /v1/blocklist` with `{"ranges": [...]}` | 200 `{"version": n}`; or 409, 422 |
  * | `PATCH /v1/blocklist` with `{"add": [...], "remove": [...]}` | the same |
  */
-import { BLOCK_LIST_ROWS, rangesOfColumn } from "#base/rows/block-list.ts";
+import { BLOCK_LIST_ROWS, rangesOfColumn } from "#model/rows/block-list.ts";
 import { storeError } from "../../../replica/store/errors.ts";
 import { sendJson } from "../../../replica/api/server/api-request.ts";
 import { takeOverParameter } from "./action-routes.ts";

@@ -4,8 +4,8 @@
  * The publisher records each such service in the machine's origin, which is not replicated. The relay serves
  * only recorded services, so a row that another member has written cannot open a port of this host.
  */
-import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
-import { isSocketPlace, placeText, socketPathOf } from "#base/rows/service-via.ts";
+import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
+import { isSocketPlace, placeText, socketPathOf } from "#model/rows/service-via.ts";
 import { storeError } from "../../../replica/store/errors.ts";
 import type { MachineDocument, ServiceDocument } from "../../../replica/store/write/objects.ts";
 import { parseTarget } from "../../../routing/table/service-place.ts";

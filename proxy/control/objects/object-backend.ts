@@ -2,11 +2,11 @@
  * Reads and writes apps, hostnames, machines and nodes in the store. Each commit is reported to the
  * replica in the same event-loop iteration in which the store responds.
  */
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { SettingsPatch } from "#base/settings/settings-patch.ts";
-import type { SettingsSchema } from "#base/settings/settings-schema.ts";
+import type { SettingsPatch } from "#model/settings/settings-patch.ts";
+import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import type { ApiBackend } from "../../../replica/api/api-types.ts";
 import { storeError } from "../../../replica/store/errors.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";

@@ -2,7 +2,7 @@
  * Validates the bodies of the object routes. A large body is parsed on a worker thread, which loads this
  * module by its URL.
  */
-import { type BlockListChange, readBlockListChange } from "#base/rows/block-list.ts";
+import { type BlockListChange, readBlockListChange } from "#model/rows/block-list.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Result } from "#base/result.ts";
 import type { ApiRequest } from "../../../replica/api/server/api-request.ts";

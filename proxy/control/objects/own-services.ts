@@ -1,7 +1,7 @@
 /** Reads the services of this host's machines, and repeats such a scan after relevant writes. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { CONNECT_AS_SERVICE } from "#base/rows/service-attributes.ts";
-import { splitVia } from "#base/rows/service-via.ts";
+import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
+import { splitVia } from "#model/rows/service-via.ts";
 import { serialTask } from "#base/serial-task.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { ServiceDocument } from "../../../replica/store/write/objects.ts";

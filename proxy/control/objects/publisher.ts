@@ -10,8 +10,8 @@
 import { isIP } from "node:net";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
-import { DASHBOARD_ADDRESS } from "#base/rows/dashboard-address.ts";
-import { joinVia, socketPathOf } from "#base/rows/service-via.ts";
+import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
+import { joinVia, socketPathOf } from "#model/rows/service-via.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
 import { storeError } from "../../../replica/store/errors.ts";

@@ -4,7 +4,7 @@
  * settings stay on that thread, because starting a worker takes far longer than validating them.
  */
 import { lazyImport } from "#base/lazy-import.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { BodyThreads } from "../../../replica/api/body/body-threads.ts";
 import { recordToError } from "../../../replica/store/errors.ts";
 import { compilesQuickly } from "../../../routing/rules/app-regexes.ts";

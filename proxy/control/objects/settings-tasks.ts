@@ -4,8 +4,8 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
-import { patchSettingsColumn, type SettingsPatch } from "#base/settings/settings-patch.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
+import { patchSettingsColumn, type SettingsPatch } from "#model/settings/settings-patch.ts";
 import { type ErrorRecord, errorToRecord } from "../../../replica/store/errors.ts";
 import type { AppDocument, StoredObject } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";

@@ -3,7 +3,7 @@
  * docs/internals/decisions/0066-host-expiry.md.
  */
 import { PatinaError } from "#base/errors.ts";
-import { guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
+import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import type {
   AppDocument,
   DocumentByKind,

@@ -1,5 +1,5 @@
 /** Reports that this host lacks its gossip address, which has either not appeared yet or changed. */
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
 import type { ControlContext, ControlService } from "../service.ts";

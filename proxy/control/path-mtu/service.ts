@@ -1,6 +1,6 @@
 /** Reports the paths to other members that drop large gossip packets, in the log and in `patina status`. */
 import { createSocket, type Socket } from "node:dgram";
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { ControlContext, ControlService } from "../service.ts";

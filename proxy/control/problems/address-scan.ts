@@ -2,12 +2,12 @@
  * Finds the direct addresses that are unsafe in a cluster of several computers. No index covers addresses, so
  * this reads all services. It does so only when the problems are requested, and for at most 1% of the time.
  */
-import { firstItems } from "#base/conditions/conditions.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, leadsToLoopback } from "#base/net/host-port.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
-import { httpProtocolOf } from "#base/rows/http-protocols.ts";
-import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
+import { httpProtocolOf } from "#model/rows/http-protocols.ts";
+import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { SqlValue } from "../../../replica/types.ts";
 import { parseAddress } from "../../../routing/table/table-rows.ts";

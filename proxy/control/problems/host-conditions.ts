@@ -1,9 +1,9 @@
 /** Lists this host's conditions, and converts them to problems for other hosts and the dashboard. */
 import { existsSync, readFileSync } from "node:fs";
-import { type ConditionView, conditionViews } from "#base/conditions/condition-views.ts";
-import { firstItems } from "#base/conditions/conditions.ts";
-import { CONDITIONS } from "#base/conditions/declarations.ts";
-import { installationOf } from "#base/conditions/remedies.ts";
+import { type ConditionView, conditionViews } from "#model/conditions/condition-views.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
+import { CONDITIONS } from "#model/conditions/declarations.ts";
+import { installationOf } from "#model/conditions/remedies.ts";
 import { processConditions } from "../../../watchdog/process-conditions.ts";
 import type { Problem } from "./problem.ts";
 

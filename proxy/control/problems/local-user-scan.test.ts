@@ -1,6 +1,6 @@
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
-import type { ConnectAs } from "#base/rows/source-address.ts";
+import type { ConnectAs } from "#model/rows/source-address.ts";
 import { watchLocalUsers } from "./local-user-scan.ts";
 import type { Problem } from "./problem.ts";
 

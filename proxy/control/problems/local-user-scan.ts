@@ -1,9 +1,9 @@
 /** Finds this host's TCP services that take visitors for local users, unless the operator has chosen that. */
 import { errorText } from "#base/errors.ts";
 import { LOOPBACK } from "#base/net/network-set.ts";
-import { isSocketPlace } from "#base/rows/service-via.ts";
-import { type ConnectAs, REMOTE_SOURCE_IP } from "#base/rows/source-address.ts";
-import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
+import { isSocketPlace } from "#model/rows/service-via.ts";
+import { type ConnectAs, REMOTE_SOURCE_IP } from "#model/rows/source-address.ts";
+import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { parseTarget } from "../../../routing/table/service-place.ts";
 import {

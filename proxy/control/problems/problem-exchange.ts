@@ -13,8 +13,8 @@
  * `app` is optional. The entry of a condition also has `kind`, `code` and `remedy`.
  */
 import { hash } from "node:crypto";
-import { PROBLEM_KINDS } from "#base/conditions/declarations.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { PROBLEM_KINDS } from "#model/conditions/declarations.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../replica/types.ts";
 import { type Problem, shortened } from "./problem.ts";
 

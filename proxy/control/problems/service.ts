@@ -1,7 +1,7 @@
 /** Collects the problems of this host's sources, of the other hosts' sources, and of app settings. */
 import { networkInterfaces } from "node:os";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
-import { syntaxWarnings } from "#base/text/foreign-syntax.ts";
+import { syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import { CertificateAdvice } from "../../certificates/certificate-advice.ts";
 import { CONFIG_SYNTAX } from "../../config/config-syntax.ts";
 import type { PatinaConfig } from "../../config/config.ts";

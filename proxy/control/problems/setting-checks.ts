@@ -1,7 +1,7 @@
 /** Defines the queries that find app settings and hostname options which cannot work as they are. */
-import { decodeTcpService } from "#base/rows/tcp-claims.ts";
-import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { decodeTcpService } from "#model/rows/tcp-claims.ts";
+import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { readHostname } from "../../../routing/table/table-rows.ts";
 import type { CertificateAdvice } from "../../certificates/certificate-advice.ts";
 import { parseRecord } from "../../certificates/records.ts";

@@ -1,8 +1,8 @@
 /** Finds stored settings and hostnames that are written in another proxy's syntax. */
-import { SITE_PREFIX } from "#base/rows/site-records.ts";
-import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
-import { hostname, network, syntaxWarnings, unchecked } from "#base/text/foreign-syntax.ts";
-import { isAboutVariable } from "#base/text/placeholders.ts";
+import { SITE_PREFIX } from "#model/rows/site-records.ts";
+import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
+import { hostname, network, syntaxWarnings, unchecked } from "#model/settings/foreign-syntax.ts";
+import { isAboutVariable } from "#model/settings/placeholders.ts";
 import type { SqlValue, Statement } from "../../../replica/types.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "../../filters/settings.ts";
 import { ineffectiveSettings } from "../objects/documents/setting-effects.ts";

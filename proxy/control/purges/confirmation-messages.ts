@@ -2,7 +2,7 @@
  * Defines the direct messages with which hosts find out which edges have applied a purge. Each datagram is
  * one JSON object, and a message of an unknown kind is ignored.
  */
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../filters/cache/purge-messages.ts";
 

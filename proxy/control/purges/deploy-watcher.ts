@@ -2,9 +2,9 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { isObject } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
-import { appOfRow } from "#base/rows/app-rows.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { appOfRow } from "#model/rows/app-rows.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { watchKeys } from "../../../replica/store/thread/table-follower.ts";
 import type { AppMachines } from "../../filters/cache/purge-messages.ts";

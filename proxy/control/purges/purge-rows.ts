@@ -9,7 +9,7 @@
  * every cached response that they could affect has expired, so a delete never races with an update.
  */
 import { randomBytes } from "node:crypto";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { Statement } from "../../../replica/types.ts";
 import type { Purge } from "../../filters/cache/purges.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { readPurgeRequest } from "./purge-request.ts";
 import { warningsFor } from "./purge-warnings.ts";
 

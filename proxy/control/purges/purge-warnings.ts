@@ -1,6 +1,6 @@
 /** Finds the cases in which a valid purge probably leaves responses that its caller wants to remove. */
 import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
-import type { AppSettings, SettingsOf } from "#base/settings/settings-schema.ts";
+import type { AppSettings, SettingsOf } from "#model/settings/settings-schema.ts";
 import { listsApp } from "../../../routing/rules/app-consent.ts";
 import type { Rule, RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
 import { pathOf } from "../../../routing/rules/rule-request.ts";

@@ -6,7 +6,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { appOfRow } from "#base/rows/app-rows.ts";
+import { appOfRow } from "#model/rows/app-rows.ts";
 import { reservedName } from "../../../replica/store/schema/own-tables.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { TableFollower } from "../../../replica/store/thread/table-follower.ts";

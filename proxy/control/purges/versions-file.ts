@@ -1,7 +1,7 @@
 /** Saves the versions that the deploy watcher has handled, so that it notices deploys during a restart. */
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { readStateFile } from "#base/state-file.ts";
 import type { DeployState } from "./deploy-detection.ts";
 

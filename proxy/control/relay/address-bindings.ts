@@ -2,9 +2,9 @@
  * Binds the machines that this host publishes at other hosts' addresses to those hosts. No relay can vouch
  * for such a machine, so this host cordons it when its address passes to another host.
  */
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { serialTask } from "#base/serial-task.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { watchKeys } from "../../../replica/store/thread/table-follower.ts";
 import { parseAddress } from "../../../routing/table/table-rows.ts";
 import { readIdentity } from "../enrollment/host-identity.ts";

@@ -1,8 +1,8 @@
 /** Sends the relay thread each service that this host has recorded as local, while its machine is started. */
-import { restrictedMachineId } from "#base/rows/grants.ts";
-import { CONNECT_AS_SERVICE } from "#base/rows/service-attributes.ts";
-import { splitVia } from "#base/rows/service-via.ts";
-import { sourceChoiceOf, sourceIpOf } from "#base/rows/source-address.ts";
+import { restrictedMachineId } from "#model/rows/grants.ts";
+import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
+import { splitVia } from "#model/rows/service-via.ts";
+import { sourceChoiceOf, sourceIpOf } from "#model/rows/source-address.ts";
 import {
   type RowKey,
   TableFollower,

@@ -3,9 +3,9 @@
  * needs it for clusters of other regions, and before it is a member itself. Releases up to 0.3 respond
  * that the request is a malformed removal.
  */
-import { SITE_PREFIX } from "#base/rows/site-records.ts";
+import { SITE_PREFIX } from "#model/rows/site-records.ts";
 import { z } from "zod";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { ipPort, name } from "../../../replica/config-fields.ts";
 import { idToRegistration } from "../../../replica/core/change-stream/owner-rule.ts";
 import type { Replica } from "../../../replica/replica.ts";

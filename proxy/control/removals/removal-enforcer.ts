@@ -3,13 +3,13 @@
  * share the files, which is how a removal passes from one cluster to the other.
  */
 import { randomInt, type KeyObject } from "node:crypto";
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import { createPrng } from "#base/prng.ts";
 import { Repeats } from "#base/repeats.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import type { BiStream } from "../../../replica/types.ts";
 import { OwnRemoval, REMOVED_TEXT } from "../../removals/own-removal.ts";

@@ -6,7 +6,7 @@
  * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
  * machine, or that admits only some clients, can still be deployed while its file is invalid.
  */
-import { DENY_LISTS, guardedRulesOf } from "#base/rows/route-guards.ts";
+import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";

@@ -1,7 +1,7 @@
 /** Validates an object that a source declares, with the same rules as the API's strict mode. */
 import { hash } from "node:crypto";
 import { failure, success, type Result } from "#base/result.ts";
-import type { SettingsSchema } from "#base/settings/settings-schema.ts";
+import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { checkApp, settingWarnings } from "../objects/documents/app-settings.ts";
 import { readDocument } from "../objects/documents/documents.ts";
 import { printObject } from "../objects/documents/print-object.ts";

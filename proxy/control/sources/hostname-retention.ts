@@ -3,7 +3,7 @@
  * service declares it. Without its hostname, an app responds with 404 instead of its own 503 page, and
  * its `maintenance` and `pause` settings have no effect.
  */
-import { flag } from "#base/settings/setting-values.ts";
+import { flag } from "#model/settings/setting-values.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey, type Publisher } from "../objects/publisher.ts";

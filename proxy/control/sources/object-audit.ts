@@ -2,7 +2,7 @@
  * Finds the published objects that do not have the effect that their files suggest: objects that were
  * changed in another way, and access rules of an app that nothing uses.
  */
-import { rulesOfColumn } from "#base/settings/protected-settings.ts";
+import { rulesOfColumn } from "#model/settings/protected-settings.ts";
 import type { AppDocument, StoredObject } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { differingFields } from "../objects/documents/object-diff.ts";

@@ -11,7 +11,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
+import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import type {
   AppDocument,
   HostnameDocument,

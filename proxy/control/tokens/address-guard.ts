@@ -2,13 +2,13 @@
  * Limits app tokens on this host's local addresses. A token's networks do not extend to other apps' containers,
  * whose access rules it could otherwise bypass, or to the ports that a firewall closes on the host itself.
  */
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
-import { splitVia } from "#base/rows/service-via.ts";
-import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
+import { splitVia } from "#model/rows/service-via.ts";
+import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { MachineDocument, ServiceDocument } from "../../../replica/store/write/objects.ts";

@@ -6,7 +6,7 @@
  * transaction, that the relevant fields still have those values.
  */
 import { PatinaError } from "#base/errors.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type {
   AppDocument,
   DocumentByKind,

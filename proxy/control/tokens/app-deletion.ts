@@ -1,5 +1,5 @@
 /** Warns an admin who deletes a protected app about the tokens that remain valid. */
-import { guardedRulesOf } from "#base/rows/route-guards.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import type { ApiTokens } from "./api-tokens.ts";
 

@@ -6,8 +6,8 @@
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
-import { UNGUARDED } from "#base/rows/route-guards.ts";
-import type { SettingsSchema } from "#base/settings/settings-schema.ts";
+import { UNGUARDED } from "#model/rows/route-guards.ts";
+import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";

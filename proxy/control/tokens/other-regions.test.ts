@@ -1,8 +1,8 @@
 /** Tests a worker host's queries against an edge's real routing table, over an in-memory network. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { guardToId } from "#base/rows/route-guards.ts";
-import { protect } from "#base/settings/protected-settings.ts";
+import { guardToId } from "#model/rows/route-guards.ts";
+import { protect } from "#model/settings/protected-settings.ts";
 import type { DirectMessages } from "../../../replica/types.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import { rowOf, rowsEvent, settingsRow } from "../../../routing/rows-fixture.ts";

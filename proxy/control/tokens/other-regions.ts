@@ -9,7 +9,7 @@ import { randomUUID } from "node:crypto";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
 import type { EdgeQuery, GlobalClaims } from "../../table-builder/edge-query.ts";
 import { evenPauses, resendQuery } from "../edge-queries.ts";

@@ -1,5 +1,5 @@
 /** Warns about app tokens that reach every port of a host with a relay, or any container, until the operator has decided. */
-import { firstItems } from "#base/conditions/conditions.ts";
+import { firstItems } from "#model/conditions/conditions.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { LocalTargets } from "../../relay/local-targets.ts";

@@ -7,7 +7,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf } from "#base/rows/route-guards.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { TableFollower } from "../../../replica/store/thread/table-follower.ts";
 import type { ApiTokens } from "./api-tokens.ts";

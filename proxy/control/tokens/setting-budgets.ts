@@ -2,7 +2,7 @@
  * Limits the settings whose compilation delays other apps. Every data-plane thread compiles an app's settings
  * after each change, so an app token may write less than fits into the `settings` column.
  */
-import type { AppSettings, SettingsSchema } from "#base/settings/settings-schema.ts";
+import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
 import { regexCostOf } from "../../../routing/rules/app-regexes.ts";
 import { sumRegexSizes } from "../../../routing/rules/rule-regex.ts";
 import { countRuleParts, type Rule } from "../../../routing/rules/rule-settings.ts";

@@ -1,10 +1,10 @@
 /** Validates the body of `POST /v1/tokens`, and the file in which tokens are stored. */
 import { z } from "zod";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
+import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { readNetwork } from "#base/net/network-set.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "../objects/documents/hostname.ts";
 import { parse } from "../objects/documents/validation.ts";
 

@@ -14,7 +14,7 @@ import {
   sendJson,
   type ApiRequest,
 } from "../../../replica/api/server/api-request.ts";
-import { hostname, syntaxWarnings } from "#base/text/foreign-syntax.ts";
+import { hostname, syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import type { ServiceRoute } from "../service.ts";
 import type { TokenInfo } from "./token-documents.ts";
 import { matches, pageOf } from "../list-pages.ts";

@@ -3,8 +3,8 @@
  * digests, and the member returns the names of those that differ, so no setting's value crosses the uplink.
  */
 import { hash } from "node:crypto";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { OBJECT_ID } from "#model/rows/object-id.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 
 export interface AppQuery {
   readonly app: string;

@@ -3,11 +3,11 @@
  * docs/internals/uplink.md. Machine IDs in messages never contain the host's name, so a host cannot refer
  * to another host's machine.
  */
-import { attributeRows } from "#base/rows/service-attributes.ts";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { attributeRows } from "#model/rows/service-attributes.ts";
+import { OBJECT_ID } from "#model/rows/object-id.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { joinVia } from "#base/rows/service-via.ts";
+import { joinVia } from "#model/rows/service-via.ts";
 import type { StoredMachine } from "../../../replica/replica.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";

@@ -5,8 +5,8 @@
  * Chromium and Firefox send no client certificate over HTTP/3. A hostname that requests one therefore
  * withdraws the advertisement, and redirects the browsers that still remember it to TCP.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { flag } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { flag } from "#model/settings/setting-values.ts";
 import {
   CONTINUE,
   defineFilter,

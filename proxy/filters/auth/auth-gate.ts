@@ -6,7 +6,7 @@
  * if the record is missing, which happens when the first edge has not received the app's settings yet.
  */
 import type { NetworkSet } from "#base/net/network-set.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import {
   type RequestFacts,
   RuleRequest,

@@ -1,10 +1,10 @@
 /** Requires a user name and password (RFC 7617), and checks them against stored hashes. */
 import { isUtf8 } from "node:buffer";
 import { hash as digestOf, randomBytes } from "node:crypto";
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { sentText } from "#base/text/foreign-syntax.ts";
-import { costOf, splitPasswordLine } from "#base/settings/password-lines.ts";
-import { textLike } from "#base/settings/setting-shapes.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { sentText } from "#model/settings/foreign-syntax.ts";
+import { costOf, splitPasswordLine } from "#model/settings/password-lines.ts";
+import { textLike } from "#model/settings/setting-shapes.ts";
 import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
 import { authGate, type Decision, explainOpenPath } from "./auth-gate.ts";

@@ -1,9 +1,9 @@
 /** Asks another app, such as oauth2-proxy or Authelia, whether a request may pass. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { signInUrl } from "#base/settings/setting-syntax.ts";
-import { plainName, sentText, unchecked } from "#base/text/foreign-syntax.ts";
-import { fields, listOf, textLike, id } from "#base/settings/setting-shapes.ts";
-import { duration, flag, isProxyHeader, type ValueReader } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { signInUrl } from "#model/settings/setting-syntax.ts";
+import { plainName, sentText, unchecked } from "#model/settings/foreign-syntax.ts";
+import { fields, listOf, textLike, id } from "#model/settings/setting-shapes.ts";
+import { duration, flag, isProxyHeader, type ValueReader } from "#model/settings/setting-values.ts";
 import { mayCheck } from "../../../routing/rules/app-consent.ts";
 import { AUTHORITY } from "../../../routing/rules/rule-settings.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";

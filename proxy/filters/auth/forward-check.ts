@@ -2,8 +2,8 @@
  * Builds the request for an auth app and interprets its response, following the convention of Traefik's
  * ForwardAuth and Caddy's forward_auth.
  */
-import { SIGN_IN_PLACEHOLDER } from "#base/text/placeholders.ts";
-import { isProxyHeader } from "#base/settings/setting-values.ts";
+import { SIGN_IN_PLACEHOLDER } from "#model/settings/placeholders.ts";
+import { isProxyHeader } from "#model/settings/setting-values.ts";
 import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import type {
   Header,

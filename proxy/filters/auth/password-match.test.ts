@@ -1,6 +1,6 @@
 import { hashSync } from "bcryptjs";
 import { expect, test, vi } from "vitest";
-import { passwordLines } from "#base/settings/password-lines.ts";
+import { passwordLines } from "#model/settings/password-lines.ts";
 import { matchesHash } from "./password-match.ts";
 
 vi.mock("bcryptjs", { spy: true });

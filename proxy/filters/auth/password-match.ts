@@ -1,6 +1,6 @@
 /** Compares a password with a hash. It blocks its thread for up to a few seconds. */
 import { compareSync, hashSync } from "bcryptjs";
-import { costOf } from "#base/settings/password-lines.ts";
+import { costOf } from "#model/settings/password-lines.ts";
 import { matchesOlderHash } from "./older-hashes.ts";
 import type { PasswordJob } from "./password-thread.ts";
 

@@ -7,9 +7,9 @@
  *
  * The setting is not an access rule, because an edge that ignores it authenticates every request.
  */
-import { listOf } from "#base/settings/setting-shapes.ts";
-import type { ValueReader } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { listOf } from "#model/settings/setting-shapes.ts";
+import type { ValueReader } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { AppRules } from "../../../routing/rules/app-rules.ts";
 import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
 import type { Rule } from "../../../routing/rules/rule-settings.ts";

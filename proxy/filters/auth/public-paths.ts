@@ -1,6 +1,6 @@
 /** Exempts path prefixes from authentication. */
-import { listOf } from "#base/settings/setting-shapes.ts";
-import type { ValueReader } from "#base/settings/setting-values.ts";
+import { listOf } from "#model/settings/setting-shapes.ts";
+import type { ValueReader } from "#model/settings/setting-values.ts";
 import { isWithin, normalizePath, normalizeRulePath } from "../../../routing/rules/request-path.ts";
 import { pathOf } from "../../../routing/rules/rule-request.ts";
 

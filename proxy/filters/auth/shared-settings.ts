@@ -1,7 +1,7 @@
 /** Defines the settings that both basic auth and forward auth read. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { matchedPath, network, unchecked } from "#base/text/foreign-syntax.ts";
-import { passwordLines } from "#base/settings/password-lines.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { matchedPath, network, unchecked } from "#model/settings/foreign-syntax.ts";
+import { passwordLines } from "#model/settings/password-lines.ts";
 import { protectedPaths } from "./protected-paths.ts";
 import { publicPaths } from "./public-paths.ts";
 import { skippedNetworks } from "./skipped-networks.ts";

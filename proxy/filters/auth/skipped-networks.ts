@@ -2,8 +2,9 @@
  * Exempts client addresses from authentication. The setting is not an access rule, because an edge that
  * ignores it authenticates every client. App tokens must never be allowed to change it.
  */
-import { NetworkSet, networks } from "#base/net/network-set.ts";
-import type { ValueReader } from "#base/settings/setting-values.ts";
+import { NetworkSet } from "#base/net/network-set.ts";
+import { networks } from "#model/settings/network-setting.ts";
+import type { ValueReader } from "#model/settings/setting-values.ts";
 
 const COUNT_MAX = 1_000;
 

@@ -4,8 +4,8 @@
  * The options are part of one value, so an edge that does not know one of them turns the app's cache off
  * instead of storing responses that a bypass should have excluded.
  */
-import { fields, listOf, textLike } from "#base/settings/setting-shapes.ts";
-import { duration, flag, type ValueReader } from "#base/settings/setting-values.ts";
+import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
+import { duration, flag, type ValueReader } from "#model/settings/setting-values.ts";
 import { RULE_PATH } from "../../../routing/rules/rule-settings.ts";
 
 const prefix: ValueReader<string> = {

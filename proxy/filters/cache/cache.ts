@@ -7,10 +7,10 @@
  * An entry belongs to the app whose machine has produced it, also if another app's rule has routed the
  * request there. It holds the response after that app's filters, so a change of its settings purges the app.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { namePrefix } from "#base/settings/setting-syntax.ts";
-import { matchedPath, plainName } from "#base/text/foreign-syntax.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { namePrefix } from "#model/settings/setting-syntax.ts";
+import { matchedPath, plainName } from "#model/settings/foreign-syntax.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { RuleRequest } from "../../../routing/rules/rule-request.ts";
 import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
 import { type CompressionSetting, offeredBy } from "../../http/content-codings.ts";

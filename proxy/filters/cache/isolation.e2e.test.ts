@@ -1,7 +1,7 @@
 /** Tests that no client receives a response that was meant for another user, target or app. */
 import { hashSync } from "bcryptjs";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { hostnameRow, rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
 import { AppPolicies } from "../../exchange/app-policy.ts";
 import { FilteredResponse } from "../../exchange/views/response-view.ts";

@@ -8,7 +8,7 @@
  * responses that they receive, so no machine can forge a proof, and no client receives one.
  */
 import { hash } from "node:crypto";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { FilterThread, RequestView, ResponseView } from "../../exchange/filter.ts";
 
 /** Identifies the stored settings of each app. Unlike the merged ones, they are equal in all regions. */

@@ -2,7 +2,7 @@
  * Records the cache restrictions in the `response_headers` of each app that a request reaches at the first
  * edge. They still apply if a rule, a split or a replay sends the request to another app.
  */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { CONTINUE, defineFilter } from "../../exchange/filter.ts";
 import { addAppParty, restrictionIn } from "../../http/response-parties.ts";
 

@@ -1,5 +1,5 @@
 /** Holds the state that the cache filters of all apps share on one data-plane thread. */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { FilterThread } from "../../exchange/filter.ts";
 import { type Probe, serveProbes } from "./cache-probe.ts";
 import type { KeySources } from "./cache-request.ts";

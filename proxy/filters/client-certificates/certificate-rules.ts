@@ -10,8 +10,13 @@ import {
   readPemBlocks,
 } from "#base/net/pem.ts";
 import { SECRET } from "#base/text/secrets.ts";
-import { fields, listOf, textLike } from "#base/settings/setting-shapes.ts";
-import { flag, oneOf, type ValueProblem, type ValueReader } from "#base/settings/setting-values.ts";
+import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
+import {
+  flag,
+  oneOf,
+  type ValueProblem,
+  type ValueReader,
+} from "#model/settings/setting-values.ts";
 import type { CaBundle } from "../../sockets/core/client-tls.ts";
 import { plainName } from "../../tls/core/server-names.ts";
 

@@ -9,8 +9,8 @@
  * Only the first edge sees the certificate. It records the result in a header for the edge of another region.
  */
 import { X509Certificate } from "node:crypto";
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { hostname, sentText, unchecked } from "#base/text/foreign-syntax.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { hostname, sentText, unchecked } from "#model/settings/foreign-syntax.ts";
 import {
   CONTINUE,
   defineFilter,

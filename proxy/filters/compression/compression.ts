@@ -2,10 +2,10 @@
  * Compresses responses. It runs on every edge, so the edge that reaches the machine compresses first, which
  * also saves bandwidth between regions.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { unchecked } from "#base/text/foreign-syntax.ts";
-import { listOf } from "#base/settings/setting-shapes.ts";
-import { flag, oneOf, type ValueReader } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { unchecked } from "#model/settings/foreign-syntax.ts";
+import { listOf } from "#model/settings/setting-shapes.ts";
+import { flag, oneOf, type ValueReader } from "#model/settings/setting-values.ts";
 import {
   CONTINUE,
   defineFilter,

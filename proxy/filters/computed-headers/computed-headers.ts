@@ -1,10 +1,10 @@
 /** Sets headers whose values depend on the request. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { headerTemplate } from "#base/settings/setting-syntax.ts";
-import { headerName } from "#base/text/foreign-syntax.ts";
-import { mapOf, textLike } from "#base/settings/setting-shapes.ts";
-import { flag, isProxyHeader } from "#base/settings/setting-values.ts";
-import { HEADER_PLACEHOLDER } from "#base/text/placeholders.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { headerTemplate } from "#model/settings/setting-syntax.ts";
+import { headerName } from "#model/settings/foreign-syntax.ts";
+import { mapOf, textLike } from "#model/settings/setting-shapes.ts";
+import { flag, isProxyHeader } from "#model/settings/setting-values.ts";
+import { HEADER_PLACEHOLDER } from "#model/settings/placeholders.ts";
 import {
   CONTINUE,
   defineFilter,

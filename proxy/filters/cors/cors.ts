@@ -5,9 +5,9 @@
  * request to another app, because that policy has also handled the preflight. The filter runs on every
  * edge. The first edge replaces the headers of the second, which may see an edited `Origin`.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { corsHeaders, corsOrigin } from "#base/settings/setting-syntax.ts";
-import { allowing, plainName } from "#base/text/foreign-syntax.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { corsHeaders, corsOrigin } from "#model/settings/setting-syntax.ts";
+import { allowing, plainName } from "#model/settings/foreign-syntax.ts";
 import { CONTINUE, defineFilter, type Filter, type RequestSlot } from "../../exchange/filter.ts";
 import { declareErrors } from "../../http/proxy-error.ts";
 import { CorsPolicy, preflightOf } from "./cors-policy.ts";

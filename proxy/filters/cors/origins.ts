@@ -1,5 +1,5 @@
 /** Parses the origins of a CORS policy, and matches a request's `Origin` against them. */
-import type { ValueReader } from "#base/settings/setting-values.ts";
+import type { ValueReader } from "#model/settings/setting-values.ts";
 
 /** Reads an origin into the form that browsers send: lower case, Punycode and no default port. */
 export const originPattern: ValueReader<string> = {

@@ -2,11 +2,11 @@
  * Formats the edge's own errors as HTML or JSON for clients that ask for one of them. It runs on the edge on
  * which the error occurs. Responses from machines are never replaced.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { errorPage } from "#base/settings/setting-syntax.ts";
-import { unchecked } from "#base/text/foreign-syntax.ts";
-import { mapOf, textLike } from "#base/settings/setting-shapes.ts";
-import type { ValueReader } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { errorPage } from "#model/settings/setting-syntax.ts";
+import { unchecked } from "#model/settings/foreign-syntax.ts";
+import { mapOf, textLike } from "#model/settings/setting-shapes.ts";
+import type { ValueReader } from "#model/settings/setting-values.ts";
 import { CONTINUE, defineFilter, type Filter } from "../../exchange/filter.ts";
 import { REASONS } from "../../http/reason-phrases.ts";
 import { weightsOf } from "../../http/weighted-list.ts";

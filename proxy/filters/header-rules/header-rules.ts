@@ -3,9 +3,9 @@
  * they replace what an earlier edge has set. Response rules run at the edge that reaches the machine, or that
  * responds on the app's behalf. They cannot lift a machine's cache restrictions, and every edge adds its own.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { headerMap } from "#base/settings/setting-syntax.ts";
-import { headers } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { headerMap } from "#model/settings/setting-syntax.ts";
+import { headers } from "#model/settings/setting-values.ts";
 import {
   applyChanges,
   changesOf,

@@ -2,12 +2,13 @@
  * Allows or denies clients by their IP address. It runs on every edge and for every app that a request
  * reaches, because the first edge may not have received an app's new rules yet.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { network } from "#base/text/foreign-syntax.ts";
-import { NetworkSet, networks } from "#base/net/network-set.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { network } from "#model/settings/foreign-syntax.ts";
+import { NetworkSet } from "#base/net/network-set.ts";
+import { networks } from "#model/settings/network-setting.ts";
 import { CONTINUE, defineFilter } from "../../exchange/filter.ts";
 import { declareErrors } from "../../http/proxy-error.ts";
-import type { SettingsOf } from "#base/settings/settings-schema.ts";
+import type { SettingsOf } from "#model/settings/settings-schema.ts";
 
 const ERRORS = declareErrors({
   IP_DENIED: {

@@ -1,8 +1,9 @@
 /** Rejects an app's requests during maintenance, or holds them during a pause. It runs on every edge. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { network } from "#base/text/foreign-syntax.ts";
-import { NetworkSet, networks } from "#base/net/network-set.ts";
-import { duration, flag } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { network } from "#model/settings/foreign-syntax.ts";
+import { NetworkSet } from "#base/net/network-set.ts";
+import { networks } from "#model/settings/network-setting.ts";
+import { duration, flag } from "#model/settings/setting-values.ts";
 import {
   CONTINUE,
   defineFilter,

@@ -1,9 +1,9 @@
 /** Validates the app setting `rate_limits`. See docs/guides/rate-limits.md. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { clientKey } from "#base/settings/setting-syntax.ts";
-import { matchedPath, method, unchecked } from "#base/text/foreign-syntax.ts";
-import { fields, listOf, textLike } from "#base/settings/setting-shapes.ts";
-import { duration, oneOf, type ValueReader } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { clientKey } from "#model/settings/setting-syntax.ts";
+import { matchedPath, method, unchecked } from "#model/settings/foreign-syntax.ts";
+import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
+import { duration, oneOf, type ValueReader } from "#model/settings/setting-values.ts";
 import { CAPACITY_MS_MAX } from "../../../routing/rates/rate-message.ts";
 import { ROUND_MS } from "../../../routing/rates/rate-sharing.ts";
 import { RULE_METHODS, RULE_PATH } from "../../../routing/rules/rule-settings.ts";

@@ -1,7 +1,7 @@
 /** Redirects plain HTTP requests to HTTPS. It runs at the first edge, for the app of the request's host. */
 import { redirectsToHttps } from "#base/net/public-names.ts";
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { flag, oneOf, type ValueReader } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { flag, oneOf, type ValueReader } from "#model/settings/setting-values.ts";
 import {
   CONTINUE,
   defineFilter,

@@ -1,8 +1,8 @@
 /** Prefers, requires or excludes regions for an app. It runs on every edge and for every route. */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { plainName } from "#base/text/foreign-syntax.ts";
-import { list } from "#base/settings/setting-values.ts";
-import { isMarker } from "#base/settings/protected-settings.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { plainName } from "#model/settings/foreign-syntax.ts";
+import { list } from "#model/settings/setting-values.ts";
+import { isMarker } from "#model/settings/protected-settings.ts";
 import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
 import { NO_STEERING } from "../../../routing/pick/steering.ts";
 import { CONTINUE, defineFilter } from "../../exchange/filter.ts";

@@ -1,5 +1,5 @@
 /** Reads the headers of a response that asks for a replay. */
-import { flag } from "#base/settings/setting-values.ts";
+import { flag } from "#model/settings/setting-values.ts";
 import type { HeadView, ResponseView } from "../../exchange/filter.ts";
 import { REPLAY_SOURCE_HEADER } from "../../http/edge-headers.ts";
 import { readTarget } from "./core/replay-header.ts";

@@ -4,9 +4,9 @@
  * Only the edge that the client is connected to replays. A gateway passes the machine's response back to that
  * edge, so the body is kept once, hops are counted in one place, and no attempt crosses two region borders.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { appPattern } from "#base/settings/setting-syntax.ts";
-import { bytes, flag, list } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { appPattern } from "#model/settings/setting-syntax.ts";
+import { bytes, flag, list } from "#model/settings/setting-values.ts";
 import { RegionLists } from "../../../routing/pick/region-lists.ts";
 import { CONTINUE, defineFilter, type Filter, type FilterThread } from "../../exchange/filter.ts";
 import { addReplayParty } from "../../http/response-parties.ts";

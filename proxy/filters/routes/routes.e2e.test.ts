@@ -2,7 +2,7 @@
 import type { RequestListener } from "node:http";
 import { constants } from "node:http2";
 import { afterEach, expect, test } from "vitest";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { ROOM, tableRowsOf } from "../../../routing/regions/global-rows.ts";
 import { rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
 import type { RowChange } from "../../../routing/types.ts";

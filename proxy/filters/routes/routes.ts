@@ -3,10 +3,10 @@
  * another region. Only the rules of the hostname's app choose a route, and then at most one app's `split`.
  * The blocking rules of every app that a request reaches apply too.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { appPattern } from "#base/settings/setting-syntax.ts";
-import { list } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { appPattern } from "#model/settings/setting-syntax.ts";
+import { list } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { type AppRules, type RuleOutcome, UNCHANGED } from "../../../routing/rules/app-rules.ts";
 import { CHANGED_REQUEST, RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import { headerKeyOf, pathOf, ruleRequestOf } from "../../../routing/rules/rule-request.ts";

@@ -2,7 +2,7 @@
 import type { RequestListener } from "node:http";
 import { text } from "node:stream/consumers";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { tableRowsOf } from "../../../routing/regions/global-rows.ts";
 import { machineRows, rowOf } from "../../../routing/rows-fixture.ts";
 import { answererOf, type TestRequest } from "../../testing/test-edge.ts";

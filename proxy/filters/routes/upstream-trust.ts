@@ -1,7 +1,7 @@
 /** Reads the `upstream_tls` setting, with which an app replaces `proxy.upstream_tls` for its machines. */
 import { certificatesOfBlock, parseCertificate, readPemBlocks } from "#base/net/pem.ts";
-import { fields, listOf, textLike } from "#base/settings/setting-shapes.ts";
-import type { ValueReader } from "#base/settings/setting-values.ts";
+import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
+import type { ValueReader } from "#model/settings/setting-values.ts";
 
 /** Returns only the certificates, so that a key in the same text is never replicated. */
 const ca: ValueReader<string> = {

@@ -2,10 +2,10 @@
  * Serves machines that expect another host or no path prefix. The edge that reaches the machine replaces
  * `Host`, because a gateway routes by it. The first edge restores the prefix, because it knows the rule.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { sentText, unchecked } from "#base/text/foreign-syntax.ts";
-import { textLike } from "#base/settings/setting-shapes.ts";
-import { flag } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { sentText, unchecked } from "#model/settings/foreign-syntax.ts";
+import { textLike } from "#model/settings/setting-shapes.ts";
+import { flag } from "#model/settings/setting-values.ts";
 import { AUTHORITY } from "../../../routing/rules/rule-settings.ts";
 import { CONTINUE, defineFilter, type Filter } from "../../exchange/filter.ts";
 import { plainName } from "../../tls/core/server-names.ts";

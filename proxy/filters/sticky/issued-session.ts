@@ -2,7 +2,7 @@
  * Keeps a session on the machine that has issued its ID in a response header, as MCP servers do. The client
  * receives `patina~LABEL~ID`, and the machine receives its own ID back, so edges need no shared state.
  */
-import { isProxyHeader, token, type ValueReader } from "#base/settings/setting-values.ts";
+import { isProxyHeader, token, type ValueReader } from "#model/settings/setting-values.ts";
 import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
 import type { RequestView, ResponseView } from "../../exchange/filter.ts";
 import { bytesOf } from "../../http/core/bytes.ts";

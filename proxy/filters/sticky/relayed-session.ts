@@ -2,7 +2,7 @@
  * Carries a request's session to the edge of another region. That edge normally reads the session's header
  * or cookie itself, but cannot if another filter of the first edge removes or replaces it.
  */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
 import type { Rule } from "../../../routing/rules/rule-settings.ts";
 import type { RequestView } from "../../exchange/filter.ts";

@@ -4,9 +4,9 @@
  * machine labels the ID or sets the cookie. A rerouted request has a session only by such an ID,
  * and only in an app that it has not visited yet.
  */
-import { defineSetting } from "#base/settings/setting-definition.ts";
-import { headerName, plainName, sentText } from "#base/text/foreign-syntax.ts";
-import { token, type ValueReader } from "#base/settings/setting-values.ts";
+import { defineSetting } from "#model/settings/setting-definition.ts";
+import { headerName, plainName, sentText } from "#model/settings/foreign-syntax.ts";
+import { token, type ValueReader } from "#model/settings/setting-values.ts";
 import { tagOf } from "../../../routing/pick/steering.ts";
 import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";

@@ -3,7 +3,7 @@
  * forwards. A retired relay can be of another version, so fields may only be added, and both sides ignore
  * a kind that they do not know.
  */
-import type { RaisedCondition } from "#base/conditions/condition-table.ts";
+import type { RaisedCondition } from "#model/conditions/condition-table.ts";
 import type { LogLevel } from "#base/logger.ts";
 import type { MetricLabels } from "#base/shared-memory/metric-slots.ts";
 import type { Place } from "../../../routing/types.ts";

@@ -2,8 +2,8 @@
  * The main thread's link to the relay processes, which the supervisor runs. It represents them on this
  * process's `ThreadBus`, and publishes their metrics and conditions.
  */
-import { clearCondition, setCondition } from "#base/conditions/conditions.ts";
-import { type ConditionCode, CONDITIONS } from "#base/conditions/declarations.ts";
+import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
+import { type ConditionCode, CONDITIONS } from "#model/conditions/declarations.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { LEVELS, type Logger, type LogLevel, type LogLevelCell } from "#base/logger.ts";
 import type { MetricLabels, MetricSlots, MetricWriter } from "#base/shared-memory/metric-slots.ts";

@@ -7,7 +7,7 @@
  * exponential backoff.
  */
 import type { MessagePort } from "node:worker_threads";
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots, MetricWriter } from "#base/shared-memory/metric-slots.ts";

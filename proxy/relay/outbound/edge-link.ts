@@ -1,6 +1,6 @@
 /** Keeps an outbound-only host connected to one edge. A session is drained only after its successor is in use. */
 import { backoffMs } from "#base/backoff.ts";
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { EdgeAddress } from "../topics.ts";
 import { DialledSession, type DialParts } from "./dialled-session.ts";

@@ -1,5 +1,5 @@
 /** The edge's end of a session that an outbound-only host has dialled. The host is not trusted. */
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { HTTP2_ERROR } from "../../http2/core/frames.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import type { ReadInto } from "../../sockets/types.ts";

@@ -3,7 +3,7 @@
  * docs/internals/relay.md. Either end can be of another version, so fields may only be added.
  */
 import type { Socket } from "node:net";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 
 /** The requests with which a hub opens a stream. */
 export const STREAM_KINDS = { status: "status", session: "session" } as const;

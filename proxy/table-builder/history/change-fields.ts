@@ -1,9 +1,9 @@
 /** Compares the old and new state of a routing row, and describes the difference without secrets. */
-import { CONNECT_AS_SERVICE, SERVER_NAME_SERVICE } from "#base/rows/service-attributes.ts";
-import { rangesOfColumn } from "#base/rows/block-list.ts";
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { CONNECT_AS_SERVICE, SERVER_NAME_SERVICE } from "#model/rows/service-attributes.ts";
+import { rangesOfColumn } from "#model/rows/block-list.ts";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { HistoryEntry } from "../views/dashboard-types.ts";
 import type { ImageRow } from "../../../routing/types.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";

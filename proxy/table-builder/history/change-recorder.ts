@@ -4,9 +4,9 @@
  * Rows are collected until their batch has been applied, because a service or check does not name its
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
-import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#base/rows/cordon.ts";
-import { LONG_ROW_PREFIX, longRowOf } from "#base/settings/long-settings.ts";
-import { parseAppRowId } from "#base/rows/app-rows.ts";
+import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#model/rows/cordon.ts";
+import { LONG_ROW_PREFIX, longRowOf } from "#model/settings/long-settings.ts";
+import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { imageOf } from "../../../routing/table/table-rows.ts";

@@ -2,7 +2,7 @@
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { readStateFileSync } from "#base/state-file.ts";
 import type { HistoryLog, NewEntry } from "./history-log.ts";
 

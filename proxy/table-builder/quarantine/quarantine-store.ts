@@ -4,7 +4,7 @@
  * failure, persists the quarantine to a file, and expires its entries. It also notifies the routing
  * table and the replica of changes, and serves `patina quarantine` commands.
  */
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { renameDamaged } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";

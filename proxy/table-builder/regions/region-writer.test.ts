@@ -7,7 +7,7 @@ import { setImmediate as nextIteration } from "node:timers/promises";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { type Guard, guardColumn, guardToId } from "#base/rows/route-guards.ts";
+import { type Guard, guardColumn, guardToId } from "#model/rows/route-guards.ts";
 import { withNamesInFile } from "../../../replica/store/schema/own-tables.ts";
 import type { SqlValue, Statement } from "../../../replica/types.ts";
 import { GLOBAL_TABLES, tableRowsOf } from "../../../routing/regions/global-rows.ts";

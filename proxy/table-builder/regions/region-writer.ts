@@ -3,7 +3,7 @@
  * `routing/regions/region-summary.ts` decides what to write.
  */
 import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises";
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";

@@ -3,7 +3,7 @@
  * OpenAPI document loads the schemas. Other code, including the page, must import only their types.
  */
 import { z } from "zod";
-import { PROBLEM_KINDS } from "#base/conditions/declarations.ts";
+import { PROBLEM_KINDS } from "#model/conditions/declarations.ts";
 import type { JsonOf } from "../../../replica/api/api-description.ts";
 
 export const Whoami = z.object({

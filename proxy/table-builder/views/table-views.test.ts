@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import {
   hostnameRow,

@@ -1,6 +1,6 @@
 /** Responds to the dashboard's queries about the routing table. The results are plain data. */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
-import { decodeTcpService } from "#base/rows/tcp-claims.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { MachinesQuery } from "./dashboard-backend.ts";
 import type { AppDetail, AppMachines, RouteExplanation } from "./dashboard-types.ts";
 import type { EdgeQuery } from "../edge-query.ts";

@@ -7,10 +7,10 @@
  */
 import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import { readStrictPem } from "#base/net/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { type Expiring, ExpiryLog } from "#base/expiry-log.ts";
+import { type Expiring, ExpiryLog } from "#model/conditions/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
 

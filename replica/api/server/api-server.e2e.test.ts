@@ -11,7 +11,7 @@ import { ApiFixture, type ApiFixtureOptions } from "../api-fixture.ts";
 import type { ApiBackend } from "../api-types.ts";
 import { ApiServer } from "./api-server.ts";
 import type { ReadableResponse } from "./http2-fixture.ts";
-import { SettingsSchema } from "#base/settings/settings-schema.ts";
+import { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { REPLICA_ROUTES } from "../routes/replica-routes.ts";
 
 // Tests the API server's authentication, limits, and handling of slow or misbehaving clients.

@@ -1,6 +1,6 @@
 import { BlockList } from "node:net";
 import { expect, test } from "vitest";
-import { NetworkSet, networks, readNetwork } from "./network-set.ts";
+import { NetworkSet, readNetwork } from "./network-set.ts";
 
 test.each([
   ["192.0.2.7", "192.0.2.7"],
@@ -19,13 +19,6 @@ test.each([
   ["", null],
 ])("readNetwork(%j) returns %j", (text, normal) => {
   expect(readNetwork(text)).toBe(normal);
-});
-
-test("a list is read from an array or a string, and one invalid entry rejects all of it", () => {
-  expect(networks.read("10.0.0.1/8, ::1\n10.0.0.0/8")).toEqual(["10.0.0.0/8", "::1"]);
-  expect(networks.read([" 10.0.0.1 "])).toEqual(["10.0.0.1"]);
-  expect(networks.read(["10.0.0.1", "10.0.0.x"])).toBeUndefined();
-  expect(networks.read([10])).toBeUndefined();
 });
 
 test("a set agrees with Node's BlockList at every boundary of nested and adjacent networks", () => {

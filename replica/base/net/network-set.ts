@@ -1,7 +1,6 @@
 /** Sets of IPv4 and IPv6 networks in CIDR notation, with lookups in logarithmic time. */
 import { assert } from "../errors.ts";
 import { addressText, ipv4Bytes, ipv6Bytes } from "./ip-address.ts";
-import type { ValueReader } from "../settings/setting-values.ts";
 
 interface Network {
   readonly bytes: Uint8Array;
@@ -62,19 +61,6 @@ export function readNetwork(text: string): string | null {
   const { bytes, prefix } = network;
   return prefix === bytes.length * 8 ? addressText(bytes) : `${addressText(bytes)}/${prefix}`;
 }
-
-/** Reads a setting that is an array of networks, or one string with commas or spaces between them. */
-export const networks: ValueReader<readonly string[]> = {
-  jsonSchema: { type: "array", items: { type: "string" } },
-  allowed: 'a list of IP addresses or networks, such as "192.0.2.0/24" or "2001:db8::/32"',
-  read: (written) => {
-    const items: unknown =
-      typeof written === "string" ? written.split(/[,\s]+/).filter(Boolean) : written;
-    if (!Array.isArray(items)) return undefined;
-    const read = items.map((item) => (typeof item === "string" ? readNetwork(item.trim()) : null));
-    return read.every((network) => network !== null) ? [...new Set(read)] : undefined;
-  },
-};
 
 /** Disjoint inclusive ranges, in ascending order. */
 class Ranges<Value extends number | bigint> {

@@ -10,7 +10,7 @@
  * One urgent chunk makes its entire version urgent. For a local version, all chunks are known up
  * front. A received version becomes urgent when its first urgent chunk arrives.
  */
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { SENTINEL, type Changeset, type ColumnChange, type FullChangeset } from "../../types.ts";
 import { unpackKey } from "../wire/packed-key.ts";
 

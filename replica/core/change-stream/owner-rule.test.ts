@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { networks } from "#base/net/network-set.ts";
-import { SettingsSchema } from "#base/settings/settings-schema.ts";
+import { networks } from "#model/settings/network-setting.ts";
+import { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { applyOwnerRule } from "./owner-rule.ts";
 
 const SCHEMA = new SettingsSchema({ ip_allow: networks }, ["ip_allow"]);

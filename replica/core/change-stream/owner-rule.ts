@@ -3,11 +3,11 @@
  * wrote each of its columns (docs/internals/decisions/0040-owner-rule.md). All its inputs are
  * replicated, so the result does not depend on the order in which changes arrived.
  */
-import { FOREIGN_VALUE } from "#base/rows/foreign-value.ts";
+import { FOREIGN_VALUE } from "#model/rows/foreign-value.ts";
 import type { ActorId, RowChange } from "../../types.ts";
-import { isProtected, protect } from "#base/settings/protected-settings.ts";
-import { grantKeyOf, restrictedHostOf } from "#base/rows/grants.ts";
-import { idToGuard } from "#base/rows/route-guards.ts";
+import { isProtected, protect } from "#model/settings/protected-settings.ts";
+import { grantKeyOf, restrictedHostOf } from "#model/rows/grants.ts";
+import { idToGuard } from "#model/rows/route-guards.ts";
 
 export type Row = NonNullable<RowChange["row"]>;
 export type Verdict = Pick<RowChange, "row" | "refusal">;

@@ -8,7 +8,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
-import { ExpiryLog, type Expiring } from "#base/expiry-log.ts";
+import { ExpiryLog, type Expiring } from "#model/conditions/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
 import { DAY_MS } from "#base/text/duration.ts";

@@ -6,7 +6,7 @@
  * restarted, and the proxy keeps serving its current routes. Detecting a stalled store event loop
  * is the watchdog's job.
  */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { Changeset } from "../../types.ts";
 

@@ -2,7 +2,7 @@
  * Drives the state machine in `core/freshness/`, which detects that this edge's data is out of
  * date. Supplies its direct messages and timer, and reports its results as logs and metrics.
  */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import {

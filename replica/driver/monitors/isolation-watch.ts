@@ -3,7 +3,7 @@
  * feeds transport events and SWIM packets to `core/isolation.ts` and `core/rejections.ts`, which
  * decide what to report.
  */
-import { listCondition } from "#base/conditions/conditions.ts";
+import { listCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ResolvedBootstrap } from "../../bootstrap.ts";
 import { Isolation, type IsolationOutput } from "../../core/isolation.ts";

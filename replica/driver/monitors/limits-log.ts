@@ -1,5 +1,5 @@
 /** Log messages for the write rate limit and the limit on actors. */
-import { listCondition } from "#base/conditions/conditions.ts";
+import { listCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
 import type { BrakeEvent } from "../../core/brake/brakes.ts";

@@ -1,5 +1,5 @@
 /** Raises alerts when a repair or an audit has removed rows, or has left differences unresolved. */
-import { firstItems, listCondition } from "#base/conditions/conditions.ts";
+import { firstItems, listCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { CollectionStatus } from "../../core/collection/collection-types.ts";
 import type { RemovedSummary } from "../../store/collection/removed-row.ts";

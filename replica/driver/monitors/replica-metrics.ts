@@ -1,5 +1,5 @@
 /** Copies the replica's internal counters to the shared-memory metrics once a second. */
-import { renewByMs } from "#base/expiry-log.ts";
+import { renewByMs } from "#model/conditions/expiry-log.ts";
 import { statSync } from "node:fs";
 import type {
   MetricCounter,

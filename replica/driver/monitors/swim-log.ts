@@ -1,5 +1,5 @@
 /** Log messages for SWIM membership events. */
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RenewalReason, SwimEvent } from "../../core/swim/events.ts";
 import type { Address } from "../../types.ts";

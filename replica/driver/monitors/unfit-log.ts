@@ -1,5 +1,5 @@
 /** Logs when a replica starts and stops having received changes that it cannot merge. */
-import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { DeferredReport } from "../../store/merge/deferred-changes.ts";
 

@@ -1,5 +1,5 @@
 /** Logs a replica's progress while it catches up with its cluster, and when it has finished. */
-import { setCondition } from "#base/conditions/conditions.ts";
+import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import { lackingVersions } from "../monitors/replica-metrics.ts";

@@ -3,7 +3,7 @@
  * `other` does not and can write any row.
  */
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { FOREIGN_VALUE } from "#base/rows/foreign-value.ts";
+import { FOREIGN_VALUE } from "#model/rows/foreign-value.ts";
 import { createPrng } from "#base/prng.ts";
 import { GUARDED_COLUMNS } from "../../core/change-stream/owner-rule.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";

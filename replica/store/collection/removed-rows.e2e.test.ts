@@ -1,7 +1,7 @@
 /** Tests the saved copies of removed rows, and publishing them again, on real stores. */
 import Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
-import { protect } from "#base/settings/protected-settings.ts";
+import { protect } from "#model/settings/protected-settings.ts";
 import { backupDatabase } from "../../database/backup.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import { copyAll, rowsOf, SMALL_SCHEMA, StoreFolder, TS, write } from "../store-fixture.ts";

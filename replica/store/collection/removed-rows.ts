@@ -5,7 +5,7 @@
  * needs no counter that a rollback would have to restore.
  */
 import type Database from "better-sqlite3";
-import { parseAppRowId } from "#base/rows/app-rows.ts";
+import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { savedValueText } from "./removed-row.ts";
 import type { RemovedRow, RemovedSummary, SavedRow } from "./removed-row.ts";
 

@@ -5,7 +5,7 @@
  * protected app public, or be ignored under the owner rule.
  */
 import type Database from "better-sqlite3";
-import { parseAppRowId } from "#base/rows/app-rows.ts";
+import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { MACHINE_PARTS } from "../../core/change-stream/owner-rule.ts";
 import type { SqlValue } from "../../types.ts";
 import { columnNames, type CrrTable } from "../crsqlite/crr-tables.ts";

@@ -5,9 +5,9 @@
  * cannot take another app's hostname through a host whose database was empty.
  */
 import type Database from "better-sqlite3";
-import { BLOCK_LIST_ROWS, type BlockListChange } from "#base/rows/block-list.ts";
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
-import { parseAppRowId } from "#base/rows/app-rows.ts";
+import { BLOCK_LIST_ROWS, type BlockListChange } from "#model/rows/block-list.ts";
+import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
+import { parseAppRowId } from "#model/rows/app-rows.ts";
 import type { RowName } from "../../core/collection/storage.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { storeError } from "../errors.ts";

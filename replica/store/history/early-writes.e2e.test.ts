@@ -1,7 +1,7 @@
 /** Tests that the writes of an empty database or an old copy take effect, on real stores. */
 import { copyFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { protect } from "#base/settings/protected-settings.ts";
+import { protect } from "#model/settings/protected-settings.ts";
 import { ntp64ToUnixMs } from "../../core/hlc.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import { repair, startEpochs, syncFrom } from "../collection/collection-fixture.ts";

@@ -1,9 +1,9 @@
 /** Applies a patch of an app's settings to other settings than those it was made for. */
 import { isDeepStrictEqual } from "node:util";
-import { stringifySettings } from "#base/settings/long-settings.ts";
+import { stringifySettings } from "#model/settings/long-settings.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { protect, unprotect } from "#base/settings/protected-settings.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { protect, unprotect } from "#model/settings/protected-settings.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { SettingsSwap } from "../write/objects.ts";
 
 /**

@@ -3,7 +3,7 @@
  * its arguments and replies from this table, and documents each operation. Both must be plain data.
  */
 import type { MessagePort } from "node:worker_threads";
-import type { HostedWrite } from "#base/rows/hosted-machine.ts";
+import type { HostedWrite } from "#model/rows/hosted-machine.ts";
 import { countRows } from "../../core/brake/delayed-rows.ts";
 import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
 import type { CompletenessState } from "../../core/recovery/completeness.ts";

@@ -8,7 +8,7 @@
  * from a copy recovers its own rows from peers.
  */
 import type Database from "better-sqlite3";
-import { SERVER_NAME_SERVICE } from "#base/rows/service-attributes.ts";
+import { SERVER_NAME_SERVICE } from "#model/rows/service-attributes.ts";
 import { assert } from "#base/errors.ts";
 import type { CheckDefinition } from "./check-definition.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";

@@ -1,5 +1,5 @@
 /**
- * Writes and removes the guards of `base/rows/route-guards.ts`. Writes must run inside the
+ * Writes and removes the guards of `#model/rows/route-guards.ts`. Writes must run inside the
  * transaction that changes the guarded object. Any host may remove a guard, whichever host wrote it.
  */
 import type Database from "better-sqlite3";
@@ -11,7 +11,7 @@ import {
   guardToId,
   idToGuard,
   missingRules,
-} from "#base/rows/route-guards.ts";
+} from "#model/rows/route-guards.ts";
 
 interface GuardParts<Writer> {
   readonly prepare: (sql: string) => Database.Statement;

@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { protect } from "#base/settings/protected-settings.ts";
+import { protect } from "#model/settings/protected-settings.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import type { LocalCommit } from "../../types.ts";
 import { apply, rowsOf, StoreFolder, TS } from "../store-fixture.ts";

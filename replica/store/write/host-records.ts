@@ -4,8 +4,8 @@
  * changed. See docs/internals/decisions/0066-host-expiry.md.
  */
 import type Database from "better-sqlite3";
-import { grantRowId } from "#base/rows/grants.ts";
-import { GUARD_PREFIX } from "#base/rows/route-guards.ts";
+import { grantRowId } from "#model/rows/grants.ts";
+import { GUARD_PREFIX } from "#model/rows/route-guards.ts";
 import {
   idToRegistration,
   REGISTRATION_NODE_OFFSET,

@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import type { HostedMachine } from "#base/rows/hosted-machine.ts";
+import type { HostedMachine } from "#model/rows/hosted-machine.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import type { Changeset } from "../../types.ts";
 import { apply, rowsOf, StoreFolder, TS } from "../store-fixture.ts";

@@ -11,9 +11,9 @@
  *     the registration of the host's own actor   the host's signed identity
  */
 import type Database from "better-sqlite3";
-import { restrictedMachineId } from "#base/rows/grants.ts";
-import type { HostedMachine, HostedOutcome, HostedWrite } from "#base/rows/hosted-machine.ts";
-import { joinVia } from "#base/rows/service-via.ts";
+import { restrictedMachineId } from "#model/rows/grants.ts";
+import type { HostedMachine, HostedOutcome, HostedWrite } from "#model/rows/hosted-machine.ts";
+import { joinVia } from "#model/rows/service-via.ts";
 import { registrationToId } from "../../core/change-stream/owner-rule.ts";
 import type { LocalCommit } from "../../types.ts";
 import { withNamesInFile } from "../schema/own-tables.ts";

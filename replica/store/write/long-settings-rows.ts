@@ -1,5 +1,5 @@
 /**
- * Splits an app with long settings into two rows, and joins them again. See `base/settings/long-
+ * Splits an app with long settings into two rows, and joins them again. See `#model/settings/long-
  * settings.ts`.
  */
 import { randomBytes } from "node:crypto";
@@ -8,7 +8,7 @@ import {
   longRowOf,
   SHORT_LENGTH_MAX,
   shortColumn,
-} from "#base/settings/long-settings.ts";
+} from "#model/settings/long-settings.ts";
 
 interface AppRows {
   /** The `settings` column of the app's own row. */

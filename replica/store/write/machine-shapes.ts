@@ -4,9 +4,9 @@
  * stored shape therefore deletes no row and takes nothing out of service.
  */
 import type Database from "better-sqlite3";
-import { attributeRows } from "#base/rows/service-attributes.ts";
-import { isCordonCheck } from "#base/rows/cordon.ts";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { attributeRows } from "#model/rows/service-attributes.ts";
+import { isCordonCheck } from "#model/rows/cordon.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { withNamesInFile } from "../schema/own-tables.ts";
 import type { MachineDocument } from "./objects.ts";
 

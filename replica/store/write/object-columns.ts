@@ -1,5 +1,5 @@
 /** Converts between the fields of the objects in `objects.ts` and the columns of their rows. */
-import { splitVia } from "#base/rows/service-via.ts";
+import { splitVia } from "#model/rows/service-via.ts";
 import type { SqlValue } from "../../types.ts";
 import { storeError } from "../errors.ts";
 import type { CheckDefinition } from "./check-definition.ts";

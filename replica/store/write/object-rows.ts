@@ -1,6 +1,6 @@
 /** Reads and writes the single rows that make up the objects in `objects.ts`. */
 import type Database from "better-sqlite3";
-import { isCordonCheck } from "#base/rows/cordon.ts";
+import { isCordonCheck } from "#model/rows/cordon.ts";
 import type { SqlValue } from "../../types.ts";
 import type { RowOwners } from "../change-stream/row-owners.ts";
 import type { RowUpdate } from "../crsqlite/updated-rows.ts";

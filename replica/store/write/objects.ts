@@ -8,9 +8,9 @@
  * only for input that would damage the database.
  */
 import type Database from "better-sqlite3";
-import { isAttributeRow, attributeRows, withAttributes } from "#base/rows/service-attributes.ts";
-import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#base/rows/block-list.ts";
-import { CORDON_CHECK, isCordonCheck, TOKEN_CORDON_CHECK } from "#base/rows/cordon.ts";
+import { isAttributeRow, attributeRows, withAttributes } from "#model/rows/service-attributes.ts";
+import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#model/rows/block-list.ts";
+import { CORDON_CHECK, isCordonCheck, TOKEN_CORDON_CHECK } from "#model/rows/cordon.ts";
 import {
   REGISTRATION_NODE_OFFSET,
   REGISTRATION_PREFIX,
@@ -23,10 +23,10 @@ import { storeError } from "../errors.ts";
 import { reservedName } from "../schema/own-tables.ts";
 import type { RowOwners } from "../change-stream/row-owners.ts";
 import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
-import { isVersionRow, VERSION_ROW } from "#base/rows/machine-version.ts";
-import { joinVia } from "#base/rows/service-via.ts";
+import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
+import { isVersionRow, VERSION_ROW } from "#model/rows/machine-version.ts";
+import { joinVia } from "#model/rows/service-via.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
   appIdOf,

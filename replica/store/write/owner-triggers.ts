@@ -6,7 +6,7 @@
  * changes from other replicas are always merged.
  */
 import type Database from "better-sqlite3";
-import { GRANT_PREFIX } from "#base/rows/grants.ts";
+import { GRANT_PREFIX } from "#model/rows/grants.ts";
 import {
   GUARDED_COLUMNS,
   MACHINE_PARTS,

@@ -1,5 +1,5 @@
 /** Conditions that the store checks in the same transaction as a write to an object. */
-import { BLOCK_LIST_ROWS, type BlockListChange } from "#base/rows/block-list.ts";
+import { BLOCK_LIST_ROWS, type BlockListChange } from "#model/rows/block-list.ts";
 import type { PatinaError } from "#base/errors.ts";
 import { storeError } from "../errors.ts";
 

@@ -7,9 +7,9 @@
  * listener of this edge. The machines of a removed host receive no traffic, nor do those at an
  * address that their host has lost, or those that a restricted host has no grant for.
  */
-import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
-import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
-import { isSocketPlace } from "#base/rows/service-via.ts";
+import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
+import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
+import { isSocketPlace } from "#model/rows/service-via.ts";
 import { isOutboundService } from "../service-place.ts";
 import type { OwnListener, OwnAddresses, EdgeLocation } from "../../types.ts";
 import { isDormant } from "../../autostart/autostart-states.ts";

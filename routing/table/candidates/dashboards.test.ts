@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { DASHBOARD_ADDRESS } from "#base/rows/dashboard-address.ts";
+import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { RoutingTable } from "../../routing-table.ts";
 import type { RowChange } from "../../types.ts";
 

@@ -2,7 +2,7 @@
  * Finds the services that are an edge's dashboard. Each edge has its own token, so an edge that publishes its
  * dashboard in an app must not send that app's requests to the dashboards of other edges.
  */
-import { DASHBOARD_PATH } from "#base/rows/dashboard-address.ts";
+import { DASHBOARD_PATH } from "#model/rows/dashboard-address.ts";
 import { portAt, readPlace } from "../memory/addresses.ts";
 import { SERVICE } from "../memory/layout.ts";
 import type { TableMemory } from "../memory/table-memory.ts";

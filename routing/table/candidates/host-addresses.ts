@@ -6,8 +6,8 @@
  * hosts with an excluded service, and the replica reports the others when it has started.
  */
 import { leadsToLoopback } from "#base/net/host-port.ts";
-import { httpProtocolOf } from "#base/rows/http-protocols.ts";
-import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
+import { httpProtocolOf } from "#model/rows/http-protocols.ts";
+import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import { isGlobalNode } from "../../regions/global-rows.ts";
 import type { OwnAddresses, RowChange } from "../../types.ts";
 import { readPlace } from "../memory/addresses.ts";

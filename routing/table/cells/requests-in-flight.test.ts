@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { RoutingTable } from "../../routing-table.ts";
 import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "../../rows-fixture.ts";
 

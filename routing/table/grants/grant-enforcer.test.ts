@@ -1,7 +1,7 @@
 /** These tests apply rows directly to a routing table and open no connections. */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { grantRowId, type GrantKey } from "#base/rows/grants.ts";
+import { grantRowId, type GrantKey } from "#model/rows/grants.ts";
 import { DirectoryReader } from "../../directory/directory-reader.ts";
 import { rowId } from "../../quarantine/deny-set.ts";
 import { QuarantineGate } from "../../quarantine/quarantine-gate.ts";

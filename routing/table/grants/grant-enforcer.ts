@@ -7,7 +7,7 @@
  * address, and so does a restricted host's machine at that host's own address. A restricted host
  * therefore cannot displace another machine, whichever was published first.
  */
-import { addressBasis, type GrantKey, type HostAccess } from "#base/rows/grants.ts";
+import { addressBasis, type GrantKey, type HostAccess } from "#model/rows/grants.ts";
 import type { OwnAddresses, Place, RowChange } from "../../types.ts";
 import { readPlace } from "../memory/addresses.ts";
 import { MACHINE, OF_SECOND, SERVICE } from "../memory/layout.ts";

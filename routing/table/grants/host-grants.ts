@@ -3,8 +3,8 @@
  * addresses that their host has lost. The result depends only on the current rows, and a missing grant allows
  * nothing, so the order of arrival does not matter.
  */
-import { displacementProblem, parseDisplacements } from "#base/rows/displacements.ts";
-import type { Displacements } from "#base/rows/displacements.ts";
+import { displacementProblem, parseDisplacements } from "#model/rows/displacements.ts";
+import type { Displacements } from "#model/rows/displacements.ts";
 import {
   accessOf,
   grantKeyOf,
@@ -17,7 +17,7 @@ import {
   type GrantKey,
   type HostAccess,
   type ParsedGrant,
-} from "#base/rows/grants.ts";
+} from "#model/rows/grants.ts";
 import { isGlobalNode } from "../../regions/global-rows.ts";
 import type { RowChange, StreamNumber } from "../../types.ts";
 import type { Rows } from "../records/rows.ts";

@@ -10,7 +10,7 @@
  * This module does no I/O and reads no clock.
  */
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
+import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import type { Place, ServicePlace } from "../../types.ts";
 import { takesTraffic } from "../cells/cell-allocator.ts";

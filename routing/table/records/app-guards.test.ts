@@ -1,7 +1,7 @@
 /** Tests how the routing table applies guards, and the order in which it applies a batch. */
 import { expect, test } from "vitest";
-import { protect } from "#base/settings/protected-settings.ts";
-import { guardColumn, guardToId } from "#base/rows/route-guards.ts";
+import { protect } from "#model/settings/protected-settings.ts";
+import { guardColumn, guardToId } from "#model/rows/route-guards.ts";
 import { RoutingTable } from "../../routing-table.ts";
 import { hostnameRow, rowOf, rowsEvent, settingsRow } from "../../rows-fixture.ts";
 import { SIZE as TABLE_SIZE } from "../../table-changes-fixture.ts";

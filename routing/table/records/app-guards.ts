@@ -1,5 +1,5 @@
-/** Applies the guards of `base/rows/route-guards.ts` to the routing table. */
-import { guardedRulesOf, idToGuard, missingRules } from "#base/rows/route-guards.ts";
+/** Applies the guards of `#model/rows/route-guards.ts` to the routing table. */
+import { guardedRulesOf, idToGuard, missingRules } from "#model/rows/route-guards.ts";
 import type { RowChange } from "../../types.ts";
 
 /** The `settings` column of a row of `apps`, which is empty if there is no row, and its change stream. */

@@ -2,15 +2,15 @@
  * Stores apps and their routes in routing table memory, and tracks which apps are dirty (need their
  * lists of candidate upstreams rebuilt).
  */
-import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
+import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
 import {
   type Guard,
   GUARD_PREFIX,
   guardColumn,
   idToGuard,
   missingRules,
-} from "#base/rows/route-guards.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+} from "#model/rows/route-guards.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { GuardCounts, type StoredColumn } from "./app-guards.ts";
 import type { AppRow } from "../table-rows.ts";
 import { DIRTY_BITS } from "./dirty-apps.ts";

@@ -1,13 +1,13 @@
 /** Stores health checks in routing table memory, as one linked list per machine. */
-import { CONNECT_AS_SERVICE, SERVER_NAME_SERVICE } from "#base/rows/service-attributes.ts";
+import { CONNECT_AS_SERVICE, SERVER_NAME_SERVICE } from "#model/rows/service-attributes.ts";
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { type CheckRow, isPassing } from "../table-rows.ts";
 import { CHECK, MACHINE, POSITION } from "../memory/layout.ts";
 import { MachineLists } from "./machine-lists.ts";
 import { isName, type Names, textOfName } from "../memory/names.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 
 /** Returns a machine's version, or undefined if it has none. Reader threads may call this. */
 export function versionOf(memory: TableMemory, machine: number): string | undefined {

@@ -2,7 +2,7 @@
  * Stores machines in routing table memory. A machine also has a record if only its services or
  * health checks have arrived.
  */
-import { isAttributeRow } from "#base/rows/service-attributes.ts";
+import { isAttributeRow } from "#model/rows/service-attributes.ts";
 import type { CheckRow, MachineRow, ServiceRow } from "../table-rows.ts";
 import type { Apps } from "./apps.ts";
 import type { Checks } from "./checks.ts";
@@ -14,7 +14,7 @@ import type { Services } from "./services.ts";
 import { ROOT, type TableMemory } from "../memory/table-memory.ts";
 import { TextIndex } from "../memory/text-index.ts";
 import { readText } from "../memory/texts.ts";
-import { isVersionRow } from "#base/rows/machine-version.ts";
+import { isVersionRow } from "#model/rows/machine-version.ts";
 
 /** Dependencies of `Machines`. */
 interface MachineParts {

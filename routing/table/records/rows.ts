@@ -10,7 +10,7 @@
  * were not resent. Rows that still exist are therefore never missing during a reset. Rows from the
  * other stream are not affected.
  */
-import { GATEWAY_PROTOCOL, HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
+import { GATEWAY_PROTOCOL, HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import type { RowChange, StreamNumber, TableRow } from "../../types.ts";
 import { rankOfService, SITE_PATH_SERVICE } from "../../pick/service-choice.ts";
 import type { DenySet } from "../../quarantine/deny-set.ts";

@@ -1,5 +1,5 @@
 /** Generates the API calls of the hostile customer for one case. */
-import { SHORT_LENGTH_MAX } from "#base/settings/long-settings.ts";
+import { SHORT_LENGTH_MAX } from "#model/settings/long-settings.ts";
 import type { Prng } from "#base/prng.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { valueOf } from "./hostile-settings.ts";

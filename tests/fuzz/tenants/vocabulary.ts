@@ -1,9 +1,9 @@
 /** Supplies the names that the hostile customer uses: Patina's own internal keys, and the other apps' IDs. */
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
-import { LONG_ROW_KEY, LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
-import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
+import { LONG_ROW_KEY, LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
+import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import type { Prng } from "#base/prng.ts";
-import { encodeTcpService } from "#base/rows/tcp-claims.ts";
+import { encodeTcpService } from "#model/rows/tcp-claims.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { gatewaysOf, ownerOf } from "../../../routing/regions/global-rows.ts";
 import { appRouteOf } from "../../../routing/table/app-routes.ts";

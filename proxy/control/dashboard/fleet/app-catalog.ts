@@ -2,7 +2,7 @@
  * Finds apps and their hostnames with SQL. The queries run on a query thread, so a scan of every app
  * delays neither requests nor replication.
  */
-import { decodeTcpService } from "#base/rows/tcp-claims.ts";
+import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { SearchQuery } from "../../../table-builder/views/dashboard-backend.ts";
 import type {

@@ -1,5 +1,5 @@
 /** Finds the IDs of apps in one database. An app exists if it has a row, a hostname or a machine in any region. */
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
+import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
 import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
 import type { SqlValue, Statement } from "../../../../replica/types.ts";
 import { REGION_APPS, ROOM } from "../../../../routing/regions/global-rows.ts";

@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { conditionViews } from "#base/conditions/condition-views.ts";
-import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
-import { raiseCondition } from "#base/conditions/conditions.ts";
+import { conditionViews } from "#model/conditions/condition-views.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
+import { raiseCondition } from "#model/conditions/conditions.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
 import type { HostView } from "../../../../routing/table/table-inspector.ts";

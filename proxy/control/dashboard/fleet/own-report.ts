@@ -1,5 +1,5 @@
 /** Creates this edge's report: its traffic, its distances, and the problems that it can see. */
-import type { ConditionView } from "#base/conditions/condition-views.ts";
+import type { ConditionView } from "#model/conditions/condition-views.ts";
 import type { HostView } from "../../../../routing/table/table-inspector.ts";
 import { truncate } from "../../../table-builder/views/setting-text.ts";
 import { REPORT_ITEMS_MAX, TEXT_LENGTH_MAX, type EdgeReport } from "./edge-report.ts";

@@ -2,7 +2,7 @@
  * Describes stall reports and quarantine entries for the dashboard. It omits the saved values of rows,
  * which can contain an app's secrets.
  */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import type { QuarantineEntry, Stall } from "../../../table-builder/views/dashboard-types.ts";
 import type {
   BlamedChangeset,

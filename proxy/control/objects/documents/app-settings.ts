@@ -5,13 +5,13 @@
 import { z } from "zod";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { success, type Result } from "#base/result.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
-import { nestKeys, readSettingPath, type SettingsPatch } from "#base/settings/settings-patch.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
+import { nestKeys, readSettingPath, type SettingsPatch } from "#model/settings/settings-patch.ts";
 import {
   type AppSettings,
   SETTINGS_LENGTH_MAX,
   type SettingsSchema,
-} from "#base/settings/settings-schema.ts";
+} from "#model/settings/settings-schema.ts";
 import { appSettings } from "../../../../replica/config-fields.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { ineffectiveSettings } from "./setting-effects.ts";

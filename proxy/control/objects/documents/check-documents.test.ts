@@ -5,7 +5,7 @@ import { parseJson } from "../../../../replica/api/body/api-json.ts";
 import { readDocument } from "./documents.ts";
 import { printObject } from "./print-object.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
-import { SettingsSchema } from "#base/settings/settings-schema.ts";
+import { SettingsSchema } from "#model/settings/settings-schema.ts";
 
 test.each([
   ["10s", 10_000],

@@ -13,7 +13,7 @@ import {
 } from "../../../../replica/store/write/check-definition.ts";
 import type { CheckDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
-import { socketPathOf } from "#base/rows/service-via.ts";
+import { socketPathOf } from "#model/rows/service-via.ts";
 
 const STATUSES = ["passing", "warning", "critical"] as const;
 const HEADERS_MAX = 20;

@@ -14,8 +14,8 @@ import {
   type Syntax,
   type SyntaxTree,
   syntaxWarnings,
-} from "#base/text/foreign-syntax.ts";
-import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
+} from "#model/settings/foreign-syntax.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import type {
   DocumentByKind,
   MachineDocument,

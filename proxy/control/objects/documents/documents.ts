@@ -7,13 +7,13 @@
  * whole document, and nothing is written.
  */
 import { z } from "zod";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
+import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
-import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { isMarker } from "#base/settings/protected-settings.ts";
-import { CONNECT_AS } from "#base/rows/source-address.ts";
-import { TCP_MODES } from "#base/rows/tcp-claims.ts";
+import { isMarker } from "#model/settings/protected-settings.ts";
+import { CONNECT_AS } from "#model/rows/source-address.ts";
+import { TCP_MODES } from "#model/rows/tcp-claims.ts";
 import type { DocumentByKind, ObjectKind } from "../../../../replica/store/write/objects.ts";
 import {
   checkSchema,

@@ -3,10 +3,10 @@
  * unset. The API stores the null, which every version reads as an unset setting, so that any host can warn
  * about it until the rule is set or removed.
  */
-import { guardColumn, guardedRulesOf } from "#base/rows/route-guards.ts";
-import { isObject, parseObject } from "#base/settings/setting-values.ts";
-import { stringifySettings } from "#base/settings/long-settings.ts";
-import type { SettingsSchema } from "#base/settings/settings-schema.ts";
+import { guardColumn, guardedRulesOf } from "#model/rows/route-guards.ts";
+import { isObject, parseObject } from "#model/settings/setting-values.ts";
+import { stringifySettings } from "#model/settings/long-settings.ts";
+import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 
 /** Returns the names of the settings that keep clients out of an app. */
 export function guardedRuleNames(schema: SettingsSchema): readonly string[] {

@@ -5,7 +5,7 @@ import {
   encodeTcpService,
   isPortClaim,
   type TcpMode,
-} from "#base/rows/tcp-claims.ts";
+} from "#model/rows/tcp-claims.ts";
 import type { HostnameDocument } from "../../../../replica/store/write/objects.ts";
 
 interface HostnameBody {

@@ -15,7 +15,7 @@ import {
   DEEP_PREFIX,
   isUsablePattern,
 } from "#base/net/hostname-patterns.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 
 /** Returns the normalized hostname, or null if it is not a valid request host. */
 export function readHostname(written: string): string | null {

@@ -1,5 +1,5 @@
 /** Warns about a write that the Kubernetes source will revert, which could remove an access rule. */
-import { isFromKubernetes, KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { isFromKubernetes, KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 
 export function kubernetesWarnings(object: Parameters<typeof isFromKubernetes>[0]): string[] {
   return isFromKubernetes(object) ? [WARNING] : [];

@@ -1,5 +1,5 @@
 /** Compares two objects in the form in which the API returns them. */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 
 /** Returns one line for each field that `wanted` adds (`+`), removes (`-`) or changes (`~`). */
 export function diffObjects(current: unknown, wanted: unknown): string[] {

@@ -2,7 +2,7 @@
  * Serializes the API's objects. It is separate from `documents.ts`, so that a host that only serves reads
  * never has to load and build the validation schemas.
  */
-import type { SettingsSchema } from "#base/settings/settings-schema.ts";
+import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { printDuration } from "#base/text/duration.ts";
 import type {
   CheckDocument,

@@ -1,5 +1,5 @@
 /** Checks, when an app is written, that its regular expressions can handle every request. */
-import type { AppSettings, SettingsSchema } from "#base/settings/settings-schema.ts";
+import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
 import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
 import { regexesIn, sumRegexSizes } from "../../../../routing/rules/rule-regex.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";

@@ -3,7 +3,7 @@
  * rule is usually a typo, and the hostname that was meant then requests no certificate or blocks no path.
  */
 import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
-import { isObject, parseObject } from "#base/settings/setting-values.ts";
+import { isObject, parseObject } from "#model/settings/setting-values.ts";
 import type { ObjectBackend } from "../object-backend.ts";
 
 /** Matches the warnings of this module. */

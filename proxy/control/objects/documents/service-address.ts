@@ -1,9 +1,9 @@
 /** Parses a service's address as users write it: `IP:port`, `name:port`, `unix:PATH` or an HTTP URL. */
 import { isIP } from "node:net";
-import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { addressValue } from "#base/net/network-set.ts";
-import { socketPathOf } from "#base/rows/service-via.ts";
+import { socketPathOf } from "#model/rows/service-via.ts";
 import { readHostname } from "./hostname.ts";
 import { isDialable } from "./machine-address.ts";
 

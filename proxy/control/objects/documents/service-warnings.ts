@@ -6,7 +6,7 @@
  * Only a sample of the app's machines and hostnames is checked, so the cost of publishing does not
  * depend on the size of the app.
  */
-import { decodeTcpService, isTcpProtocol } from "#base/rows/tcp-claims.ts";
+import { decodeTcpService, isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type {
   DocumentByKind,
   HostnameDocument,

@@ -1,6 +1,6 @@
 /** Finds valid settings whose effect is probably not the intended one. Each warning starts with a path. */
-import { isObject } from "#base/settings/setting-values.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 
 /** Returns the protections that do not apply. `settings` are normalized, but need not be valid. */
 export function ineffectiveSettings(settings: AppSettings | null): string[] {

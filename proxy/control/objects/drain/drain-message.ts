@@ -3,7 +3,7 @@
  * closed to new requests). Each datagram is one JSON object. Unknown kinds and fields are ignored,
  * so that later versions can add some.
  */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 
 /**
  * Identifies one cordon, which closes a machine to new requests. The time distinguishes it from

@@ -1,5 +1,5 @@
 /** Defines how the reconciler publishes what containers declare. It runs on the replica's thread. */
-import { guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
+import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import type { Publisher } from "../../objects/publisher.ts";
 import type { SourcePolicy } from "../source-policy.ts";

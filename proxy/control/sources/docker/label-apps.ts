@@ -7,9 +7,9 @@
  */
 import { hash } from "node:crypto";
 import { errorText } from "#base/errors.ts";
-import { missingRules } from "#base/rows/route-guards.ts";
-import { patchSettingsColumn } from "#base/settings/settings-patch.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { missingRules } from "#model/rows/route-guards.ts";
+import { patchSettingsColumn } from "#model/settings/settings-patch.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type {
   AppDocument,
   MachineDocument,

@@ -1,7 +1,7 @@
 /** Merges the settings that the labels of an app's containers define, and compares them with the app's. */
 import { isDeepStrictEqual } from "node:util";
-import { guardedRulesOf } from "#base/rows/route-guards.ts";
-import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { APP_SETTINGS, selectSettings, valuesByPath } from "../../../filters/settings.ts";
 
 /** Settings that an operator switches during a deploy. Labels neither set nor remove them. */

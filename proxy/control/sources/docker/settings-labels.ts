@@ -5,14 +5,14 @@
 import { closestName, didYouMean } from "#base/text/did-you-mean.ts";
 import { findRepeatedKey } from "#base/text/key-positions.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { guardColumn, guardedRulesOf } from "#base/rows/route-guards.ts";
+import { guardColumn, guardedRulesOf } from "#model/rows/route-guards.ts";
 import {
   describeUnknownKey,
   isListField,
   nestKeys,
   readSettingPath,
-} from "#base/settings/settings-patch.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+} from "#model/settings/settings-patch.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
 import type { Declared, Labels } from "../labels.ts";

@@ -1,7 +1,7 @@
 /** Replaces `ca_file` in a file's `upstream_tls` with the certificates, because other edges cannot read that path. */
 import { statSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { certificatesIn } from "../../../tls/pem-files.ts";
 import type { Fields, Reject } from "./site-types.ts";

@@ -5,8 +5,8 @@
 import { dirname, resolve } from "node:path";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { fieldPathOf, formatLocation } from "#base/text/key-positions.ts";
-import { isAboutVariable } from "#base/text/placeholders.ts";
-import { flag, isObject } from "#base/settings/setting-values.ts";
+import { isAboutVariable } from "#model/settings/placeholders.ts";
+import { flag, isObject } from "#model/settings/setting-values.ts";
 import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";

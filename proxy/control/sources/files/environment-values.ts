@@ -2,7 +2,7 @@
  * Expands `${NAME}` and `${NAME:-default}` in the files that have `expand_env: true`. Other files keep such
  * text as it is. Expansion follows parsing, so a variable's value cannot change the structure of a file.
  */
-import { flag, isObject } from "#base/settings/setting-values.ts";
+import { flag, isObject } from "#model/settings/setting-values.ts";
 import type { Path, Reject } from "./site-types.ts";
 
 export interface Environment {

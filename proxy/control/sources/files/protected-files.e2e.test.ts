@@ -3,7 +3,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { guardedRulesOf } from "#base/rows/route-guards.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import { PublishingFixture } from "../../objects/publishing-fixture.ts";
 import { declareWorkload, machineIdOf } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";

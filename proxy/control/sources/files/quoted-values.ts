@@ -2,7 +2,7 @@
  * Converts the numbers and booleans that a file has in quotes, as templates commonly write them. The
  * API accepts only the JSON types. App settings need no conversion, because their parsers accept strings.
  */
-import { flag, isObject } from "#base/settings/setting-values.ts";
+import { flag, isObject } from "#model/settings/setting-values.ts";
 
 /**
  * Returns an object's API request body with unquoted values. A string that is not clearly a whole

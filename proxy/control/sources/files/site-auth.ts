@@ -2,7 +2,7 @@
  * Expands a `forward_auth` that names its server by address. The server becomes an app without hostnames, so
  * its machines are relayed like any backend, and the site's own access rules and limits do not act on checks.
  */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { authAppOf } from "./auth-app.ts";
 import { machinesOf, originHostOf, servicesOf } from "./site-backends.ts";
 import type { Fields, Reject, SiteObject, SiteOwner } from "./site-types.ts";

@@ -1,6 +1,6 @@
 /** Expands a site with `backends: dashboard`, which publishes the dashboard of the edge that has the file. */
-import { DASHBOARD_ADDRESS } from "#base/rows/dashboard-address.ts";
-import { flag } from "#base/settings/setting-values.ts";
+import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
+import { flag } from "#model/settings/setting-values.ts";
 import { itemsOf } from "./site-backends.ts";
 import type { Fields, Reject } from "./site-types.ts";
 

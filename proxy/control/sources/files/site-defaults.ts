@@ -1,5 +1,5 @@
 /** Adds the defaults in a host's `[sites]` section to the sites in its files. */
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";

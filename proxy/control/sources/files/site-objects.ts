@@ -3,9 +3,9 @@
  * the file gets the same apps and hostnames, and its own machines. The caller validates the objects.
  */
 import { hash } from "node:crypto";
-import { OBJECT_ID } from "#base/rows/object-id.ts";
-import { isPortClaim } from "#base/rows/tcp-claims.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { OBJECT_ID } from "#model/rows/object-id.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { readHostnameOrPort } from "../../objects/documents/hostname.ts";

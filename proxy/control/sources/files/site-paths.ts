@@ -1,7 +1,7 @@
 /** Expands a site's `paths`, and chooses the service that receives the requests for all other paths. */
 import { hash } from "node:crypto";
-import { isObject } from "#base/settings/setting-values.ts";
-import { rulePath } from "#base/text/foreign-syntax.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import { rulePath } from "#model/settings/foreign-syntax.ts";
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { RULE_PATH } from "../../../../routing/rules/rule-settings.ts";
 import { machinesOf, MAIN_SERVICE, originHostOf, servicesOf } from "./site-backends.ts";

@@ -6,7 +6,7 @@
  */
 import { readFile } from "node:fs/promises";
 import { Agent, type Dispatcher, request } from "undici";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { KubernetesConfig } from "../../../config/kubernetes-section.ts";
 
 export interface ApiAccess {

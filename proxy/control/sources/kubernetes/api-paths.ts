@@ -1,6 +1,6 @@
 /** Lists the resources that the source reads, and reduces their objects to what it needs. */
 import { hash as digestOf } from "node:crypto";
-import { isSupportedHash } from "#base/settings/password-lines.ts";
+import { isSupportedHash } from "#model/settings/password-lines.ts";
 import { NGINX_PREFIX } from "./core/ingress/nginx-annotations.ts";
 import {
   type ConfigMap,

@@ -6,7 +6,7 @@
  * to such an app. A certificate's record names the region in `importedBy`.
  */
 import { hash } from "node:crypto";
-import { isFromKubernetes, KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { isFromKubernetes, KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import type { CertificateStore } from "../../../certificates/certificate-store.ts";
 import type { TlsCertificate } from "../../../sockets/types.ts";
 import type { ObjectBackend } from "../../objects/object-backend.ts";

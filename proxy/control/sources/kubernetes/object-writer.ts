@@ -8,7 +8,7 @@
 import { X509Certificate } from "node:crypto";
 import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
-import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";

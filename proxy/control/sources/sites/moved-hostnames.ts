@@ -3,7 +3,7 @@
  * first hostname is such a move, because it changes the ID of the site's app.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { siteRecordId } from "#base/rows/site-records.ts";
+import { siteRecordId } from "#model/rows/site-records.ts";
 import { objectKey, type Publisher } from "../../objects/publisher.ts";
 import type { Wanted } from "../source-update.ts";
 import type { SiteState } from "./site-states.ts";

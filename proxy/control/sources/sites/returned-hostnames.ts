@@ -3,7 +3,7 @@
  * the first hostname has changed only here. Such a hostname returns to that app if the app has the same access
  * rules. Otherwise the deleted site stays, because deleting a file must not restore an old password.
  */
-import { encodeSiteRecord, siteRecordId } from "#base/rows/site-records.ts";
+import { encodeSiteRecord, siteRecordId } from "#model/rows/site-records.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { HostnameDocument } from "../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../replica/store/write/origins.ts";

@@ -8,13 +8,13 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { DENY_LISTS, guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
+import { DENY_LISTS, guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import {
   encodeSiteRecord,
   parseSiteRecordId,
   siteRecordId,
   type SiteRecord,
-} from "#base/rows/site-records.ts";
+} from "#model/rows/site-records.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../replica/store/write/origins.ts";

@@ -5,7 +5,7 @@ import {
   parseSiteRecordId,
   SITE_PREFIX,
   type SiteRecord,
-} from "#base/rows/site-records.ts";
+} from "#model/rows/site-records.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { objectKey } from "../../objects/publisher.ts";

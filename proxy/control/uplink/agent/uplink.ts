@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
-import { isOutboundOnly, type RestrictedIdentity } from "#base/rows/grants.ts";
+import { isOutboundOnly, type RestrictedIdentity } from "#model/rows/grants.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { type DirectMessages, STANDALONE_ADDRESS } from "../../../../replica/types.ts";
 import { decodeMessages } from "../../../../routing/autostart/autostart-message.ts";

@@ -5,7 +5,7 @@
  * Each member has its own row per host, so concurrent leases never merge, and every replica that has the
  * same rows names the same holder.
  */
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 
 export interface Lease {
   readonly epoch: number;

@@ -6,7 +6,7 @@
  * rows change is compared with the list again. That comparison waits until the host has responded to a
  * later ping. The previous member receives no such response, and therefore never undoes a newer write.
  */
-import type { HostedMachine, HostedOutcome, HostedWrite } from "#base/rows/hosted-machine.ts";
+import type { HostedMachine, HostedOutcome, HostedWrite } from "#model/rows/hosted-machine.ts";
 
 export interface HostQuotas {
   readonly machinesMax: number;

@@ -5,7 +5,7 @@
  * greater value. A machine has two rows that merge independently, like a machine and its service.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
-import type { HostedMachine, HostedOutcome } from "#base/rows/hosted-machine.ts";
+import type { HostedMachine, HostedOutcome } from "#model/rows/hosted-machine.ts";
 import { LeaseKeeper } from "./lease-keeper.ts";
 import { type Lease, LeaseBook } from "./leases.ts";
 import { MachineMirror, type MirrorWrite, WriteBudget } from "./machine-mirror.ts";

@@ -6,7 +6,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { Repeats } from "#base/repeats.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import { clientAddress } from "../../../sockets/core/client-address.ts";

@@ -5,7 +5,7 @@ import type { TLSSocket } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { failure, type Result } from "#base/result.ts";
 import { Repeats } from "#base/repeats.ts";
-import { isOutboundOnly, restrictedHostOf } from "#base/rows/grants.ts";
+import { isOutboundOnly, restrictedHostOf } from "#model/rows/grants.ts";
 import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import type { CertifiedHost } from "../../../tls/restricted-claim.ts";
 import type { Grants } from "../../grants/grants.ts";

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isOutboundOnly } from "#base/rows/grants.ts";
+import { isOutboundOnly } from "#model/rows/grants.ts";
 import { idToRegistration } from "../../../../replica/core/change-stream/owner-rule.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import { TableFollower } from "../../../../replica/store/thread/table-follower.ts";

@@ -1,10 +1,10 @@
 /** Validates a machine that a restricted host has sent, with the rules of the API. */
-import { withAttributes } from "#base/rows/service-attributes.ts";
+import { withAttributes } from "#model/rows/service-attributes.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { restrictedMachineId, type RestrictedIdentity } from "#base/rows/grants.ts";
-import { isObject } from "#base/settings/setting-values.ts";
-import type { HostedMachine } from "#base/rows/hosted-machine.ts";
-import { splitVia } from "#base/rows/service-via.ts";
+import { restrictedMachineId, type RestrictedIdentity } from "#model/rows/grants.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import type { HostedMachine } from "#model/rows/hosted-machine.ts";
+import { splitVia } from "#model/rows/service-via.ts";
 import { readDocument } from "../../objects/documents/documents.ts";
 
 /** Returns the machine with its ID in the cluster and its host's region, or the first error. */

@@ -4,7 +4,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { acceptsConnection } from "#base/net/tcp-probe.ts";
-import { displacementProblem, parseDisplacements } from "#base/rows/displacements.ts";
+import { displacementProblem, parseDisplacements } from "#model/rows/displacements.ts";
 import { listHostSessions, probeHost } from "../../../relay/outbound/hub-client.ts";
 import { machineHostTest } from "../../../table-builder/guards.ts";
 import { readGrantRow } from "../../grants/grant-rows.ts";

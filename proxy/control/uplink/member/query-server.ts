@@ -3,7 +3,7 @@ import type { X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { addressValue } from "#base/net/network-set.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import type { Removal } from "../../../removals/removal.ts";
 import { clientAddress } from "../../../sockets/core/client-address.ts";
 import { arrival, type Arrival } from "../../addresses/arrival.ts";

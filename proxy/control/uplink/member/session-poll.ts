@@ -5,7 +5,7 @@
  * round-trip time in milliseconds or null for each host.
  */
 import { hash, randomInt } from "node:crypto";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import type { HostSessions } from "../../../table-builder/views/dashboard-types.ts";
 import { resendQuery } from "../../edge-queries.ts";

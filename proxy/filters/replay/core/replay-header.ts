@@ -3,7 +3,7 @@
  * docs/guides/replay.md.
  */
 import { readDuration } from "#base/text/duration.ts";
-import { flag } from "#base/settings/setting-values.ts";
+import { flag } from "#model/settings/setting-values.ts";
 
 /** The destination of a replay. An empty field imposes no restriction. */
 export interface ReplayTarget {

@@ -4,7 +4,7 @@
  * that a ReferenceGrant permits, and the origins in `sources.kubernetes.auth_destinations`.
  */
 import { failure, type Result, success } from "#base/result.ts";
-import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import { backendAppId, findPort, resolveBackend } from "./backends.ts";
 import { coveringNames } from "./hostnames.ts";
 import { compareAge, listenerKey, type Model, type Output } from "./model.ts";

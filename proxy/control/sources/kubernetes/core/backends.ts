@@ -9,8 +9,8 @@
  */
 import { failure, type Result, success } from "#base/result.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
-import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
+import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import { findBackendTls } from "./backend-tls.ts";
 import { externalNameOf } from "./external-names.ts";
 import { appIdOf, compareText, type Fault, type Model, type Output } from "./model.ts";

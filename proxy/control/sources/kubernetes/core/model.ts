@@ -1,6 +1,6 @@
 /** Defines the translator's settings, the tables that its stages share, and its outputs. */
 import type { Result } from "#base/result.ts";
-import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import { groupsOfIngress } from "./ingress/ingress-groups.ts";
 import type { HostFacts } from "./ingress/host-facts.ts";
 import type {

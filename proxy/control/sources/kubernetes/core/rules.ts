@@ -5,7 +5,7 @@
  * rule, without the filter that was meant to protect them. It responds with an error instead. If a
  * condition cannot be evaluated, the error applies to all requests that the condition might match.
  */
-import { isProxyHeader } from "#base/settings/setting-values.ts";
+import { isProxyHeader } from "#model/settings/setting-values.ts";
 import { backendAppId, resolveBackend } from "./backends.ts";
 import { convertMatch, firstValues, withLowerName } from "./matches.ts";
 import type { ConvertedRules, Fault, Model, Rule } from "./model.ts";

@@ -4,7 +4,7 @@
  * controller that cannot apply it, and a ConfigMap needs no custom resource definition.
  */
 import { failure, type Result, success } from "#base/result.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { resolveAuthUrl } from "./auth-destinations.ts";
 import type { Fault, Model } from "./model.ts";
 import { type ExtendedRule, keyOf, type RouteRule, SETTINGS_KEY } from "./resources.ts";

@@ -2,7 +2,7 @@
 import { parseAllDocuments } from "yaml";
 import { z } from "zod";
 import { PatinaError } from "#base/errors.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import type { Ingress } from "../core/resources.ts";
 
 export type ClusterObjects = ReturnType<typeof parseObjects>;

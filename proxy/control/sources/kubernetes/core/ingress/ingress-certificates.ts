@@ -1,5 +1,5 @@
 /** Chooses the certificates of an Ingress's hosts and the default one, and reports those that are missing. */
-import { defaultCertificateName } from "#base/rows/kubernetes-ids.ts";
+import { defaultCertificateName } from "#model/rows/kubernetes-ids.ts";
 import { findTlsSecret, readCertificate } from "../gateways.ts";
 import { certificateNamesFor, covers } from "../hostnames.ts";
 import { hasTls, hostFactsKey } from "./ingress-hosts.ts";

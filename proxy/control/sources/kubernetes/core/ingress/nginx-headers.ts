@@ -1,6 +1,6 @@
 /** Translates the header directives of snippets to the fields of a routing rule and to app settings. */
 import { failure, type Result, success } from "#base/result.ts";
-import { isProxyHeader } from "#base/settings/setting-values.ts";
+import { isProxyHeader } from "#model/settings/setting-values.ts";
 import { checkHeaderOf, type HeaderDirective, replaceVariables } from "./nginx-snippets.ts";
 import type { Ingress, IngressPath } from "../resources.ts";
 

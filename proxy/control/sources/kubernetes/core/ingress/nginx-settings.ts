@@ -1,5 +1,5 @@
 /** Translates the annotations of ingress-nginx that correspond to app settings. */
-import { isSupportedHash, isUserName } from "#base/settings/password-lines.ts";
+import { isSupportedHash, isUserName } from "#model/settings/password-lines.ts";
 import type { Model } from "../model.ts";
 import type { Annotations } from "./nginx-annotations.ts";
 import { mayRefer } from "../permissions.ts";

@@ -9,7 +9,7 @@
  * A member that has changed its address also lists its former ones in `settings/@grant/moved/NAME`, in the
  * same form. That row expires and returns with its machines, so it is never older than they are.
  */
-import { joinHostPort } from "../net/host-port.ts";
+import { joinHostPort } from "#base/net/host-port.ts";
 import { isObject, parseObject } from "../settings/setting-values.ts";
 
 export interface Displacement {

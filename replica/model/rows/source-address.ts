@@ -4,7 +4,7 @@
  * PostgreSQL, Redis and others give a client at 127.0.0.1 the rights of a local user, so a TCP service should
  * see another address. An HTTP service needs 127.0.0.1, because apps trust forwarding headers only from there.
  */
-import { LOOPBACK } from "../net/network-set.ts";
+import { LOOPBACK } from "#base/net/network-set.ts";
 import { isTcpProtocol } from "./tcp-claims.ts";
 
 /** The values of a service's `connect_as`. */

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { ExpiryLog, mostUrgent } from "./expiry-log.ts";
-import { createLogger } from "./logger.ts";
-import { DAY_MS, HOUR_MS } from "./text/duration.ts";
+import { createLogger } from "#base/logger.ts";
+import { DAY_MS, HOUR_MS } from "#base/text/duration.ts";
 
 test("ExpiryLog logs daily from 30 days before expiry, every six hours in the last week, and hourly from the last day", () => {
   const { log, lines } = open();

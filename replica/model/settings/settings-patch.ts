@@ -2,7 +2,7 @@
  * Applies the body of `PATCH /v1/apps/{id}` to an app's settings. The format is not a JSON merge patch,
  * because null already has a meaning in header rules: it removes the header from a message.
  */
-import { failure, success, type Result } from "../result.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { flag, isObject } from "./setting-values.ts";
 import { type AppSettings, SETTINGS_LENGTH_MAX, type SettingsSchema } from "./settings-schema.ts";
 

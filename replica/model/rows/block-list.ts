@@ -7,9 +7,9 @@
  * ever missing while the rows replicate.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
-import { failure, success, type Result } from "../result.ts";
-import { readNetwork } from "../net/network-set.ts";
-import { SaltedHash } from "../bytes/salted-hash.ts";
+import { failure, success, type Result } from "#base/result.ts";
+import { readNetwork } from "#base/net/network-set.ts";
+import { SaltedHash } from "#base/bytes/salted-hash.ts";
 import { isObject } from "../settings/setting-values.ts";
 
 /** A change to the list. Ranges are in the normal form of `readNetwork`, and `add` wins over `remove`. */

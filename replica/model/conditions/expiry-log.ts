@@ -3,10 +3,10 @@
  * approaches. In the last week the level rises from warning to error, so that it triggers an alert
  * before clients are affected. Both periods are shorter for a certificate with a short lifetime.
  */
-import type { Logger } from "./logger.ts";
-import { DAY_MS, HOUR_MS } from "./text/duration.ts";
-import { clearCondition, listCondition } from "./conditions/conditions.ts";
-import type { ConditionCode } from "./conditions/declarations.ts";
+import type { Logger } from "#base/logger.ts";
+import { DAY_MS, HOUR_MS } from "#base/text/duration.ts";
+import { clearCondition, listCondition } from "./conditions.ts";
+import type { ConditionCode } from "./declarations.ts";
 
 export interface Expiring {
   readonly file: string;

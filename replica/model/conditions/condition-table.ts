@@ -6,7 +6,7 @@
  * `[owner | version | two lengths]` of all slots, and their JSON texts follow. A slot has two text
  * buffers. Its owner fills the unused one and then increments the version, so a reader never waits.
  */
-import type { ConditionInstance } from "./condition-sink.ts";
+import type { ConditionInstance } from "#base/condition-sink.ts";
 import { CONDITION_CODES, type ConditionCode, CONDITIONS, SEVERITIES } from "./declarations.ts";
 
 export interface TimedInstance extends ConditionInstance {

@@ -1,5 +1,5 @@
 /** Defines an app setting: its parser, and the decisions that every setting needs. */
-import type { SyntaxTree } from "../text/foreign-syntax.ts";
+import type { SyntaxTree } from "./foreign-syntax.ts";
 import type { ValueReader } from "./setting-values.ts";
 
 export interface SettingPolicy {

@@ -1,5 +1,4 @@
 /** The interface between a logger and the list of conditions. */
-import type { ConditionCode } from "./declarations.ts";
 
 /** One instance of a condition. */
 export interface ConditionInstance {
@@ -11,9 +10,9 @@ export interface ConditionInstance {
 }
 
 /** Stores the conditions that are raised through a logger. */
-export interface ConditionSink {
+export interface ConditionSink<Code extends string = string> {
   /** Adds or updates an instance. Returns true if it is new. */
-  raise(code: ConditionCode, instance: ConditionInstance): boolean;
+  raise(code: Code, instance: ConditionInstance): boolean;
   /** Removes one instance, or without `subject` all of them. */
-  clear(code: ConditionCode, subject?: string): void;
+  clear(code: Code, subject?: string): void;
 }

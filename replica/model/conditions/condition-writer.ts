@@ -1,7 +1,7 @@
 /** Tracks the conditions of one thread, and copies the first instances of each to the shared table. */
-import { visibleText } from "../text/visible-text.ts";
+import { visibleText } from "#base/text/visible-text.ts";
 import { type ConditionTable, hasExpired, type TimedInstance } from "./condition-table.ts";
-import type { ConditionInstance, ConditionSink } from "./condition-sink.ts";
+import type { ConditionInstance, ConditionSink } from "#base/condition-sink.ts";
 import { type ConditionCode, CONDITIONS } from "./declarations.ts";
 
 interface ConditionWriterOptions {
@@ -18,7 +18,7 @@ interface Raised {
   readonly bySubject: Map<string, TimedInstance>;
 }
 
-export class ConditionWriter implements ConditionSink {
+export class ConditionWriter implements ConditionSink<ConditionCode> {
   readonly #options: ConditionWriterOptions;
   readonly #byCode = new Map<ConditionCode, Raised>();
 

@@ -1,7 +1,7 @@
 /** Recognizes regular expressions and rewrites that are valid, but are written for another proxy. */
 import type { Mistake, Syntax } from "./foreign-syntax.ts";
 import { findPlaceholder } from "./placeholders.ts";
-import { outlineOf } from "./regex-outline.ts";
+import { outlineOf } from "#base/text/regex-outline.ts";
 
 /** An expression for a header, cookie or query parameter. */
 export const valueRegex: Syntax = (text) => {

@@ -3,7 +3,7 @@
  * command line, and returns its canonical form. Parsing the canonical form again gives the same
  * value. No parser throws.
  */
-import { readDuration } from "../text/duration.ts";
+import { readDuration } from "#base/text/duration.ts";
 
 export interface ValueReader<Value> {
   /** Describes the accepted values. Error messages print it after "allowed:". */

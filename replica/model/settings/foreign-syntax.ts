@@ -5,8 +5,8 @@
  * Each exported `Syntax` checks one kind of value, and a `SyntaxTree` assigns them to the fields of a
  * document. Every pattern runs in linear time, because customers control the input.
  */
-import { readNetwork } from "../net/network-set.ts";
-import { isObject } from "../settings/setting-values.ts";
+import { readNetwork } from "#base/net/network-set.ts";
+import { isObject } from "./setting-values.ts";
 import { findPlaceholder, replacementFor } from "./placeholders.ts";
 
 export interface Mistake {

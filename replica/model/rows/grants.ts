@@ -12,7 +12,7 @@
  *     settings/@grant/displaced/NAME  see `displacements.ts`
  *     settings/@grant/moved/NAME      see `displacements.ts`
  */
-import { addressValue, LOOPBACK, NetworkSet, readNetwork } from "../net/network-set.ts";
+import { addressValue, LOOPBACK, NetworkSet, readNetwork } from "#base/net/network-set.ts";
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { parseObject } from "../settings/setting-values.ts";
 import { GATEWAY_PROTOCOL } from "./http-protocols.ts";

@@ -6,8 +6,8 @@ import {
   sentHeader,
   sentText,
   type Syntax,
-} from "../text/foreign-syntax.ts";
-import { findPlaceholder, HEADER_PLACEHOLDER, SIGN_IN_PLACEHOLDER } from "../text/placeholders.ts";
+} from "./foreign-syntax.ts";
+import { findPlaceholder, HEADER_PLACEHOLDER, SIGN_IN_PLACEHOLDER } from "./placeholders.ts";
 
 /** A key such as `header:NAME` that identifies a client. */
 export const clientKey: Syntax = (text, key) => {

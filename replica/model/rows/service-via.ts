@@ -8,7 +8,7 @@
  * One column holds all parts, so a merge cannot combine the address with another host. Releases up to 0.4
  * cannot parse it, and therefore never connect to it.
  */
-import { joinHostPort } from "../net/host-port.ts";
+import { joinHostPort } from "#base/net/host-port.ts";
 
 export interface ServiceTarget {
   /** `IP:PORT` or `unix:PATH`. */

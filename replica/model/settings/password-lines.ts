@@ -2,7 +2,7 @@
  * Reads users and their hashes, as `USER:HASH` from htpasswd or `USER HASH` from a Caddyfile. Errors never
  * quote a line, because it may contain a plain password.
  */
-import { SECRET } from "../text/secrets.ts";
+import { SECRET } from "#base/text/secrets.ts";
 import type { ValueProblem, ValueReader } from "./setting-values.ts";
 
 /** The lowest cost that bcrypt defines. */

@@ -2,9 +2,9 @@
  * Raises and clears the conditions in `declarations.ts`. A component needs only its logger, which leads to
  * the list of its process. The conditions of a thread are cleared when the thread exits.
  */
-import type { LogFields, Logger } from "../logger.ts";
+import type { LogFields, Logger } from "#base/logger.ts";
 import { type ConditionCode, CONDITIONS, isAlerting } from "./declarations.ts";
-import type { ConditionInstance } from "./condition-sink.ts";
+import type { ConditionInstance } from "#base/condition-sink.ts";
 
 /**
  * Lists a condition or updates its message. If its severity raises an alert, each call also logs an error

@@ -1,5 +1,5 @@
 /** A logger whose conditions and events a test can read. */
-import { createLogger, type Logger } from "../logger.ts";
+import { createLogger, type Logger } from "#base/logger.ts";
 import { ConditionTable } from "./condition-table.ts";
 import { ConditionWriter } from "./condition-writer.ts";
 import type { ConditionCode } from "./declarations.ts";

@@ -3,7 +3,7 @@
  * the replica's API. All settings of an app are one column of JSON, so an app never runs with half of a
  * change.
  */
-import { syntaxHint, type SyntaxTree, syntaxWarnings } from "../text/foreign-syntax.ts";
+import { syntaxHint, type SyntaxTree, syntaxWarnings } from "./foreign-syntax.ts";
 import { protect, unprotect } from "./protected-settings.ts";
 import { isObject, parseObject, type ValueReader, type ValueProblem } from "./setting-values.ts";
 import { LONG_ROW_KEY, stringifySettings } from "./long-settings.ts";

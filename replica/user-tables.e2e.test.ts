@@ -18,7 +18,7 @@ import { REPLICA_METRICS } from "./metrics.ts";
 import { startReplica, type Replica } from "./replica.ts";
 import { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { serviceHandlers } from "../proxy/control/handlers-fixture.ts";
-import { createObjectBackend } from "../proxy/control/objects/object-backend.ts";
+import { createObjectBackend } from "../proxy/control/apps/objects/object-backend.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-user-tables-"));
 const closers: (() => Promise<void>)[] = [];

@@ -12,8 +12,8 @@ import {
   internalObstacleOf,
   obstacleOf,
 } from "../../proxy/certificates/certificate-obstacles.ts";
-import { openProvider } from "../../proxy/control/acme/dns/open-provider.ts";
-import { printTarget } from "../../proxy/control/objects/documents/hostname-target.ts";
+import { openProvider } from "../../proxy/control/certificates/acme/dns/open-provider.ts";
+import { printTarget } from "../../proxy/control/apps/objects/documents/hostname-target.ts";
 import type { HostnameDocument } from "../../replica/store/write/objects.ts";
 
 /** Returns the lines to print about the hostnames of the watched files. */

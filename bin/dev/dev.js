@@ -37,7 +37,7 @@ const LINTS = [
   ["format", "oxfmt", ["--check"]],
   ["lint", "oxlint", ["--type-aware", "--deny-warnings"]],
   ["types", "typescript", ["--noEmit"]],
-  ["browser types", "typescript", ["--project", "proxy/control/dashboard/web"]],
+  ["browser types", "typescript", ["--project", "proxy/control/monitoring/dashboard/web"]],
 ];
 /** The Vitest projects of `npm test`. `npm run test:e2e` runs all others. */
 const QUICK_PROJECTS = ["cores", "main"];

@@ -11,9 +11,12 @@ import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { recordMove } from "../../proxy/control/addresses/former-addresses.ts";
-import { ownRecordOf } from "../../proxy/control/enrollment/host-identity.ts";
-import { readIfPresent, writePrivately } from "../../proxy/control/enrollment/record-files.ts";
+import { recordMove } from "../../proxy/control/hosts/addresses/former-addresses.ts";
+import { ownRecordOf } from "../../proxy/control/hosts/enrollment/host-identity.ts";
+import {
+  readIfPresent,
+  writePrivately,
+} from "../../proxy/control/hosts/enrollment/record-files.ts";
 import { claimedIdentityOf } from "../../proxy/tls/restricted-claim.ts";
 import { certificatesIn } from "../../proxy/tls/pem-files.ts";
 import { hostPort } from "../../replica/config-fields.ts";

@@ -17,14 +17,14 @@ import { dirname, join, relative, resolve } from "node:path";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
-import { EDGE_SECRETS } from "../../proxy/control/enrollment/ca-directory.ts";
+import { EDGE_SECRETS } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
 import type {
   JoinGrant,
   JoinRequest,
   JoinResponse,
   Role,
-} from "../../proxy/control/enrollment/protocol.ts";
-import { writePrivately } from "../../proxy/control/enrollment/record-files.ts";
+} from "../../proxy/control/hosts/enrollment/protocol.ts";
+import { writePrivately } from "../../proxy/control/hosts/enrollment/record-files.ts";
 import { storeRemovals } from "../../proxy/removals/removal-store.ts";
 import { clientAddress } from "../../proxy/sockets/core/client-address.ts";
 import { name } from "../../replica/config-fields.ts";

@@ -6,7 +6,10 @@ import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isLetsEncrypt } from "#base/net/public-names.ts";
 import { LETS_ENCRYPT } from "../../proxy/config/acme-section.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
-import type { JoinResponse, SecureDefaults } from "../../proxy/control/enrollment/protocol.ts";
+import type {
+  JoinResponse,
+  SecureDefaults,
+} from "../../proxy/control/hosts/enrollment/protocol.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";
 

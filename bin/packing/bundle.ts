@@ -16,12 +16,12 @@ import { compactChunk } from "./compact-chunk.ts";
 
 /** The library runs in the caller's process, on Node 18 or newer. */
 const LIBRARY = "bin/library/library.ts";
-const ENTRIES = ["bin/setup/launch.js", LIBRARY, "proxy/control/openapi/openapi-document.ts"];
+const ENTRIES = ["bin/setup/launch.js", LIBRARY, "proxy/control/apps/openapi/openapi-document.ts"];
 /**
  * Matches the files that remain separate modules. Setup runs on older versions of Node and hashes its build
  * recipes, and the dashboard's modules are served to browsers.
  */
-const UNBUNDLED = /^(?:bin\/setup|proxy\/control\/dashboard\/web)\//;
+const UNBUNDLED = /^(?:bin\/setup|proxy\/control\/monitoring\/dashboard\/web)\//;
 /** Files that the code names, but uses only in a checkout. */
 const CHECKOUT_ONLY = ["bin/setup/warm.js"];
 /** The npm packages that are copied into the chunks, because most commands load their many modules. */

@@ -54,7 +54,7 @@ const entries = [
   "proxy/process/threads/trace-thread.ts",
   "proxy/process/threads/watchdog-preload.ts",
   "watchdog/log/log-thread.ts",
-  ...globSync("proxy/control/*/service.ts", { cwd: rootFolder }),
+  ...globSync("proxy/control/**/service.ts", { cwd: rootFolder }),
   "proxy/control/sources/source-thread.ts",
   "proxy/control/sources/files/file-source.ts",
   "replica/api/body/body-worker.ts",

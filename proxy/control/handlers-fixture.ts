@@ -3,16 +3,16 @@ import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import type { DashboardOptions } from "../table-builder/views/dashboard-backend.ts";
 import type { UsageBackend } from "../usage/usage-types.ts";
 import { apiHandlersOf } from "./control-plane.ts";
-import { DASHBOARD_SERVICE, findPage } from "./dashboard/service.ts";
-import type { ObjectBackend } from "./objects/object-backend.ts";
-import { OBJECTS_SERVICE } from "./objects/service.ts";
-import type { RequestStore } from "./requests/request-store.ts";
-import { REQUESTS_SERVICE } from "./requests/service.ts";
+import { DASHBOARD_SERVICE, findPage } from "./monitoring/dashboard/service.ts";
+import type { ObjectBackend } from "./apps/objects/object-backend.ts";
+import { OBJECTS_SERVICE } from "./apps/objects/service.ts";
+import type { RequestStore } from "./monitoring/requests/request-store.ts";
+import { REQUESTS_SERVICE } from "./monitoring/requests/service.ts";
 import type { ControlService } from "./service.ts";
 import { loadServices } from "./services.ts";
-import type { ApiTokens } from "./tokens/api-tokens.ts";
-import { acceptTokens, TOKENS_SERVICE } from "./tokens/service.ts";
-import { USAGE_SERVICE } from "./usage/service.ts";
+import type { ApiTokens } from "./apps/tokens/api-tokens.ts";
+import { acceptTokens, TOKENS_SERVICE } from "./apps/tokens/service.ts";
+import { USAGE_SERVICE } from "./monitoring/usage/service.ts";
 
 const SERVICES = await loadServices();
 

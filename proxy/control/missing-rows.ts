@@ -2,7 +2,7 @@
 import { pathParameter, type ApiRequest } from "../../replica/api/server/api-request.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { readHostnameOrPort } from "./objects/documents/hostname.ts";
+import { readHostnameOrPort } from "./apps/objects/documents/hostname.ts";
 
 const OBJECT_PATH =
   /^\/v1\/(nodes|apps|hostnames|machines)(\/\{id\}(?:\/(?:cordon|uncordon|drain|take-over))?)?$/;

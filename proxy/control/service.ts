@@ -17,7 +17,7 @@ import type { Mode, Cluster } from "../config/host-role.ts";
 import type { HostUpdate } from "../data-plane/updates.ts";
 import type { EdgeQuery } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
-import type { TokenInfo } from "./tokens/token-documents.ts";
+import type { TokenInfo } from "./apps/tokens/token-documents.ts";
 
 /** `State` is the service's running instance, which its routes and later services receive. */
 export interface ControlService<State extends object = object> {

@@ -5,18 +5,18 @@
  * implementations.
  */
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
-import { ACME_DECLARATIONS } from "./acme/declarations.ts";
-import { CERTIFICATES_DECLARATIONS } from "./certificates/declarations.ts";
-import { CHECKS_DECLARATIONS } from "./checks/declarations.ts";
-import { CORROSION_DECLARATIONS } from "./corrosion/declarations.ts";
-import { ENROLLMENT_DECLARATIONS } from "./enrollment/declarations.ts";
-import { GRANTS_DECLARATIONS } from "./grants/declarations.ts";
-import { OBJECTS_DECLARATIONS } from "./objects/declarations.ts";
-import { PURGES_DECLARATIONS } from "./purges/declarations.ts";
+import { ACME_DECLARATIONS } from "./certificates/acme/declarations.ts";
+import { CERTIFICATES_DECLARATIONS } from "./certificates/stored/declarations.ts";
+import { CHECKS_DECLARATIONS } from "./apps/checks/declarations.ts";
+import { CORROSION_DECLARATIONS } from "./sources/corrosion/declarations.ts";
+import { ENROLLMENT_DECLARATIONS } from "./hosts/enrollment/declarations.ts";
+import { GRANTS_DECLARATIONS } from "./hosts/grants/declarations.ts";
+import { OBJECTS_DECLARATIONS } from "./apps/objects/declarations.ts";
+import { PURGES_DECLARATIONS } from "./apps/purges/declarations.ts";
 import { SOURCES_DECLARATIONS } from "./sources/declarations.ts";
-import { TOKENS_DECLARATIONS } from "./tokens/declarations.ts";
-import { RESTRICTED_HOSTS_DECLARATIONS, UPLINK_DECLARATIONS } from "./uplink/declarations.ts";
-import { USAGE_DECLARATIONS } from "./usage/declarations.ts";
+import { TOKENS_DECLARATIONS } from "./apps/tokens/declarations.ts";
+import { RESTRICTED_HOSTS_DECLARATIONS, UPLINK_DECLARATIONS } from "./hosts/uplink/declarations.ts";
+import { USAGE_DECLARATIONS } from "./monitoring/usage/declarations.ts";
 import type { ServiceDeclarations, ServiceError, ServiceTable } from "./service-declarations.ts";
 import type { ControlService } from "./service.ts";
 
@@ -31,69 +31,75 @@ interface ServiceEntry extends ServiceDeclarations {
 export const SERVICES: readonly ServiceEntry[] = [
   {
     ...UPLINK_DECLARATIONS,
-    load: async () => (await import("./uplink/agent/service.ts")).UPLINK_SERVICE,
+    load: async () => (await import("./hosts/uplink/agent/service.ts")).UPLINK_SERVICE,
   },
   {
     ...CHECKS_DECLARATIONS,
-    load: async () => (await import("./checks/service.ts")).CHECKS_SERVICE,
+    load: async () => (await import("./apps/checks/service.ts")).CHECKS_SERVICE,
   },
   {
     ...OBJECTS_DECLARATIONS,
-    load: async () => (await import("./objects/service.ts")).OBJECTS_SERVICE,
+    load: async () => (await import("./apps/objects/service.ts")).OBJECTS_SERVICE,
   },
   {
     ...GRANTS_DECLARATIONS,
-    load: async () => (await import("./grants/service.ts")).GRANTS_SERVICE,
+    load: async () => (await import("./hosts/grants/service.ts")).GRANTS_SERVICE,
   },
   {
     ...TOKENS_DECLARATIONS,
-    load: async () => (await import("./tokens/service.ts")).TOKENS_SERVICE,
+    load: async () => (await import("./apps/tokens/service.ts")).TOKENS_SERVICE,
   },
   {
     ...CERTIFICATES_DECLARATIONS,
-    load: async () => (await import("./certificates/service.ts")).CERTIFICATES_SERVICE,
+    load: async () => (await import("./certificates/stored/service.ts")).CERTIFICATES_SERVICE,
   },
   // It must start before the replica joins its cluster.
-  { load: async () => (await import("./expiry/service.ts")).EXPIRY_SERVICE },
+  { load: async () => (await import("./hosts/expiry/service.ts")).EXPIRY_SERVICE },
   {
     ...PURGES_DECLARATIONS,
-    load: async () => (await import("./purges/service.ts")).PURGES_SERVICE,
+    load: async () => (await import("./apps/purges/service.ts")).PURGES_SERVICE,
   },
-  { ...USAGE_DECLARATIONS, load: async () => (await import("./usage/service.ts")).USAGE_SERVICE },
-  { load: async () => (await import("./requests/service.ts")).REQUESTS_SERVICE },
-  { load: async () => (await import("./regions/service.ts")).REGIONS_SERVICE },
-  { load: async () => (await import("./problems/service.ts")).PROBLEMS_SERVICE },
-  { load: async () => (await import("./diagnosis/service.ts")).DIAGNOSIS_SERVICE },
-  { load: async () => (await import("./dashboard/service.ts")).DASHBOARD_SERVICE },
-  { load: async () => (await import("./openapi/service.ts")).OPENAPI_SERVICE },
-  { load: async () => (await import("./removals/service.ts")).REMOVALS_SERVICE },
-  { load: async () => (await import("./path-mtu/service.ts")).PATH_MTU_SERVICE },
-  { load: async () => (await import("./own-address/service.ts")).OWN_ADDRESS_SERVICE },
-  { ...ACME_DECLARATIONS, load: async () => (await import("./acme/service.ts")).ACME_SERVICE },
-  { load: async () => (await import("./internal-ca/service.ts")).INTERNAL_CA_SERVICE },
-  { load: async () => (await import("./limits/service.ts")).LIMITS_SERVICE },
+  {
+    ...USAGE_DECLARATIONS,
+    load: async () => (await import("./monitoring/usage/service.ts")).USAGE_SERVICE,
+  },
+  { load: async () => (await import("./monitoring/requests/service.ts")).REQUESTS_SERVICE },
+  { load: async () => (await import("./apps/regions/service.ts")).REGIONS_SERVICE },
+  { load: async () => (await import("./monitoring/problems/service.ts")).PROBLEMS_SERVICE },
+  { load: async () => (await import("./monitoring/diagnosis/service.ts")).DIAGNOSIS_SERVICE },
+  { load: async () => (await import("./monitoring/dashboard/service.ts")).DASHBOARD_SERVICE },
+  { load: async () => (await import("./apps/openapi/service.ts")).OPENAPI_SERVICE },
+  { load: async () => (await import("./hosts/removals/service.ts")).REMOVALS_SERVICE },
+  { load: async () => (await import("./hosts/path-mtu/service.ts")).PATH_MTU_SERVICE },
+  { load: async () => (await import("./hosts/own-address/service.ts")).OWN_ADDRESS_SERVICE },
+  {
+    ...ACME_DECLARATIONS,
+    load: async () => (await import("./certificates/acme/service.ts")).ACME_SERVICE,
+  },
+  { load: async () => (await import("./certificates/internal-ca/service.ts")).INTERNAL_CA_SERVICE },
+  { load: async () => (await import("./apps/limits/service.ts")).LIMITS_SERVICE },
   {
     ...RESTRICTED_HOSTS_DECLARATIONS,
-    load: async () => (await import("./uplink/member/service.ts")).RESTRICTED_HOSTS_SERVICE,
+    load: async () => (await import("./hosts/uplink/member/service.ts")).RESTRICTED_HOSTS_SERVICE,
   },
-  { load: async () => (await import("./addresses/service.ts")).ADDRESSES_SERVICE },
-  { load: async () => (await import("./autostart/service.ts")).AUTOSTART_SERVICE },
+  { load: async () => (await import("./hosts/addresses/service.ts")).ADDRESSES_SERVICE },
+  { load: async () => (await import("./apps/autostart/service.ts")).AUTOSTART_SERVICE },
   {
     ...CORROSION_DECLARATIONS,
-    load: async () => (await import("./corrosion/service.ts")).CORROSION_SERVICE,
+    load: async () => (await import("./sources/corrosion/service.ts")).CORROSION_SERVICE,
   },
   {
     ...SOURCES_DECLARATIONS,
     load: async () => (await import("./sources/service.ts")).SOURCES_SERVICE,
   },
   // The Docker source first corrects the addresses that containers have swapped.
-  { load: async () => (await import("./relay/service.ts")).RELAY_SERVICE },
+  { load: async () => (await import("./hosts/relay/service.ts")).RELAY_SERVICE },
   { load: async () => (await import("./sources/kubernetes/service.ts")).KUBERNETES_SERVICE },
   {
     ...ENROLLMENT_DECLARATIONS,
-    load: async () => (await import("./enrollment/service.ts")).ENROLLMENT_SERVICE,
+    load: async () => (await import("./hosts/enrollment/service.ts")).ENROLLMENT_SERVICE,
   },
-  { load: async () => (await import("./discovery/service.ts")).DISCOVERY_SERVICE },
+  { load: async () => (await import("./hosts/discovery/service.ts")).DISCOVERY_SERVICE },
 ];
 
 export const SERVICE_METRICS: readonly MetricDeclaration[] = SERVICES.flatMap(

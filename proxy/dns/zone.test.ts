@@ -1,5 +1,5 @@
 import { expect, test, vi } from "vitest";
-import { APP_TOKEN_SETTINGS } from "../control/tokens/app-limits.ts";
+import { APP_TOKEN_SETTINGS } from "../control/apps/tokens/app-limits.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import { hostnameRow, rowOf, rowsEvent, settingsRow } from "../../routing/rows-fixture.ts";
 import { NextTable, planOfNextBuilder } from "../../routing/table/shared-table.ts";

@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "vitest";
 import { longRowOf } from "#model/settings/long-settings.ts";
 import { isProtected } from "#model/settings/protected-settings.ts";
-import { readDocument } from "../control/objects/documents/documents.ts";
+import { readDocument } from "../control/apps/objects/documents/documents.ts";
 import { splitSettings } from "../../replica/store/write/long-settings-rows.ts";
 import { groupOfColumn } from "../../routing/directory/directory-settings.ts";
 import { hostnameRow, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";

@@ -5,7 +5,7 @@ import { afterEach, expect, test } from "vitest";
 import { BLOCK_LIST_ROWS, changeColumns } from "#model/rows/block-list.ts";
 import { tableRowsOf } from "../../routing/regions/global-rows.ts";
 import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
-import { listRegionProblems } from "../control/problems/region-problems.ts";
+import { listRegionProblems } from "../control/monitoring/problems/region-problems.ts";
 import { answerAdmin } from "../table-builder/admin-answers.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";

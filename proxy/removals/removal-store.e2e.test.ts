@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
-import { forgetExpired } from "../control/removals/removal-expiry.ts";
+import { forgetExpired } from "../control/hosts/removals/removal-expiry.ts";
 import { createAuthority, keyOf, statementOf } from "./removal-fixture.ts";
 import { RemovalStore, storeRemovals } from "./removal-store.ts";
 import { removalIdOf, signRemoval } from "./removal.ts";

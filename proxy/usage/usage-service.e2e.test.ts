@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { needs } from "../../tests/support/peer-tests.ts";
-import { ApiTokens } from "../control/tokens/api-tokens.ts";
+import { ApiTokens } from "../control/apps/tokens/api-tokens.ts";
 import { ApiFixture } from "../../replica/api/api-fixture.ts";
 import { callPatina } from "../../tests/support/command-fixture.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";

@@ -29,7 +29,7 @@ import { serviceHandlers, type ServiceParts } from "../../proxy/control/handlers
 import {
   createObjectBackend,
   type ObjectBackend,
-} from "../../proxy/control/objects/object-backend.ts";
+} from "../../proxy/control/apps/objects/object-backend.ts";
 
 export interface ApiFixtureOptions {
   /** `backend` replaces the backend of both the replica's routes and the object routes. */

@@ -1,5 +1,5 @@
 -- The latest cache purges of each app. The table stays empty until an app is purged.
--- proxy/control/purges/purge-rows.ts defines its contents.
+-- proxy/control/apps/purges/purge-rows.ts defines its contents.
 CREATE TABLE patina_cache_purges (
   app_id TEXT NOT NULL,
   -- Identifies the process that accepted the purge, so that no two hosts write the same row.

@@ -4,13 +4,13 @@ import {
   fitWorld,
   LabelPlacer,
   project,
-} from "../../proxy/control/dashboard/web/components/map-layout.ts";
+} from "../../proxy/control/monitoring/dashboard/web/components/map-layout.ts";
 import {
   formatBytes,
   formatDuration,
   formatPercent,
-} from "../../proxy/control/dashboard/web/data/format.ts";
-import { trafficBetween } from "../../proxy/control/dashboard/web/data/traffic-rates.ts";
+} from "../../proxy/control/monitoring/dashboard/web/data/format.ts";
+import { trafficBetween } from "../../proxy/control/monitoring/dashboard/web/data/traffic-rates.ts";
 import type { AppTraffic } from "../../proxy/table-builder/views/dashboard-types.ts";
 
 test("trafficBetween computes rates and percentiles from the growth of the totals", () => {

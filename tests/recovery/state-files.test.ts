@@ -11,16 +11,19 @@ import { inspect } from "node:util";
 import { describe, expect, test } from "vitest";
 import { withCode } from "#base/errors.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
-import { readFormerIps } from "../../proxy/control/addresses/former-addresses.ts";
-import { CaDirectory } from "../../proxy/control/enrollment/ca-directory.ts";
-import { HostRegistry } from "../../proxy/control/enrollment/host-registry.ts";
-import { TokenStore } from "../../proxy/control/enrollment/join-tokens.ts";
-import { currentSigners, type RenewalSource } from "../../proxy/control/enrollment/renewal.ts";
-import { readListedMembers } from "../../proxy/control/enrollment/renewed-files.ts";
-import { VersionsFile } from "../../proxy/control/purges/versions-file.ts";
+import { readFormerIps } from "../../proxy/control/hosts/addresses/former-addresses.ts";
+import { CaDirectory } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
+import { HostRegistry } from "../../proxy/control/hosts/enrollment/host-registry.ts";
+import { TokenStore } from "../../proxy/control/hosts/enrollment/join-tokens.ts";
+import {
+  currentSigners,
+  type RenewalSource,
+} from "../../proxy/control/hosts/enrollment/renewal.ts";
+import { readListedMembers } from "../../proxy/control/hosts/enrollment/renewed-files.ts";
+import { VersionsFile } from "../../proxy/control/apps/purges/versions-file.ts";
 import { ContainerRecords } from "../../proxy/control/sources/docker/container-records.ts";
-import { ApiTokens } from "../../proxy/control/tokens/api-tokens.ts";
-import { MemberDirectory } from "../../proxy/control/uplink/agent/member-directory.ts";
+import { ApiTokens } from "../../proxy/control/apps/tokens/api-tokens.ts";
+import { MemberDirectory } from "../../proxy/control/hosts/uplink/agent/member-directory.ts";
 import { HistoryFile } from "../../proxy/table-builder/history/history-file.ts";
 import { HistoryLog } from "../../proxy/table-builder/history/history-log.ts";
 import { readQuarantine } from "../../proxy/table-builder/quarantine/quarantine-file.ts";

@@ -13,7 +13,7 @@ import { MACHINE_METRICS } from "../../proxy/usage/app-metrics.ts";
 import { ADMIN_ERRORS } from "../../replica/admin/errors.ts";
 import { CHECKPOINT_ERRORS } from "../../replica/checkpoints/errors.ts";
 import { API_ERRORS } from "../../replica/api/errors.ts";
-import { readDocument } from "../../proxy/control/objects/documents/documents.ts";
+import { readDocument } from "../../proxy/control/apps/objects/documents/documents.ts";
 import { QUERY_ERRORS } from "../../replica/query/errors.ts";
 import { STORE_ERRORS } from "../../replica/store/errors.ts";
 import { SUBSCRIPTION_ERRORS } from "../../replica/subscriptions/errors.ts";

@@ -25,15 +25,18 @@ const schema = await vi.hoisted(async () => {
 });
 afterAll(() => rmSync(dirname(fileURLToPath(schema)), { recursive: true }));
 
-vi.mock("../../proxy/control/checks/declarations.ts", (): Record<string, ServiceDeclarations> => ({
-  CHECKS_DECLARATIONS: {
-    metrics: [{ name: "patina_trial_total", help: "Trials.", type: "counter" }],
-    errors: {
-      TRIAL: { meaning: "", effect: "", retryable: false, httpStatus: 418, exit: "refused" },
+vi.mock(
+  "../../proxy/control/apps/checks/declarations.ts",
+  (): Record<string, ServiceDeclarations> => ({
+    CHECKS_DECLARATIONS: {
+      metrics: [{ name: "patina_trial_total", help: "Trials.", type: "counter" }],
+      errors: {
+        TRIAL: { meaning: "", effect: "", retryable: false, httpStatus: 418, exit: "refused" },
+      },
+      tables: [{ name: "patina_trial", schema, isUrgent: true }],
     },
-    tables: [{ name: "patina_trial", schema, isUrgent: true }],
-  },
-}));
+  }),
+);
 
 test("a declared error has its HTTP status and its exit code", () => {
   expect(apiHandlersOf(new Map()).errors?.get("TRIAL")?.httpStatus).toBe(418);

@@ -136,11 +136,11 @@ test("within proxy, only the process imports the control plane", () => {
 
 test("the list of control services loads only their declarations, which load nothing", () => {
   const files = product.filter(({ path }) =>
-    /^proxy\/control\/(?:services|[^/]+\/declarations)\.ts$/.test(path),
+    /^proxy\/control\/(?:services|.+\/declarations)\.ts$/.test(path),
   );
   expect(files.length).toBeGreaterThan(1);
   const found = files.flatMap((file) =>
-    matches(file, file.text, /^import (?!type )(?!.*"\.\/[^/]+\/declarations\.ts").*/gm),
+    matches(file, file.text, /^import (?!type )(?!.*"\.\/.+\/declarations\.ts").*/gm),
   );
   expect(found).toEqual([]);
 });

@@ -4,7 +4,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { recordMove } from "../../proxy/control/addresses/former-addresses.ts";
+import { recordMove } from "../../proxy/control/hosts/addresses/former-addresses.ts";
 import { type Removal, signRemoval } from "../../proxy/removals/removal.ts";
 import { storeRemovals } from "../../proxy/removals/removal-store.ts";
 import { issueServerCertificate } from "../../replica/driver/certificates/certificates.ts";

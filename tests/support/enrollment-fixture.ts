@@ -14,10 +14,10 @@ import { loadConfig } from "../../bin/config/config-file.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
-import type { CensusOptions } from "../../proxy/control/enrollment/census.ts";
-import { SignerServer } from "../../proxy/control/enrollment/signer-server.ts";
-import { Signer } from "../../proxy/control/enrollment/signer.ts";
-import type { MemberReport, Survey } from "../../proxy/control/removals/member-report.ts";
+import type { CensusOptions } from "../../proxy/control/hosts/enrollment/census.ts";
+import { SignerServer } from "../../proxy/control/hosts/enrollment/signer-server.ts";
+import { Signer } from "../../proxy/control/hosts/enrollment/signer.ts";
+import type { MemberReport, Survey } from "../../proxy/control/hosts/removals/member-report.ts";
 import { callPatina, type CommandOutcome } from "./command-fixture.ts";
 
 /** Returns flags for `patina init` or `patina join` that move every listener to a reserved port. */

@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { send } from "../../proxy/control/acme/ca-connection.ts";
+import { send } from "../../proxy/control/certificates/acme/ca-connection.ts";
 import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { OtlpClient } from "../../proxy/tracing/otlp-client.ts";
 import type { ExporterSettings } from "../../proxy/tracing/tracing-settings.ts";

@@ -14,9 +14,9 @@ import {
   plannedRuleWarnings,
   ruleHostnamesIn,
   UNUSED_RULE,
-} from "../../../proxy/control/objects/documents/rule-warnings.ts";
-import { emptyRulesIn } from "../../../proxy/control/objects/documents/empty-rules.ts";
-import { diffObjects } from "../../../proxy/control/objects/documents/object-diff.ts";
+} from "../../../proxy/control/apps/objects/documents/rule-warnings.ts";
+import { emptyRulesIn } from "../../../proxy/control/apps/objects/documents/empty-rules.ts";
+import { diffObjects } from "../../../proxy/control/apps/objects/documents/object-diff.ts";
 import { listObjects } from "../client/objects-client.ts";
 import type { AppDocument, HostnameDocument } from "../../../replica/store/write/objects.ts";
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";

@@ -19,7 +19,7 @@ import { unappliedConfig } from "../monitor/unapplied-config.ts";
 import { recentReplacement, withUnderlyingCause } from "./underlying-causes.ts";
 import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
 import { stepLines } from "./step-lines.ts";
-import type { Step } from "../../../proxy/control/diagnosis/steps.ts";
+import type { Step } from "../../../proxy/control/monitoring/diagnosis/steps.ts";
 
 interface Route {
   readonly hostname: string;

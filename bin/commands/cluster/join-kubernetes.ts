@@ -10,9 +10,9 @@ import { parse, stringify } from "smol-toml";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { signerSection } from "../../../proxy/config/enrollment-sections.ts";
 import { kubernetesSection } from "../../../proxy/config/kubernetes-section.ts";
-import { CaDirectory } from "../../../proxy/control/enrollment/ca-directory.ts";
-import { decodeToken } from "../../../proxy/control/enrollment/join-tokens.ts";
-import { writePrivately } from "../../../proxy/control/enrollment/record-files.ts";
+import { CaDirectory } from "../../../proxy/control/hosts/enrollment/ca-directory.ts";
+import { decodeToken } from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
+import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
 import {
   ApiClient,
   apiAccessOf,

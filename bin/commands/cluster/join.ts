@@ -9,22 +9,22 @@ import { proxyOf } from "#base/net/outbound-socket.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
-import { ipOfHost } from "../../../proxy/control/enrollment/certified-record.ts";
+import { ipOfHost } from "../../../proxy/control/hosts/enrollment/certified-record.ts";
 import {
   decodeToken,
   termsOf,
   type JoinToken,
-} from "../../../proxy/control/enrollment/join-tokens.ts";
-import * as protocol from "../../../proxy/control/enrollment/protocol.ts";
-import { writePrivately } from "../../../proxy/control/enrollment/record-files.ts";
-import { renewCertificates } from "../../../proxy/control/enrollment/renewal.ts";
+} from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
+import * as protocol from "../../../proxy/control/hosts/enrollment/protocol.ts";
+import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
+import { renewCertificates } from "../../../proxy/control/hosts/enrollment/renewal.ts";
 import {
   callSigner,
   fetchAuthority,
   isUnconfirmed,
   statusesOf,
   trySigners,
-} from "../../../proxy/control/enrollment/signer-client.ts";
+} from "../../../proxy/control/hosts/enrollment/signer-client.ts";
 import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts";
 import { RemovalStore, storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { isTakeover } from "../../../proxy/removals/removal.ts";

@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { findListeningProcess } from "../../../proxy/control/diagnosis/local-listeners.ts";
+import { findListeningProcess } from "../../../proxy/control/monitoring/diagnosis/local-listeners.ts";
 import {
   effectiveConfigFile,
   readEffectiveConfig,

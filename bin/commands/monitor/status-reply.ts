@@ -3,8 +3,8 @@ import type { ConditionView } from "#model/conditions/condition-views.ts";
 import type { Http3Status } from "../../../replica/admin/admin-commands.ts";
 import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
 import type { RemovedSummary } from "../../../replica/store/collection/removed-row.ts";
-import type { UplinkSummary } from "../../../proxy/control/uplink/agent/uplink-status.ts";
-import type { HostSummary } from "../../../proxy/control/uplink/member/restricted-hosts.ts";
+import type { UplinkSummary } from "../../../proxy/control/hosts/uplink/agent/uplink-status.ts";
+import type { HostSummary } from "../../../proxy/control/hosts/uplink/member/restricted-hosts.ts";
 import type {
   FleetProblem,
   HostSessions,

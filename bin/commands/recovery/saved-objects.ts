@@ -10,7 +10,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#model/rows/grants.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { CERTIFICATES_TABLE, parseRecord } from "../../../proxy/certificates/records.ts";
-import { printCheck } from "../../../proxy/control/objects/documents/print-object.ts";
+import { printCheck } from "../../../proxy/control/apps/objects/documents/print-object.ts";
 import { openSource } from "../../../replica/database/backup.ts";
 import { hasTable } from "../../../replica/database/corrosion-format.ts";
 import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";

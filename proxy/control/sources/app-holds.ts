@@ -7,7 +7,7 @@
  * machine, or that admits only some clients, can still be deployed while its file is invalid.
  */
 import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
-import type { ObjectBackend } from "../objects/object-backend.ts";
+import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";
 

@@ -2,10 +2,10 @@
 import { hash } from "node:crypto";
 import { failure, success, type Result } from "#base/result.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
-import { checkApp, settingWarnings } from "../objects/documents/app-settings.ts";
-import { readDocument } from "../objects/documents/documents.ts";
-import { printObject } from "../objects/documents/print-object.ts";
-import { regexCostWarnings } from "../objects/documents/regex-cost.ts";
+import { checkApp, settingWarnings } from "../apps/objects/documents/app-settings.ts";
+import { readDocument } from "../apps/objects/documents/documents.ts";
+import { printObject } from "../apps/objects/documents/print-object.ts";
+import { regexCostWarnings } from "../apps/objects/documents/regex-cost.ts";
 import type { AppDocument } from "../../../replica/store/write/objects.ts";
 import type { Declaration, DeclaredKind } from "./source-update.ts";
 

@@ -6,7 +6,7 @@
 import { flag } from "#model/settings/setting-values.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { objectKey, type Publisher } from "../objects/publisher.ts";
+import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import type { SourceState } from "./source-policy.ts";
 
 /** There is one instance per pass of the reconciler. */

@@ -5,9 +5,9 @@
 import { rulesOfColumn } from "#model/settings/protected-settings.ts";
 import type { AppDocument, StoredObject } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { differingFields } from "../objects/documents/object-diff.ts";
-import { printObject } from "../objects/documents/print-object.ts";
-import { objectKey, type Publisher } from "../objects/publisher.ts";
+import { differingFields } from "../apps/objects/documents/object-diff.ts";
+import { printObject } from "../apps/objects/documents/print-object.ts";
+import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import { hasAny } from "./app-holds.ts";
 import type { Declaration } from "./source-update.ts";
 

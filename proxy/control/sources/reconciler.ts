@@ -19,9 +19,9 @@ import type {
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
-import { ruleHostnamesIn, unusedRuleWarnings } from "../objects/documents/rule-warnings.ts";
-import { namesIn, objectKey, type Publisher } from "../objects/publisher.ts";
-import type { SourceMessages } from "../problems/problem-board.ts";
+import { ruleHostnamesIn, unusedRuleWarnings } from "../apps/objects/documents/rule-warnings.ts";
+import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, hasAny } from "./app-holds.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineHandover } from "./machine-handover.ts";

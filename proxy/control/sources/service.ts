@@ -1,10 +1,10 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
 import { cloneSuffixOf } from "../../../replica/database/copied-name.ts";
-import { DASHBOARD_SERVICE } from "../dashboard/service.ts";
-import { OBJECTS_SERVICE } from "../objects/service.ts";
-import { PROBLEMS_SERVICE } from "../problems/service.ts";
+import { DASHBOARD_SERVICE } from "../monitoring/dashboard/service.ts";
+import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
+import { PROBLEMS_SERVICE } from "../monitoring/problems/service.ts";
 import type { ControlService } from "../service.ts";
-import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
+import { UPLINK_SERVICE } from "../hosts/uplink/agent/service.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",

@@ -1,6 +1,6 @@
 /** Lists the policy of each source. */
-import type { DashboardSite } from "../dashboard/dashboard-site.ts";
-import type { Publisher } from "../objects/publisher.ts";
+import type { DashboardSite } from "../monitoring/dashboard/dashboard-site.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
 import type { AppHolds } from "./app-holds.ts";
 import { createDockerPolicy } from "./docker/docker-policy.ts";
 import { LabelApps } from "./docker/label-apps.ts";

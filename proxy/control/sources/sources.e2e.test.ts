@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { PublishingFixture } from "../objects/publishing-fixture.ts";
+import { PublishingFixture } from "../apps/objects/publishing-fixture.ts";
 import { startSources, type SourcesOptions } from "./sources.ts";
 
 test("an object that the first sync deletes is published again at the next retry", async () => {

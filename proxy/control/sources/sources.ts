@@ -13,17 +13,17 @@ import type { SourcePolicies } from "./source-policy.ts";
 import type { SourceName } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
-import type { DashboardSite } from "../dashboard/dashboard-site.ts";
+import type { DashboardSite } from "../monitoring/dashboard/dashboard-site.ts";
 import {
   type SourceMessage,
   type SourceSettings,
   type SourceThreadData,
   SourceWorker,
 } from "./source-worker.ts";
-import type { Publisher } from "../objects/publisher.ts";
-import type { ProblemBoard } from "../problems/problem-board.ts";
-import type { AddressGuard } from "../tokens/address-guard.ts";
-import type { AppQueries } from "../uplink/agent/app-queries.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
+import type { ProblemBoard } from "../monitoring/problems/problem-board.ts";
+import type { AddressGuard } from "../apps/tokens/address-guard.ts";
+import type { AppQueries } from "../hosts/uplink/agent/app-queries.ts";
 
 export interface SourcesOptions {
   readonly config: PatinaConfig;

@@ -8,7 +8,7 @@ import type { BodyTask } from "./body-tasks.ts";
 
 const APP_DOCUMENT: BodyTask = {
   kind: "module",
-  url: new URL("../../../proxy/control/objects/object-bodies.ts", import.meta.url).href,
+  url: new URL("../../../proxy/control/apps/objects/object-bodies.ts", import.meta.url).href,
   options: { kind: "document", objectKind: "apps", id: "shop" },
 };
 const reader = new BodyReader(100 * 1024 * 1024);

@@ -9,7 +9,7 @@ import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../../../bin/setup/paths.js";
-import { createObjectBackend } from "../../../proxy/control/objects/object-backend.ts";
+import { createObjectBackend } from "../../../proxy/control/apps/objects/object-backend.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { readSchemaFiles } from "../../../proxy/process/replicas/schema-sources.ts";
 import type { ApiBackend } from "../../../replica/api/api-types.ts";

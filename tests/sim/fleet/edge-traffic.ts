@@ -8,7 +8,7 @@ import {
   encodeReport,
   encodeRequest,
   type EdgeReport,
-} from "../../../proxy/control/dashboard/fleet/edge-report.ts";
+} from "../../../proxy/control/monitoring/dashboard/fleet/edge-report.ts";
 import { SLOTS_TAKEN } from "../../../routing/limits/limit-cells.ts";
 import { LimitSharing, type LimitInput } from "../../../routing/limits/limit-sharing.ts";
 import { chargeOf } from "../../../routing/rates/rate-fixture.ts";

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import type { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import type { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { until } from "../../../../tests/support/request-fixture.ts";
 import type { Container } from "./docker-engine.ts";
 import type { ContainerOptions, DockerStandIn } from "./docker-fixture.ts";

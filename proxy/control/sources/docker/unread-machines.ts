@@ -5,7 +5,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
-import type { Publisher } from "../../objects/publisher.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { SourceState } from "../source-policy.ts";
 import type { UnitAddress } from "../source-update.ts";
 

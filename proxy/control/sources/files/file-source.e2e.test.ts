@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { rootCertificates } from "node:tls";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import type { Reconciler } from "../reconciler.ts";
 import { IS_FULL } from "../../../../tests/support/rounds.ts";
 import { FileSource } from "./file-source.ts";

@@ -1,7 +1,7 @@
 /** The rules of the file source. It replaces other objects of its host, and only it can publish the dashboard. */
 import { errorText } from "#base/errors.ts";
-import type { DashboardSite } from "../../dashboard/dashboard-site.ts";
-import { usesDashboard } from "../../objects/publisher.ts";
+import type { DashboardSite } from "../../monitoring/dashboard/dashboard-site.ts";
+import { usesDashboard } from "../../apps/objects/publisher.ts";
 import type { SourcePolicy } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
 

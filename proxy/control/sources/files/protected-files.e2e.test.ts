@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
-import { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { declareWorkload, machineIdOf } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";
 import { FileSource } from "./file-source.ts";

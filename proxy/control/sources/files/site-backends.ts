@@ -1,6 +1,6 @@
 /** Expands a list of backends to machines. A site, each of its `paths` and its auth server have such a list. */
 import { isObject } from "#model/settings/setting-values.ts";
-import { isNamed, readServiceAddress } from "../../objects/documents/service-address.ts";
+import { isNamed, readServiceAddress } from "../../apps/objects/documents/service-address.ts";
 import { machineIdOf } from "../labels.ts";
 import type { Fields, Path, SiteObject, SiteOwner } from "./site-types.ts";
 

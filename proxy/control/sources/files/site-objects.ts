@@ -8,7 +8,7 @@ import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { readHostnameOrPort } from "../../objects/documents/hostname.ts";
+import { readHostnameOrPort } from "../../apps/objects/documents/hostname.ts";
 import { expandAuth } from "./site-auth.ts";
 import { itemsOf, machinesOf, MAIN_SERVICE, originHostOf, servicesOf } from "./site-backends.ts";
 import { expandDashboard } from "./site-dashboard.ts";

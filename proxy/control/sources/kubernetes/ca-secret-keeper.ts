@@ -2,7 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { KubernetesConfig } from "../../../config/kubernetes-section.ts";
-import type { ProblemBoard } from "../../problems/problem-board.ts";
+import type { ProblemBoard } from "../../monitoring/problems/problem-board.ts";
 import { ApiClient, apiAccessOf } from "./api-client.ts";
 import { CaSecret } from "./ca-secret.ts";
 import { pause } from "./list-watch.ts";

@@ -13,15 +13,15 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { PatinaError } from "#base/errors.ts";
 import { statementIdOf } from "../../../removals/removal.ts";
-import { CaDirectory, EDGE_KEY, EDGE_SECRETS } from "../../enrollment/ca-directory.ts";
-import { activeHosts, HostRegistry } from "../../enrollment/host-registry.ts";
+import { CaDirectory, EDGE_KEY, EDGE_SECRETS } from "../../hosts/enrollment/ca-directory.ts";
+import { activeHosts, HostRegistry } from "../../hosts/enrollment/host-registry.ts";
 import {
   addressedAtMsOf,
   encodeHostList,
   hostList,
   type HostList,
-} from "../../enrollment/protocol.ts";
-import { listIfPresent, parseJson, writePrivately } from "../../enrollment/record-files.ts";
+} from "../../hosts/enrollment/protocol.ts";
+import { listIfPresent, parseJson, writePrivately } from "../../hosts/enrollment/record-files.ts";
 import { type ApiClient, hasStatus } from "./api-client.ts";
 import { type NamedObject, SingleObject } from "./single-object.ts";
 

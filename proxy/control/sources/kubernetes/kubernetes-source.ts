@@ -3,7 +3,7 @@ import { Worker } from "node:worker_threads";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { ProblemBoard } from "../../problems/problem-board.ts";
+import type { ProblemBoard } from "../../monitoring/problems/problem-board.ts";
 import { ProblemLog } from "../problem-log.ts";
 import { superviseSource } from "../source-supervision.ts";
 import type { ObjectStore } from "./object-store.ts";

@@ -11,7 +11,7 @@ import { makeCustomCertificate } from "../../../testing/custom-certificates.ts";
 import { TestCertificates } from "../../../testing/test-certificates.ts";
 import { TestEdge } from "../../../testing/test-edge.ts";
 import { TestStack } from "../../../testing/test-stack.ts";
-import { storedServiceOf } from "../../objects/documents/hostname-target.ts";
+import { storedServiceOf } from "../../apps/objects/documents/hostname-target.ts";
 import { settingsOf, TranslatorFixture } from "./translator-fixture.ts";
 
 const stack = new TestStack();

@@ -9,7 +9,7 @@ import { hash } from "node:crypto";
 import { isFromKubernetes, KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import type { CertificateStore } from "../../../certificates/certificate-store.ts";
 import type { TlsCertificate } from "../../../sockets/types.ts";
-import type { ObjectBackend } from "../../objects/object-backend.ts";
+import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import type { Declaration, DeclaredKind } from "../source-update.ts";
 import { certificateNamesFor } from "./core/hostnames.ts";
 import type {

@@ -1,9 +1,13 @@
 /** Publishes the routes of a Kubernetes cluster, if `[sources.kubernetes]` is configured. */
 import { splitHostPort } from "#base/net/host-port.ts";
 import { cloneSuffixOf } from "../../../../replica/database/copied-name.ts";
-import { CERTIFICATES_SERVICE } from "../../certificates/service.ts";
-import { OBJECTS_SERVICE } from "../../objects/service.ts";
-import { hasOtherRegions, PROBLEMS_SERVICE, runsElsewhere } from "../../problems/service.ts";
+import { CERTIFICATES_SERVICE } from "../../certificates/stored/service.ts";
+import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
+import {
+  hasOtherRegions,
+  PROBLEMS_SERVICE,
+  runsElsewhere,
+} from "../../monitoring/problems/service.ts";
 import type { ControlService } from "../../service.ts";
 
 export const KUBERNETES_SERVICE: ControlService = {

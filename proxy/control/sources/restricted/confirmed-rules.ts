@@ -4,7 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import { readStateFile } from "#base/state-file.ts";
-import { writePrivately } from "../../enrollment/record-files.ts";
+import { writePrivately } from "../../hosts/enrollment/record-files.ts";
 
 export class ConfirmedRules {
   readonly keys = new Set<string>();

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { serialTask } from "#base/serial-task.ts";
 import { withinLimit } from "../../../../watchdog/time-limit.ts";
-import type { AppQueries } from "../../uplink/agent/app-queries.ts";
+import type { AppQueries } from "../../hosts/uplink/agent/app-queries.ts";
 import type { AppHolds } from "../app-holds.ts";
 import type { Admission, DeclarationsByUnit, SourceState } from "../source-policy.ts";
 import type { SourceName } from "../source-update.ts";

@@ -1,7 +1,7 @@
 /** Describes the parts of an app that the cluster lacks, and builds the command that adds them on a member. */
 import { shellWord } from "#base/text/shell-word.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import type { AppDifferences, WantedHostname } from "../../uplink/app-comparison.ts";
+import type { AppDifferences, WantedHostname } from "../../hosts/uplink/app-comparison.ts";
 import type { WantedApp } from "./wanted-apps.ts";
 
 export interface MissingParts {

@@ -6,13 +6,13 @@ import type {
 } from "../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { valuesByPath } from "../../../filters/settings.ts";
-import { printTarget } from "../../objects/documents/hostname-target.ts";
+import { printTarget } from "../../apps/objects/documents/hostname-target.ts";
 import {
   type AppQuery,
   DEFAULT_SERVICE,
   digestOfValue,
   type WantedHostname,
-} from "../../uplink/app-comparison.ts";
+} from "../../hosts/uplink/app-comparison.ts";
 import { accessSettingsOf, readSettings } from "../docker/label-settings.ts";
 import type { DeclarationsByUnit } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";

@@ -5,7 +5,7 @@
  */
 import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
-import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { REPLICATION_MS } from "../machine-handover.ts";
 import type { Wanted } from "../source-update.ts";
 import { isSiteMachine, MACHINES_SAMPLED } from "./needed-machines.ts";

@@ -9,7 +9,7 @@ import type {
   StoredObject,
 } from "../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { REPLICATION_MS } from "../machine-handover.ts";
 import type { Wanted } from "../source-update.ts";
 import { type ServiceUse, siteIdOf, useOf, usesAuthServer } from "./service-use.ts";

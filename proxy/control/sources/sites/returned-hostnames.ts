@@ -7,7 +7,7 @@ import { encodeSiteRecord, siteRecordId } from "#model/rows/site-records.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { HostnameDocument } from "../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { readSettings, unmetRules } from "../docker/label-settings.ts";
 import { authAppOf } from "../files/auth-app.ts";
 import { REPLICATION_MS } from "../machine-handover.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import type { StoredObject } from "../../../../replica/store/write/objects.ts";
-import { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { FileSource } from "../files/file-source.ts";
 import type { Reconciler } from "../reconciler.ts";
 

@@ -8,7 +8,7 @@ import {
 } from "#model/rows/site-records.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
-import { objectKey } from "../../objects/publisher.ts";
+import { objectKey } from "../../apps/objects/publisher.ts";
 import type { Wanted } from "../source-update.ts";
 
 /** A site as this host's files define it. */

@@ -4,7 +4,7 @@
  */
 import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { authAppOf } from "../files/auth-app.ts";
 import { isServing, REPLICATION_MS } from "../machine-handover.ts";
 import type { Wanted } from "../source-update.ts";

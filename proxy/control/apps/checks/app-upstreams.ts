@@ -1,0 +1,79 @@
+/** Provides the app settings that decide how requests reach a machine, so that its checks can do the same. */
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import type { AppTls } from "../../../tls/upstream-tls.ts";
+
+export interface AppUpstream {
+  /** The setting `upstream_host`. */
+  readonly host?: string | undefined;
+  /** The setting `upstream_tls`. */
+  readonly tls?: AppTls | undefined;
+}
+
+interface Options {
+  /** Returns an app's `settings` column, which is empty if it has none. */
+  readonly readColumn: (appId: string) => Promise<string>;
+  readonly defaults: AppSettings;
+  readonly onError: (error: unknown) => void;
+}
+
+interface Entry {
+  upstream: Promise<AppUpstream>;
+  /** When the last read finished, or Infinity while one is in progress. */
+  readAtMs: number;
+}
+
+/** Caches the settings and updates them in the background, so that a stalled store delays no probe. */
+export class AppUpstreams {
+  readonly #options: Options;
+  readonly #cached = new Map<string, Entry>();
+
+  constructor(options: Options) {
+    this.#options = options;
+  }
+
+  /** Calls `probe` with an app's settings. After a failure, the next probe gets the current ones. */
+  async run(
+    appId: string,
+    probe: (app: AppUpstream) => Promise<string | null>,
+  ): Promise<string | null> {
+    const entry = this.#cached.get(appId) ?? this.#add(appId);
+    const failure = await probe(await entry.upstream);
+    const ageMs = performance.now() - entry.readAtMs;
+    if (ageMs >= (failure === null ? AGE_MAX_MS : 0)) void this.#reload(appId, entry);
+    return failure;
+  }
+
+  #add(appId: string): Entry {
+    if (this.#cached.size >= APPS_MAX) this.#cached.clear();
+    const entry: Entry = { upstream: Promise.resolve({}), readAtMs: Infinity };
+    entry.upstream = this.#reload(appId, entry);
+    this.#cached.set(appId, entry);
+    return entry;
+  }
+
+  /** Never rejects. If the read fails, the entry keeps its settings. */
+  async #reload(appId: string, entry: Entry): Promise<AppUpstream> {
+    const { readColumn, defaults, onError } = this.#options;
+    const previous = entry.upstream;
+    entry.readAtMs = Infinity;
+    try {
+      const { stored } = APP_SETTINGS.decodeColumn(await readColumn(appId));
+      const { upstream_host = null, upstream_tls = null } = { ...defaults, ...stored };
+      const { settings } = APP_SETTINGS.read({ upstream_host, upstream_tls });
+      const upstream = { host: settings.upstream_host || undefined, tls: settings.upstream_tls };
+      entry.upstream = Promise.resolve(upstream);
+      return upstream;
+    } catch (error) {
+      onError(error);
+      return await previous;
+    } finally {
+      entry.readAtMs = performance.now();
+    }
+  }
+}
+
+/** Time for which passing checks can use outdated settings. */
+const AGE_MAX_MS = 30_000;
+/** Exceeds the number of apps on one host, and so only limits the entries of deleted apps. */
+const APPS_MAX = 50_000;

@@ -1,0 +1,217 @@
+/**
+ * Waits until no edge has a request in flight to a cordoned machine, and responds to the polls of
+ * other hosts that wait. Counts change with every request, so they travel as direct messages and
+ * are never stored.
+ *
+ * An edge reports a count only after its routing table has applied the cordon. From then on the
+ * count cannot grow, so a report of zero is final, and lost or reordered messages do no harm.
+ */
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import {
+  type ActorId,
+  DIRECT_PAYLOAD_BYTES_MAX,
+  type DirectMessages,
+} from "../../../../../replica/types.ts";
+import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
+import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
+import { pollUntil } from "../../../edge-queries.ts";
+import {
+  type Cordon,
+  decodeDrainMessage,
+  DRAIN_TOPIC,
+  type DrainMessage,
+  encodeDrainMessage,
+} from "./drain-message.ts";
+
+export interface MachineDrainsOptions {
+  readonly store: Pick<StoreClient, "actorId" | "getObject" | "listObjects">;
+  readonly direct: DirectMessages;
+  /**
+   * Returns this edge's requests in flight to a cordoned machine, after the routing table has
+   * caught up with the database. Null if the count is unknown. Undefined on a worker host.
+   */
+  readonly countInFlight?: ((machineId: string) => Promise<number | null>) | undefined;
+  /** Returns the edges that have announced themselves without a row in `nodes`. */
+  readonly listUnlistedEdges: () => readonly (readonly [name: string, actorId: ActorId])[];
+  readonly log: Logger;
+}
+
+/** The progress of a drain. Edges are named by their node IDs. */
+export interface DrainResult {
+  readonly isDrained: boolean;
+  readonly edges: readonly EdgeProgress[];
+}
+
+export interface EdgeProgress {
+  readonly node: string;
+  /**
+   * `busy` has requests in flight, `unsure` has responded without a count, `silent` has not
+   * responded, and `down` is not a live member of the cluster.
+   */
+  readonly state: "drained" | "busy" | "unsure" | "silent" | "down";
+  readonly inFlight: number | null;
+}
+
+interface Drain extends Cordon {
+  readonly reports: Map<ActorId, number | null>;
+  /** The live edges that have been polled and have not reported zero. */
+  readonly awaited: Set<ActorId>;
+  /** Ends the pause between polls. */
+  wake?: () => void;
+}
+
+type Edge = Pick<StoredObject<"nodes">, "id" | "actorId">;
+
+export class MachineDrains {
+  readonly #options: MachineDrainsOptions;
+  /** The drains in progress. Their number is bounded by the API's limit on concurrent requests. */
+  readonly #drains = new Set<Drain>();
+  /** Polls that wait for the store or the table thread, by sender and machine. */
+  readonly #openPolls = new Set<string>();
+  readonly #stopListening: () => void;
+  #edges: { readonly list: Promise<Edge[]>; readonly readAtMs: number } | null = null;
+  #isClosed = false;
+
+  constructor(options: MachineDrainsOptions) {
+    this.#options = options;
+    this.#stopListening = options.direct.listen(DRAIN_TOPIC, (sender, payload) => {
+      const message = decodeDrainMessage(payload);
+      if (message !== null) this.#receive(sender, message);
+    });
+  }
+
+  /**
+   * Polls the edges until the machine is drained or `signal` aborts. Rejects with `DRAIN_CANCELLED`
+   * if the cordon ends first, and with `DRAIN_CLOSED` if the replica stops.
+   */
+  async wait(machineId: string, signal: AbortSignal): Promise<DrainResult> {
+    const machine = await this.#options.store.getObject("machines", machineId);
+    if (machine?.cordonedAtMs === undefined) throw cancelledError(machineId);
+    const cordon = { machineId, cordonedAtMs: machine.cordonedAtMs };
+    const drain: Drain = { ...cordon, reports: new Map(), awaited: new Set() };
+    this.#drains.add(drain);
+    try {
+      return await pollUntil(POLL_BACKOFF, async (wake) => {
+        if (this.#isClosed) {
+          const text =
+            "the replica is shutting down; the machine stays cordoned, so drain it again";
+          throw new PatinaError("DRAIN_CLOSED", text);
+        }
+        const edges = await this.#listEdges();
+        if (!(await this.#isCurrent(cordon))) throw cancelledError(machineId);
+        const result = this.#poll(drain, edges);
+        drain.wake = wake;
+        return result.isDrained || signal.aborted ? result : undefined;
+      });
+    } finally {
+      this.#drains.delete(drain);
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#stopListening();
+  }
+
+  /** Sends a poll to each edge that has not finished, and returns the progress so far. */
+  #poll({ machineId, cordonedAtMs, reports, awaited }: Drain, all: readonly Edge[]): DrainResult {
+    awaited.clear();
+    const edges = all.map(({ id: node, actorId }): EdgeProgress => {
+      const inFlight = reports.get(actorId);
+      if (inFlight === 0) return { node, state: "drained", inFlight };
+      const isMember = this.#send(actorId, { kind: "poll", machineId, cordonedAtMs });
+      if (!isMember) return { node, state: "down", inFlight: null };
+      awaited.add(actorId);
+      if (inFlight === undefined) return { node, state: "silent", inFlight: null };
+      return { node, state: inFlight === null ? "unsure" : "busy", inFlight };
+    });
+    const drained = edges.filter(({ state }) => state === "drained").length;
+    const down = edges.filter(({ state }) => state === "down").length;
+    // A dead edge must not block deploys. If all edges seem down, this host is probably isolated.
+    return { edges, isDrained: drained + down === edges.length && (drained > 0 || down === 0) };
+  }
+
+  #receive(sender: ActorId, message: DrainMessage): void {
+    if (message.kind === "poll") return void this.#report(sender, message);
+    for (const { machineId, cordonedAtMs, reports, awaited, wake } of this.#drains) {
+      if (machineId !== message.machineId || cordonedAtMs !== message.cordonedAtMs) continue;
+      if (reports.get(sender) !== 0) reports.set(sender, message.inFlight);
+      if (message.inFlight === 0 && awaited.delete(sender) && awaited.size === 0) wake?.();
+    }
+  }
+
+  /** Responds to a poll. A poll that is dropped here is repeated by its sender. */
+  async #report(host: ActorId, { machineId, cordonedAtMs }: Cordon): Promise<void> {
+    const { countInFlight, log } = this.#options;
+    const key = `${host} ${machineId}`;
+    if (!countInFlight || this.#openPolls.has(key) || this.#openPolls.size >= POLLS_MAX) return;
+    this.#openPolls.add(key);
+    try {
+      const hasCordon = await this.#isCurrent({ machineId, cordonedAtMs });
+      const inFlight = hasCordon ? await countInFlight(machineId) : null;
+      if (!this.#isClosed) this.#send(host, { kind: "report", machineId, cordonedAtMs, inFlight });
+    } catch (error) {
+      if (!(error instanceof PatinaError)) throw error;
+      log.debug?.("poll-unanswered", errorText(error));
+    } finally {
+      this.#openPolls.delete(key);
+    }
+  }
+
+  /** Returns false if the target is not a live member. */
+  #send(target: ActorId, message: DrainMessage): boolean {
+    const { store, direct } = this.#options;
+    const payload = encodeDrainMessage(message);
+    // SQL can create a machine ID that is too long for a datagram. Its drain times out.
+    if (payload.length > DIRECT_PAYLOAD_BYTES_MAX) return true;
+    if (target !== store.actorId) return direct.send(target, DRAIN_TOPIC, payload);
+    this.#receive(target, message);
+    return true;
+  }
+
+  async #isCurrent({ machineId, cordonedAtMs }: Cordon): Promise<boolean> {
+    const machine = await this.#options.store.getObject("machines", machineId);
+    return machine?.cordonedAtMs === cordonedAtMs;
+  }
+
+  /** Returns the cluster's edges. Concurrent drains share one read of `nodes`. */
+  #listEdges(): Promise<Edge[]> {
+    const nowMs = performance.now();
+    if (this.#edges === null || nowMs - this.#edges.readAtMs >= POLL_BACKOFF.maxMs) {
+      const { store, listUnlistedEdges } = this.#options;
+      const unlisted = listUnlistedEdges().map(([id, actorId]) => ({ id, actorId }));
+      const list = readEdges(store).then((listed) => [
+        ...listed,
+        ...unlisted.filter((edge) => !listed.some(({ actorId }) => actorId === edge.actorId)),
+      ]);
+      this.#edges = { list, readAtMs: nowMs };
+    }
+    return this.#edges.list;
+  }
+}
+
+export function cancelledError(machineId: string): PatinaError {
+  const text = `machine ${machineId} was uncordoned or deleted during the drain`;
+  return new PatinaError("DRAIN_CANCELLED", text);
+}
+
+/** Returns the cluster's edges, whether or not they are up. */
+export async function readEdges(store: MachineDrainsOptions["store"]): Promise<Edge[]> {
+  const edges: Edge[] = [];
+  for (let after: string | undefined = ""; after !== undefined;) {
+    const page: Array<StoredObject<"nodes">> = await store.listObjects("nodes", {
+      after,
+      limit: NODES_PER_PAGE,
+    });
+    for (const { id, kind, actorId } of page) {
+      if (kind === "edge") edges.push({ id, actorId: actorId.toLowerCase() });
+    }
+    after = page[NODES_PER_PAGE - 1]?.id;
+  }
+  return edges;
+}
+
+const POLL_BACKOFF = { firstMs: 20, maxMs: 250 };
+const POLLS_MAX = 256;
+const NODES_PER_PAGE = 500;

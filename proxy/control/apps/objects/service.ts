@@ -1,0 +1,158 @@
+/** Publishes this host's apps, hostnames and machines, and serves the routes for all objects. */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { machineHostTest } from "../../../table-builder/guards.ts";
+import { CHECKS_SERVICE } from "../checks/service.ts";
+import { EXPIRY_SERVICE } from "../../hosts/expiry/service.ts";
+import type { ControlContext, ControlService, ServiceRoute } from "../../service.ts";
+import { AddressGuard } from "../tokens/address-guard.ts";
+import { confineToApp } from "../tokens/app-backend.ts";
+import type { ApiTokens } from "../tokens/api-tokens.ts";
+import { warnAboutTokens } from "../tokens/app-deletion.ts";
+import { TOKENS_SERVICE } from "../tokens/service.ts";
+import { chargeForSettings } from "../tokens/write-quota.ts";
+import { OtherRegions } from "../tokens/other-regions.ts";
+import { awaitMember, restrictToMachines } from "../../hosts/uplink/agent/restricted-backend.ts";
+import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
+import { ACTION_ROUTES } from "./action-routes.ts";
+import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
+import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
+import { GuardSweeper } from "./guard-sweeper.ts";
+import { createLookup, NameResolver } from "./name-resolver.ts";
+import { createObjectBackend, type ObjectBackend } from "./object-backend.ts";
+import type { ObjectRoute } from "./object-request.ts";
+import { OBJECT_ROUTES } from "./object-routes.ts";
+import type { MachineListener } from "./own-services.ts";
+import { Publisher } from "./publisher.ts";
+import { closeSettingsThreads } from "./settings-runner.ts";
+import { withSuccession } from "./succession.ts";
+import { LocalServices } from "./local-services.ts";
+import { LocalTargets } from "../../../relay/local-targets.ts";
+
+interface Objects {
+  readonly publisher: Publisher;
+  /** The backend of the API's routes. */
+  readonly backend: ObjectBackend;
+  readonly regions: OtherRegions;
+  readonly machineListeners: Set<MachineListener>;
+  readonly addresses: AddressGuard;
+  /** Returns the scoped tokens, whose service starts after this one but before the API. */
+  readonly findTokens: () => ApiTokens | null;
+}
+
+export const OBJECTS_SERVICE: ControlService<Objects> = {
+  name: "objects",
+  routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
+  describe: () => import("./operations.ts"),
+  async start(context) {
+    const { config, replica, countInFlight, log, find } = context;
+    const { store, direct, versions } = replica;
+    const [routing, dns] = [config.routing, config.sources.dns];
+    const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
+    const listUnlistedEdges = () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [];
+    const drains = new MachineDrains({ listUnlistedEdges, store, direct, log, countInFlight });
+    const uplink = find(UPLINK_SERVICE);
+    const machineListeners = new Set<MachineListener>();
+    const local = createObjectBackend({
+      settings: APP_SETTINGS,
+      store,
+      versions,
+      drain: (machineId, signal) => drains.wait(machineId, signal),
+      isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
+      onCommit: (commit) => replica.committed(commit),
+      onMachine: (machine) => {
+        find(CHECKS_SERVICE)?.runner.machineWritten(machine);
+        for (const listener of machineListeners) listener(machine.services);
+      },
+      stamp: () => replica.stamp(),
+      log,
+    });
+    const targets = new LocalTargets(config, context.stateFolder);
+    const publisher = await Publisher.open({
+      backend: uplink === null ? local : restrictToMachines(local, uplink),
+      store,
+      nodeId: config.replica.node,
+      local: new LocalServices(config, targets),
+      expiredHosts: {
+        hasExpired: (name) => find(EXPIRY_SERVICE)?.hosts.hasExpired(name) === true,
+        isTurnToSucceed: (name) => find(EXPIRY_SERVICE)?.hosts.isTurnToSucceed(name) === true,
+      },
+      resolver: new NameResolver({
+        lookup: createLookup(dns.servers),
+        isMachineHost: machineHostTest(routing),
+        cacheMs: dns.interval_ms,
+      }),
+      write: async (statements) => {
+        const { commit } = await store.transact(statements, replica.stamp());
+        if (commit) replica.committed(commit);
+        find(CHECKS_SERVICE)?.runner.refresh();
+        for (const listener of machineListeners) listener();
+      },
+      log,
+    });
+    const listTokens = () => find(TOKENS_SERVICE)?.tokens?.appTokens ?? [];
+    const addresses = new AddressGuard({ config, targets, store, publisher, listTokens, log });
+    machineListeners.add(addresses.machineWritten);
+    const appCommits = await store.watchCommits("apps");
+    const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
+    const lookups = followNames(publisher, dns.interval_ms, log);
+    const regions = openOtherRegions(context);
+    return {
+      publisher,
+      backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
+      regions,
+      machineListeners,
+      addresses,
+      findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
+      stop() {
+        lookups.stop();
+        sweeper.stop();
+        addresses.stop();
+        drains.close();
+        regions.close();
+        closeSettingsThreads();
+      },
+    };
+  },
+};
+
+function openOtherRegions(context: ControlContext): OtherRegions {
+  const { config, mode, cluster, replica, synced, queryEdge, log } = context;
+  const isRegional = cluster !== "global" && config.global !== undefined;
+  let isCatchingUp = config.gossip.bootstrap.length > 0;
+  void synced.then(() => (isCatchingUp = false));
+  return new OtherRegions({
+    role: mode !== "edge" ? "worker" : isRegional ? "regional" : "single",
+    defaultNames: Object.keys(config.proxy.app_defaults),
+    isCatchingUp: () => isCatchingUp,
+    direct: replica.direct,
+    listEdges: () => readEdges(replica.store),
+    queryEdge,
+    log,
+  });
+}
+
+function followNames(publisher: Publisher, periodMs: number, log: Logger): PeriodicTask {
+  const text = "could not store a changed address, and will retry";
+  const report = (error: unknown) => log.warn?.("dns-not-written", `${text}: ${errorText(error)}`);
+  return every(periodMs, () => publisher.followNames(), report);
+}
+
+/** Gives a route the object backend, which for an app token contains only that app. */
+function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
+  return {
+    ...route,
+    handle(request, { backend, publisher, regions, addresses, findTokens }) {
+      const { token } = request;
+      return route.handle({
+        ...request,
+        backend:
+          token?.scope === "app"
+            ? confineToApp(chargeForSettings(backend, token), token, regions, addresses)
+            : warnAboutTokens(withSuccession(backend, publisher.expiredHosts), findTokens()),
+      });
+    },
+  };
+}

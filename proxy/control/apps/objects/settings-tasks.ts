@@ -1,0 +1,90 @@
+/**
+ * The operations on an app's settings whose cost grows with the settings. Their inputs and results are plain
+ * data, so that `settings-runner.ts` can run them on a worker thread.
+ */
+import { PatinaError } from "#base/errors.ts";
+import { failure, success, type Result } from "#base/result.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
+import { patchSettingsColumn, type SettingsPatch } from "#model/settings/settings-patch.ts";
+import { type ErrorRecord, errorToRecord } from "../../../../replica/store/errors.ts";
+import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { assertSettingsAllowed, assertValuesAllowed } from "../tokens/app-limits.ts";
+import {
+  checkApp,
+  checkPatch,
+  settingWarnings,
+  type UncheckedPatch,
+} from "./documents/app-settings.ts";
+import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
+import { printObject } from "./documents/print-object.ts";
+import { checkRegexCost, type SettingsWrite } from "./documents/regex-cost.ts";
+
+export type SettingsTasks = typeof TASKS;
+
+export interface TaskCall {
+  readonly name: keyof SettingsTasks;
+  readonly input: unknown;
+}
+
+export interface TaskOutcome {
+  readonly result: Result<unknown, ErrorRecord>;
+  readonly durationMs: number;
+}
+
+type Columns = Parameters<typeof assertValuesAllowed>[1];
+type Checked<Value> = Result<Value & { readonly warnings: string[] }, readonly string[]>;
+
+/** Runs a task. The API's worker threads call this function by its name, without a body. */
+export function parseBody(_json: null, { name, input }: TaskCall): TaskOutcome {
+  const startMs = performance.now();
+  let result: TaskOutcome["result"];
+  try {
+    result = success(TASKS[name](input as never));
+  } catch (error) {
+    if (!(error instanceof PatinaError)) throw error;
+    result = failure(errorToRecord(error));
+  }
+  return { result, durationMs: performance.now() - startMs };
+}
+
+const TASKS = {
+  validateApp,
+  validatePatch,
+  applyPatch: ({ before, patch }: { before: string | null; patch: SettingsPatch }) =>
+    patchSettingsColumn(APP_SETTINGS, before, patch),
+  authorizeApp: (columns: Columns) => assertSettingsAllowed(APP_SETTINGS, columns),
+  authorizePatch: (columns: Columns) => assertValuesAllowed(APP_SETTINGS, columns),
+  read: (column: string) => APP_SETTINGS.readColumn(column).settings,
+  print: (app: StoredObject) => JSON.stringify(printObject("apps", app, APP_SETTINGS)),
+};
+
+function validateApp(
+  write: SettingsWrite & { readonly document: AppDocument },
+): Checked<{ document: AppDocument }> {
+  const checked = checkApp(APP_SETTINGS, write.document);
+  if (!checked.ok) return checked;
+  const { stored: valid } = APP_SETTINGS.decodeColumn(checked.value.settings ?? "");
+  const cost = checkRegexCost(APP_SETTINGS, write, "settings", valid);
+  if (cost.errors.length > 0) return failure(cost.errors);
+  const written = write.document.settings ?? "{}";
+  const empty = emptyRulesIn(APP_SETTINGS, parseObject(written));
+  return success({
+    document: { ...checked.value, settings: withEmptyRules(checked.value.settings ?? null, empty) },
+    warnings: [...settingWarnings(APP_SETTINGS, written, valid), ...cost.warnings],
+  });
+}
+
+function validatePatch(
+  write: SettingsWrite & { readonly patch: UncheckedPatch },
+): Checked<{ patch: SettingsPatch }> {
+  const checked = checkPatch(APP_SETTINGS, write.patch);
+  if (!checked.ok) return checked;
+  const { set } = checked.value;
+  const cost = checkRegexCost(APP_SETTINGS, write, "set", set);
+  if (cost.errors.length > 0) return failure(cost.errors);
+  return success({
+    patch: checked.value,
+    warnings: [...cost.warnings, ...settingWarnings(APP_SETTINGS, write.patch.set, set)],
+  });
+}

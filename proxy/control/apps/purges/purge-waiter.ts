@@ -1,0 +1,160 @@
+/**
+ * Waits until the edges have confirmed a purge. Only an edge can reach the edges of other regions, so a
+ * worker host requests the progress from one of them, and an edge responds to such requests.
+ */
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
+import { pollUntil } from "../../edge-queries.ts";
+import {
+  decodeMessage,
+  encodeEdges,
+  encodeMessage,
+  idText,
+  SURVEY_TOPIC,
+  type ConfirmationMessage,
+} from "./confirmation-messages.ts";
+import type { ListEdges } from "./edge-list.ts";
+
+interface PurgeWaiterOptions {
+  readonly direct: DirectMessages;
+  readonly listEdges: ListEdges;
+  /** See `EdgeSurvey.poll`. Null on a worker host. */
+  readonly pollEdges: ((id: PurgeId) => Promise<readonly EdgeConfirmation[]>) | null;
+  readonly log: Logger;
+}
+
+interface PurgeProgress {
+  readonly isConfirmed: boolean;
+  /** Sorted by name. */
+  readonly edges: readonly EdgeConfirmation[];
+}
+
+interface Wait {
+  readonly id: PurgeId;
+  /** Edges that are down must confirm too. */
+  readonly requiresAll: boolean;
+  readonly stateByNode: Map<string, EdgeConfirmation["state"]>;
+  /** The number of edges on the platform, or null until an edge has reported it. */
+  total: number | null;
+  /** Selects the edge that a worker host queries. */
+  edgeIndex: number;
+  /** The time of the oldest query that has no response yet. */
+  queriedAtMs: number | null;
+}
+
+export class PurgeWaiter {
+  readonly #options: PurgeWaiterOptions;
+  /** The API's concurrency limit bounds the number of waits. */
+  readonly #waits = new Map<string, Wait>();
+  readonly #stopListening: () => void;
+  #isStopped = false;
+
+  constructor(options: PurgeWaiterOptions) {
+    this.#options = options;
+    this.#stopListening = options.direct.listen(SURVEY_TOPIC, (sender, payload) => {
+      const message = decodeMessage(payload);
+      if (message?.kind === "survey") void this.#respond(sender, message.id);
+      if (message?.kind === "edges") this.#receive(message);
+    });
+  }
+
+  /** Returns when every required edge has confirmed, `signal` aborts or the replica stops. */
+  async wait(id: PurgeId, signal: AbortSignal, requiresAll = false): Promise<PurgeProgress> {
+    const edgeIndex = Math.floor(Math.random() * 2 ** 16);
+    const wait: Wait = {
+      id,
+      requiresAll,
+      stateByNode: new Map(),
+      total: null,
+      edgeIndex,
+      queriedAtMs: null,
+    };
+    this.#waits.set(idText(id), wait);
+    try {
+      await pollUntil(POLL_BACKOFF, async () => {
+        if (!isConfirmed(wait) && !this.#isStopped) await this.#query(wait);
+        return isConfirmed(wait) || signal.aborted || this.#isStopped ? wait : undefined;
+      });
+    } finally {
+      this.#waits.delete(idText(id));
+    }
+    const edges = Array.from(wait.stateByNode, ([node, state]) => ({ node, state }));
+    edges.sort((a, b) => (a.node < b.node ? -1 : 1));
+    return { isConfirmed: isConfirmed(wait), edges };
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#stopListening();
+  }
+
+  async #query(wait: Wait): Promise<void> {
+    const { direct, listEdges, pollEdges } = this.#options;
+    if (pollEdges !== null) {
+      const edges = await this.#poll(wait.id);
+      if (edges !== null) this.#receive({ id: wait.id, total: edges.length, edges });
+      return;
+    }
+    const members = new Set(direct.members());
+    const edges = await listEdges();
+    if (wait.total === null) {
+      for (const { id, actorId } of edges)
+        wait.stateByNode.set(id, members.has(actorId) ? "pending" : "down");
+    }
+    const nowMs = performance.now();
+    // An edge of version 0.1 never responds.
+    if (nowMs - (wait.queriedAtMs ??= nowMs) >= RESPONSE_MS_MAX) {
+      wait.edgeIndex += 1;
+      wait.queriedAtMs = nowMs;
+    }
+    const live = edges.filter(({ actorId }) => members.has(actorId));
+    const edge = live[wait.edgeIndex % live.length];
+    if (edge === undefined) return;
+    direct.send(edge.actorId, SURVEY_TOPIC, encodeMessage({ kind: "survey", id: wait.id }));
+  }
+
+  #receive({ id, total, edges }: Omit<ConfirmationMessage & { kind: "edges" }, "kind">): void {
+    const wait = this.#waits.get(idText(id));
+    if (wait === undefined) return;
+    // If an edge has joined or left, the list is collected again.
+    if (wait.total !== total) wait.stateByNode.clear();
+    wait.total = total;
+    wait.queriedAtMs = null;
+    for (const { node, state } of edges) {
+      if (wait.stateByNode.get(node) !== "confirmed") wait.stateByNode.set(node, state);
+    }
+  }
+
+  async #respond(host: ActorId, id: PurgeId): Promise<void> {
+    const edges = await this.#poll(id);
+    if (edges === null || this.#isStopped) return;
+    for (const part of encodeEdges(id, edges)) this.#options.direct.send(host, SURVEY_TOPIC, part);
+  }
+
+  /** Returns null if this host cannot poll the edges now. */
+  async #poll(id: PurgeId): Promise<readonly EdgeConfirmation[] | null> {
+    try {
+      return (await this.#options.pollEdges?.(id)) ?? null;
+    } catch (error) {
+      if (!(error instanceof PatinaError)) throw error;
+      this.#options.log.debug?.("poll-unanswered", errorText(error));
+      return null;
+    }
+  }
+}
+
+/** By default, an edge that is down is skipped, because it applies the purge when it returns. */
+function isConfirmed({ requiresAll, stateByNode, total }: Wait): boolean {
+  const isComplete = total !== null && stateByNode.size >= total;
+  return (
+    isComplete &&
+    stateByNode
+      .values()
+      .every((state) => state === "confirmed" || (state === "down" && !requiresAll))
+  );
+}
+
+const POLL_BACKOFF = { firstMs: 5, maxMs: 500, factor: 1.5 };
+const RESPONSE_MS_MAX = 200;

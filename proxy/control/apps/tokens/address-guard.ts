@@ -1,0 +1,263 @@
+/**
+ * Limits app tokens on this host's local addresses. A token's networks do not extend to other apps' containers,
+ * whose access rules it could otherwise bypass, or to the ports that a firewall closes on the host itself.
+ */
+import { raiseCondition } from "#model/conditions/conditions.ts";
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
+import { lacksAddress } from "#base/net/own-address.ts";
+import { splitVia } from "#model/rows/service-via.ts";
+import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
+import { scopeError } from "../../../../replica/api/server/route-access.ts";
+import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { MachineDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
+import { parseAddress } from "../../../../routing/table/table-rows.ts";
+import type { Place } from "../../../../routing/types.ts";
+import type { PatinaConfig } from "../../../config/config.ts";
+import type { LocalTargets } from "../../../relay/local-targets.ts";
+import { type MachineListener, pacedScan, readOwnServices } from "../objects/own-services.ts";
+import { objectKey, type Publisher } from "../objects/publisher.ts";
+import { assertPortGranted } from "./app-limits.ts";
+import { BOUND_SERVICES, boundStateOf, DETACHED, withBindings } from "./container-binding.ts";
+import type { AppGrant } from "./token-documents.ts";
+
+/** The addresses of a running container. */
+export interface AppContainer {
+  /** The app in its labels, or null if they name none. */
+  readonly app: string | null;
+  readonly ips: readonly string[];
+  /** The ports of the host that lead to the container. An empty `host` stands for all of its addresses. */
+  readonly ports: readonly Place[];
+  /** True while the engine cannot confirm the addresses. */
+  readonly isUnconfirmed?: boolean;
+}
+
+interface AddressGuardOptions {
+  readonly config: PatinaConfig;
+  readonly targets: LocalTargets;
+  readonly store: Pick<StoreClient, "select">;
+  readonly publisher: Pick<Publisher, "backend" | "origins">;
+  /** Returns the stored app tokens. Their service starts after this guard. */
+  readonly listTokens: () => readonly AppGrant[];
+  readonly log: Logger;
+}
+
+interface StartedService extends Place {
+  readonly machine: string;
+  readonly app: string;
+}
+
+export class AddressGuard {
+  readonly #options: AddressGuardOptions;
+  readonly #review = pacedScan(() => this.#checkMachines());
+  /** The containers that have an app. */
+  #containers: readonly AppContainer[] = [];
+  /** All containers by IP address. Null until the Docker source has reported them. */
+  #containersByIp: ReadonlyMap<string, readonly AppContainer[]> | null = null;
+  #timer: NodeJS.Timeout | undefined;
+  #isStopped = false;
+
+  constructor(options: AddressGuardOptions) {
+    this.#options = options;
+    this.#reviewLater();
+  }
+
+  /**
+   * Returns a token's machine as it must be stored. Throws `TOKEN_SCOPE` if the token may not use an address
+   * or a port of the machine, or of its checks.
+   */
+  async admit(grant: AppGrant, machine: MachineDocument): Promise<MachineDocument> {
+    const { config, targets } = this.#options;
+    const isLocalUser = ({ protocol, connectAs }: ServiceDocument): boolean =>
+      connectAs === "local" && isTcpProtocol(protocol);
+    // The port may belong to a database that the operator shares among apps.
+    if (config.local_services.tcp_connect_as === "remote" && machine.services.some(isLocalUser))
+      throw scopeError('only an admin token can set connect_as = "local" for a TCP service');
+    let started: readonly StartedService[] | undefined;
+    const bound = new Set<string>();
+    for (const { service, ...place } of placesOf(machine)) {
+      const isOwn = await this.#isHostAddress(place.host);
+      const isLimited = LOOPBACK.has(place.host) || config.local_services.token_ports === "granted";
+      if (isOwn && isLimited && config.relay.mode !== "off") assertPortGranted(grant, place);
+      if (!isOwn && targets.isOnBridge(place.host)) started ??= await this.#readStarted();
+      if (this.#isTaken({ ...place, app: grant.app }, isOwn, started ?? []))
+        throw scopeError(`${place.host} (port ${place.port}) leads to a container of another app`);
+      if (!isOwn && this.#needsBinding(grant, place.host)) bound.add(service);
+    }
+    const marked = withBindings(machine, bound);
+    return { ...marked, state: this.#stateOf(marked) };
+  }
+
+  /** Receives the containers that the Docker source knows, before it publishes their machines. */
+  setContainers(containers: readonly AppContainer[]): void {
+    this.#containers = containers.filter(({ app }) => app !== null);
+    const byIp = new Map<string, AppContainer[]>();
+    for (const one of containers) for (const ip of one.ips) byIp.getOrInsert(ip, []).push(one);
+    this.#containersByIp = byIp;
+    // The source may have recorded a bridge a moment ago.
+    this.#options.targets.refresh();
+    this.#review();
+  }
+
+  readonly machineWritten: MachineListener = (services) => {
+    // A bound machine can outlive its token.
+    if (this.#options.listTokens().length === 0 && this.#containersByIp === null) return;
+    const isRelevant = ({ address }: { readonly address: string }): boolean =>
+      this.#options.targets.isOnBridge(parseAddress(address)?.host ?? "");
+    if (this.#containersByIp !== null || (services?.some(isRelevant) ?? true)) this.#review();
+  };
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+  }
+
+  #reviewLater(): void {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(this.#review, REVIEW_DELAY_MS).unref();
+  }
+
+  /** Throws if the address is in a container network, and cannot be shown to belong to the token's app. */
+  #needsBinding({ app, networks }: AppGrant, host: string): boolean {
+    const { config, targets } = this.#options;
+    if (config.local_services.token_containers !== "own") return false;
+    const holders = this.#containersByIp?.get(host);
+    if (holders === undefined && !targets.isOnBridge(host)) return false;
+    // The operator has assigned a single address to the app.
+    if (new NetworkSet(networks.filter((one) => !one.includes("/"))).has(host)) return false;
+    if (config.sources.docker && (holders?.some((one) => one.app === app) ?? true)) return true;
+    throw scopeError(
+      `${host} may lead to a container of another app; give the container the label patina.owner=${app}` +
+        `${config.sources.docker ? "" : " and enable sources.docker"}, or list this single address in the token's --network`,
+    );
+  }
+
+  /** A container without labels can share its address with one that has them. */
+  #isOwnedBy(app: string, host: string): boolean {
+    const owners = this.#containersByIp?.get(host)?.filter((one) => one.app !== null) ?? [];
+    return (
+      owners.length > 0 && owners.every((one) => one.app === app && one.isUnconfirmed !== true)
+    );
+  }
+
+  #isUsable(app: string, address: string): boolean {
+    if (this.#options.config.local_services.token_containers !== "own") return true;
+    return this.#isOwnedBy(app, parseAddress(splitVia(address).address)?.host ?? "");
+  }
+
+  #stateOf(machine: MachineDocument): string {
+    return boundStateOf(machine, (address) => this.#isUsable(machine.appId, address));
+  }
+
+  async #isHostAddress(host: string): Promise<boolean> {
+    const { targets } = this.#options;
+    if (LOOPBACK.has(host)) return true;
+    if (!targets.isLocal({ host, port: 1 })) return false;
+    // The list of interfaces omits the address of a bridge on which no container is running.
+    return (
+      targets.ownAddresses().includes(host) ||
+      (targets.isOnBridge(host) && !(await lacksAddress(host)))
+    );
+  }
+
+  /** Labels decide whose container it is. Without them, the app that has published its address is the owner. */
+  #isTaken(
+    { app, host, port }: Omit<StartedService, "machine">,
+    isOwn: boolean,
+    published: readonly StartedService[],
+  ): boolean {
+    const leadsHere = (one: Place): boolean =>
+      one.port === port && (one.host === "" ? isOwn : one.host === host);
+    const owners = this.#containers.filter(
+      ({ ips, ports }) => ips.includes(host) || ports.some(leadsHere),
+    );
+    if (owners.length > 0) return owners.some((one) => one.app !== app);
+    if (isOwn || !this.#options.targets.isOnBridge(host)) return false;
+    return published.some((one) => one.host === host && one.app !== app);
+  }
+
+  async #checkMachines(): Promise<void> {
+    try {
+      if (this.#containersByIp !== null) await this.#followContainers();
+      await this.#cordonIntruders();
+    } catch (error) {
+      const text = `cannot check the addresses that app tokens have published, and will retry: ${errorText(error)}`;
+      if (this.#isStopped) return;
+      this.#options.log.warn?.("token-addresses-not-checked", text);
+      this.#reviewLater();
+    }
+  }
+
+  /** Takes a bound machine out of service when its container exits, and back when its app has the address. */
+  async #followContainers(): Promise<void> {
+    const { store, config, publisher } = this.#options;
+    for (const row of await store.select(BOUND_SERVICES, [config.replica.node])) {
+      const [id = "", app = "", state, address = ""] = row.map(String);
+      if (this.#isUsable(app, address) === (state !== DETACHED)) continue;
+      const stored = await publisher.backend.get("machines", id);
+      if (stored === null || this.#stateOf(stored) === stored.state) continue;
+      const expected = { state: stored.state, updatedAtMs: stored.updatedAtMs };
+      await publisher.backend
+        .put("machines", { ...stored, state: this.#stateOf(stored) }, { expected })
+        .catch((error: unknown) => {
+          // The concurrent write causes another review.
+          if (!(error instanceof PatinaError) || error.code !== "STORE_CHANGED") throw error;
+        });
+    }
+  }
+
+  /** A token can publish an address before another app's container receives it. */
+  async #cordonIntruders(): Promise<void> {
+    const { publisher, listTokens } = this.#options;
+    const tokensByApp = Map.groupBy(listTokens(), ({ app }) => app);
+    if (tokensByApp.size === 0) return;
+    const mayBeFromToken = ({ machine, app, host }: StartedService): boolean =>
+      !publisher.origins.get(objectKey("machines", machine))?.claim &&
+      tokensByApp.get(app)?.some(({ networks }) => new NetworkSet(networks).has(host)) === true;
+    const { suspect = [], trusted = [] } = Object.groupBy(await this.#readStarted(), (one) =>
+      mayBeFromToken(one) ? "suspect" : "trusted",
+    );
+    const trustedByHost = Map.groupBy(trusted, ({ host }) => host);
+    for (const service of suspect) {
+      const isOwn = await this.#isHostAddress(service.host);
+      if (this.#isTaken(service, isOwn, trustedByHost.get(service.host) ?? []))
+        await this.#cordon(service);
+    }
+  }
+
+  async #cordon({ machine: id, host }: StartedService): Promise<void> {
+    const { publisher, log } = this.#options;
+    const { version } = await publisher.backend.act({ kind: "cordon", id, isCordoned: true });
+    if (version === null) return;
+    const text = `the machine ${id} was cordoned, because its address ${host} leads to a container of another app`;
+    raiseCondition(log, "machine-address-reused", text, { machine: id });
+  }
+
+  async #readStarted(): Promise<StartedService[]> {
+    const { store, config } = this.#options;
+    const started: StartedService[] = [];
+    for await (const { machine, app, state, address } of readOwnServices(
+      store,
+      config.replica.node,
+    )) {
+      const place = parseAddress(address);
+      if (place !== null && state === "started") started.push({ ...place, machine, app });
+    }
+    return started;
+  }
+}
+
+/** Returns the endpoints of a machine's services, and those to which its checks connect. */
+function placesOf({ services, checks }: MachineDocument): (Place & { service: string })[] {
+  return services.flatMap(({ name, address }) => {
+    const place = parseAddress(address);
+    if (place === null) throw scopeError(`${address} is not an IP address and a port`);
+    const probed = checks.filter(({ service }) => service === "" || service === name);
+    const ports = new Set([place.port, ...probed.flatMap((one) => one.definition?.port ?? [])]);
+    return [...ports].map((port) => ({ host: place.host, port, service: name }));
+  });
+}
+
+/** Delay before the first review, which needs the tokens, and after a failed one. */
+const REVIEW_DELAY_MS = 5_000;

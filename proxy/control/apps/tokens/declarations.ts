@@ -1,0 +1,39 @@
+/** Declares the errors of scoped tokens. The API server itself declares `TOKEN_SCOPE`. */
+import type { ServiceDeclarations } from "../../service-declarations.ts";
+
+export const TOKENS_DECLARATIONS: ServiceDeclarations = {
+  errors: {
+    TOKEN_QUOTA: {
+      meaning: "the app has as many machines or hostnames as the token's quota allows",
+      effect: "none",
+      retryable: false,
+      httpStatus: 403,
+    },
+    TOKEN_RATE: {
+      meaning: "the token has used its quota of writes per minute",
+      effect: "none",
+      retryable: true,
+      httpStatus: 429,
+    },
+    TOKEN_UNVERIFIED: {
+      meaning: "no edge could check an app token's new hostname, app or access rule",
+      effect: "none",
+      retryable: true,
+      httpStatus: 503,
+    },
+    TOKEN_CONFLICT: {
+      meaning:
+        "the token cannot be created: its name is in use, the host has too many tokens, or" +
+        " `api.authz.bearer-token` is not set",
+      effect: "none",
+      retryable: false,
+      httpStatus: 409,
+    },
+    TOKEN_FILE: {
+      meaning: "the file with the scoped tokens cannot be read or written",
+      effect: "no token was created; a revoked token is rejected only until the next restart",
+      retryable: true,
+      httpStatus: 503,
+    },
+  },
+};

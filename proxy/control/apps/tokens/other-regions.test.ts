@@ -1,0 +1,155 @@
+/** Tests a worker host's queries against an edge's real routing table, over an in-memory network. */
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { guardToId } from "#model/rows/route-guards.ts";
+import { protect } from "#model/settings/protected-settings.ts";
+import type { DirectMessages } from "../../../../replica/types.ts";
+import { RoutingTable } from "../../../../routing/routing-table.ts";
+import { rowOf, rowsEvent, settingsRow } from "../../../../routing/rows-fixture.ts";
+import { answerAdmin } from "../../../table-builder/admin-answers.ts";
+import { type Claim, OtherRegions, type OtherRegionsOptions } from "./other-regions.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+const UNVERIFIED = { code: "TOKEN_UNVERIFIED" };
+const TAKEN = { app: "shop", hostname: "login.bank.test" };
+
+test.each<[Claim, boolean]>([
+  [TAKEN, true],
+  [{ app: "shop", hostname: "*.bank.test" }, true],
+  ...["a.b.eu.test", "*.eu.test", "**.b.eu.test", "*"].map((hostname): [Claim, boolean] => [
+    { app: "shop", hostname },
+    true,
+  ]),
+  [{ app: "shop", hostname: "**.bank.test" }, false],
+  [{ app: "bank", hostname: "login.bank.test" }, false],
+  [{ app: "shop", hostname: "shop.test" }, false],
+  [{ app: "bank", hostname: "" }, true],
+  [{ app: "wiki", hostname: "" }, true],
+  [{ app: "gone", hostname: "" }, true],
+  [{ app: "blog", hostname: "" }, false],
+  [{ app: "shop", hostname: "" }, false],
+])("a worker host and an edge both find that %j is taken: %s", async (claim, isTaken) => {
+  const cluster = new Cluster();
+  const [edge, worker] = [cluster.add("edge", "regional"), cluster.add("worker", "worker")];
+  expect([await edge.isTaken(claim), await worker.isTaken(claim)]).toEqual([isTaken, isTaken]);
+});
+
+test("a worker host retries a lost query, and skips an edge of version 0.1", async () => {
+  const cluster = new Cluster();
+  cluster.edges.push("old");
+  cluster.add("edge", "regional");
+  cluster.lossesLeft = 3;
+  expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toBe(true);
+});
+
+test("a worker host that knows that the platform is one cluster allows a claim while no edge responds", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "single");
+  const worker = cluster.add("worker", "worker");
+  expect(await worker.isTaken(TAKEN)).toBe(false);
+  cluster.lossesLeft = Infinity;
+  expect(await settled(worker.isTaken(TAKEN))).toBe(false);
+  expect(await settled(worker.isTaken({ ...TAKEN, rules: ["ip_allow"] }))).toMatchObject(
+    UNVERIFIED,
+  );
+});
+
+test("a worker host rejects a claim if no edge has responded since it started", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "regional");
+  cluster.lossesLeft = Infinity;
+  expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toMatchObject(UNVERIFIED);
+});
+
+test("a worker host that knows no edge rejects a claim until it has caught up, and then logs it", async () => {
+  const cluster = new Cluster();
+  const worker = cluster.add("worker", "worker");
+  cluster.isCatchingUp = true;
+  expect(await settled(worker.isTaken(TAKEN))).toMatchObject(UNVERIFIED);
+  cluster.isCatchingUp = false;
+  expect(await worker.isTaken(TAKEN)).toBe(false);
+  expect(cluster.logged).toEqual([expect.stringContaining("token-write-unchecked")]);
+});
+
+test.each(["single", "regional"] as const)(
+  "an access rule is taken if a %s edge has a default for it",
+  async (role) => {
+    const cluster = new Cluster();
+    for (const host of [cluster.add("edge", role), cluster.add("worker", "worker")]) {
+      const isTaken = (rule: string) => host.isTaken({ app: "bank", hostname: "", rules: [rule] });
+      expect([await isTaken("ip_allow"), await isTaken("ip_deny")]).toEqual([true, false]);
+    }
+  },
+);
+
+test("a worker host that knows of other regions rejects a claim while no edge responds", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "regional");
+  const worker = cluster.add("worker", "worker");
+  await worker.isTaken(TAKEN);
+  cluster.lossesLeft = Infinity;
+  expect(await settled(worker.isTaken(TAKEN))).toMatchObject({ code: "TOKEN_UNVERIFIED" });
+});
+
+class Cluster {
+  readonly edges: string[] = [];
+  readonly logged: string[] = [];
+  lossesLeft = 0;
+  isCatchingUp = false;
+  readonly #handlers = new Map<string, Parameters<DirectMessages["listen"]>[1]>();
+  readonly #table = new RoutingTable({ standpoint: { region: "ams" } });
+
+  constructor() {
+    const global = [
+      rowOf("hostnames", ["*.bank.test"], { hostname: "*.bank.test", app_id: "bank" }),
+      ...["**.eu.test", "*"].map((hostname) =>
+        rowOf("hostnames", [hostname], { hostname, app_id: "bank" }),
+      ),
+      settingsRow({ basic_auth: ["ann:hash"] }, "bank"),
+      settingsRow({ routes: [{ upstream_host: "in.test" }] }, "wiki"),
+      settingsRow({ via: true }, "blog"),
+      settingsRow(
+        protect({}, ["ip_allow"]),
+        guardToId({ appId: "gone", kind: "deleted", id: "" }, "ip_allow"),
+      ),
+    ];
+    this.#table.apply(rowsEvent(global), 1);
+  }
+
+  add(actorId: string, role: OtherRegionsOptions["role"]): OtherRegions {
+    if (role !== "worker") this.edges.push(actorId);
+    return new OtherRegions({
+      role,
+      defaultNames: role === "worker" ? [] : ["ip_allow"],
+      isCatchingUp: () => this.isCatchingUp,
+      direct: {
+        members: () => this.edges,
+        send: (target, _topic, payload) => {
+          if (this.lossesLeft-- <= 0) this.#handlers.get(target)?.(actorId, payload);
+          return true;
+        },
+        listen: (_topic, handler) => {
+          this.#handlers.set(actorId, handler);
+          return () => void this.#handlers.delete(actorId);
+        },
+      },
+      listEdges: async () => this.edges.map((one) => ({ actorId: one })),
+      queryEdge: async (query) =>
+        query.kind === "globalClaims" && answerAdmin(this.#table, query, 0),
+      log: createLogger({
+        level: "warn",
+        write: (line) => void this.logged.push(line),
+        nowMs: () => 0,
+      }),
+    });
+  }
+}
+
+/** Lets all retries run, and returns the promise's value or error. */
+async function settled(promise: Promise<boolean>): Promise<unknown> {
+  const result = promise.catch((error: unknown) => error);
+  await vi.advanceTimersByTimeAsync(2_000);
+  return result;
+}

@@ -1,0 +1,72 @@
+/**
+ * Limits the settings whose compilation delays other apps. Every data-plane thread compiles an app's settings
+ * after each change, so an app token may write less than fits into the `settings` column.
+ */
+import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
+import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
+import { sumRegexSizes } from "../../../../routing/rules/rule-regex.ts";
+import { countRuleParts, type Rule } from "../../../../routing/rules/rule-settings.ts";
+import { scopeError } from "../../../../replica/api/server/route-access.ts";
+
+/** Throws `TOKEN_SCOPE` if a `settings` column grows beyond a budget. A larger stored one can be edited. */
+export function assertWithinBudgets(
+  schema: SettingsSchema,
+  { before, after }: { readonly before: string | null; readonly after: string | null },
+): void {
+  const [stored, written] = [before, after].map(
+    (column) => schema.decodeColumn(column ?? "").stored ?? {},
+  ) as [AppSettings, AppSettings];
+  for (const { names, unit, count, max = PARTS_MAX } of BUDGETS) {
+    const sizeOf = (settings: AppSettings): number =>
+      names.reduce((sum, name) => {
+        const value = settings[name];
+        return sum + (Array.isArray(value) ? count(value) : 0);
+      }, 0);
+    // The API has validated every changed value, but SQL may have stored anything.
+    if (names.every((name) => JSON.stringify(stored[name]) === JSON.stringify(written[name])))
+      continue;
+    const size = sizeOf(written);
+    if (size <= max || size <= sizeOf(schema.read(stored).settings)) continue;
+    throw scopeError(
+      `an app token can set at most ${max} ${unit} in ${names.join(", ")}, and these settings` +
+        ` have ${size}; shorten them, or use an admin token`,
+    );
+  }
+}
+
+/** Fits about 500 short expressions, or the longest list of words. */
+export const REGEX_SIZE_MAX = 50_000;
+
+const BUDGETS = [
+  {
+    names: ["routes"],
+    unit: "matches, conditions, hostnames and destinations",
+    count: (rules: readonly Rule[]) => countRuleParts(rules),
+  },
+  {
+    names: ["routes"],
+    unit: "units of regular expression size, which is about 500 short expressions,",
+    count: (rules: readonly Rule[]) => sumRegexSizes(rules),
+    max: REGEX_SIZE_MAX,
+  },
+  {
+    names: ["routes"],
+    unit: "units of work to compile the regular expressions",
+    count: (rules: readonly Rule[]) => regexCostOf(rules).work,
+    // This fits a list of 1,500 words.
+    max: 1_500_000,
+  },
+  {
+    names: ["routes"],
+    unit: "passes over a text, of which about five unanchored expressions like a.*b need one,",
+    count: (rules: readonly Rule[]) => regexCostOf(rules).passes,
+    max: 4,
+  },
+  {
+    names: ["ip_allow", "ip_deny", "maintenance_allow"],
+    unit: "networks",
+    count: (networks: readonly unknown[]) => networks.length,
+  },
+];
+/** Allows the maximum of 5,000 rules to have a match and a destination each. */
+const PARTS_MAX = 10_000;

@@ -1,0 +1,168 @@
+/**
+ * Routes under `/v1/certificates`. They validate the request and leave the rest to a backend that the
+ * process supplies.
+ *
+ * | Request | Response |
+ * |---|---|
+ * | `GET /v1/certificates?after=&limit=` | 200 `{"certificates": [...], "next": hostname or null}` |
+ * | `GET /v1/certificates/{hostname}` | 200 with a `HostnameView`; or 404 |
+ * | `PUT /v1/certificates/{hostname}` | 200 `{"changed": true, "warnings": [...]}` |
+ * | `DELETE /v1/certificates/{hostname}?source=` | 200 `{}`; or 404 |
+ * | `POST /v1/certificates/{hostname}/renew` | 200 `{}`; or 404 |
+ * | `GET /v1/certificates/-/root` | 200 `{"certificate", "zones"}`; or 404 |
+ * | `POST /v1/certificates/-/reseal?after=&discard=` | 200 `{"resealed", "unreadable", "next"}` |
+ */
+import { isObject } from "#model/settings/setting-values.ts";
+import type { CertificateBackend, Upload } from "../../../certificates/certificate-types.ts";
+import { HOSTNAME_FORM, readHostname } from "../../apps/objects/documents/hostname.ts";
+import {
+  pathParameter,
+  sendJson,
+  type ApiRequest,
+} from "../../../../replica/api/server/api-request.ts";
+import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import type { ServiceRoute } from "../../service.ts";
+
+export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
+  {
+    method: "GET",
+    path: "/v1/certificates",
+    acceptsTrailingSlash: true,
+    allow: { read: ["after", "limit", "app"] },
+    handle: withBackend(list),
+  },
+  {
+    method: "GET",
+    path: "/v1/certificates/{hostname}",
+    allow: { read: ["after", "limit"] },
+    handle: withBackend(get),
+  },
+  { method: "PUT", path: "/v1/certificates/{hostname}", handle: withBackend(put) },
+  { method: "DELETE", path: "/v1/certificates/{hostname}", handle: withBackend(remove) },
+  { method: "POST", path: "/v1/certificates/{hostname}/renew", handle: withBackend(renew) },
+  {
+    method: "GET",
+    path: "/v1/certificates/-/root",
+    allow: { read: [] },
+    handle: withBackend(root),
+  },
+  { method: "POST", path: "/v1/certificates/-/reseal", handle: withBackend(reseal) },
+];
+
+interface CertificateState {
+  /** Returns the backend, and loads its code on first use. */
+  backend(): Promise<CertificateBackend>;
+  readonly completeness: { readonly isComplete: boolean; awaitComplete(): Promise<void> };
+}
+
+function withBackend(
+  handle: (
+    request: ApiRequest,
+    backend: CertificateBackend,
+    state: CertificateState,
+  ) => Promise<void>,
+): ServiceRoute<CertificateState>["handle"] {
+  return async (request, state) => await handle(request, await state.backend(), state);
+}
+
+function hostnameOf(request: ApiRequest): string {
+  const hostname = readHostname(pathParameter(request, "hostname", "the hostname"));
+  if (hostname === null) throw new HttpProblem(400, `the hostname must be ${HOSTNAME_FORM}`);
+  return hostname;
+}
+
+async function root({ response }: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const view = await backend.root();
+  if (view !== null) return sendJson(response, 200, view);
+  const error =
+    "the internal CA does not exist yet; an edge creates it for the first hostname with tls: internal." +
+    " With a cluster per region, only the edges' global replicas have it";
+  sendJson(response, 404, { error });
+}
+
+async function reseal({ response, url }: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const after = url.searchParams.get("after") ?? "";
+  const discards = url.searchParams.get("discard") === "true";
+  sendJson(response, 200, await backend.reseal({ after, discards }));
+}
+
+async function put(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const hostname = hostnameOf(request);
+  const { value } = await request.bodies.read(request.message, { kind: "json" });
+  sendJson(request.response, 200, await backend.put(hostname, readUpload(value)));
+}
+
+async function get(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const { response } = request;
+  const hostname = hostnameOf(request);
+  const view = await backend.get(hostname);
+  if (view.certificates.length > 0 || view.status !== null) return sendJson(response, 200, view);
+  sendJson(response, 404, { error: `${hostname} has no stored certificate` });
+}
+
+async function list(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const after = request.url.searchParams.get("after") ?? "";
+  const text = request.url.searchParams.get("limit") ?? String(LIST_MAX);
+  const limit = Number(text);
+  if (!/^\d+$/.test(text) || limit < 1 || limit > LIST_MAX) {
+    throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIST_MAX}`);
+  }
+  const app = request.url.searchParams.get("app");
+  const certificates = await backend.list({ after, limit, ...(app !== null && { app }) });
+  const next = certificates.length === limit ? certificates.at(-1)?.hostname : null;
+  sendJson(request.response, 200, { certificates, next });
+}
+
+async function remove(
+  request: ApiRequest,
+  backend: CertificateBackend,
+  { completeness }: CertificateState,
+): Promise<void> {
+  const { response, url } = request;
+  const hostname = hostnameOf(request);
+  const source = url.searchParams.get("source") ?? "uploaded";
+  if (source !== "uploaded" && source !== "acme") {
+    throw new HttpProblem(400, `source: found ${source}; allowed: uploaded or acme`);
+  }
+  const wasComplete = completeness.isComplete;
+  if (await backend.remove(hostname, source)) return sendJson(response, 200, {});
+  // A host that has not synced since its startup may be an old copy that lacks the certificate.
+  if (!wasComplete) {
+    await completeness.awaitComplete();
+    if (await backend.remove(hostname, source)) return sendJson(response, 200, {});
+  }
+  sendJson(response, 404, { error: `${hostname} has no ${source} certificate` });
+}
+
+async function renew(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const hostname = hostnameOf(request);
+  const { status, certificates } = await backend.get(hostname);
+  if (status === null && !certificates.some(({ source }) => source === "acme")) {
+    const error = `ACME does not manage ${hostname}; to renew an uploaded certificate, add its successor`;
+    return sendJson(request.response, 404, { error });
+  }
+  await backend.renew(hostname);
+  sendJson(request.response, 200, {});
+}
+
+/** Reads `{"certificate", "key", "password"}`, where the first two are PEM text or base64. */
+function readUpload(body: unknown): Upload {
+  const { certificate, key, password, ...others } = isObject(body) ? body : {};
+  const isValid = isOptionalText(key) && isOptionalText(password);
+  if (typeof certificate !== "string" || !isValid || Object.keys(others).length > 0) {
+    throw new HttpProblem(422, "expected the string certificate, and optionally key and password");
+  }
+  const files = Object.entries({ certificate, key }).flatMap(([field, text]) => {
+    if (text === undefined) return [];
+    const bytes = Buffer.from(text, text.includes("-----BEGIN") ? "utf8" : "base64");
+    return [{ name: `the field "${field}"`, base64: bytes.toString("base64") }];
+  });
+  return { files, password };
+}
+
+function isOptionalText(value: unknown): value is string | undefined {
+  return value === undefined || typeof value === "string";
+}
+
+/** Each entry requires parsing a certificate, so a page blocks the replica thread for about 20 ms. */
+export const LIST_MAX = 100;

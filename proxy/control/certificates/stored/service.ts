@@ -1,0 +1,58 @@
+/** Runs the replica's part of the certificate store, and serves the routes that manage certificates. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
+import { DAY_MS } from "#base/text/duration.ts";
+import { every } from "#base/periodic-task.ts";
+import { CertificateService } from "../../../certificates/certificate-service.ts";
+import type { ControlService } from "../../service.ts";
+import { CERTIFICATE_ROUTES } from "./certificate-routes.ts";
+
+export const CERTIFICATES_SERVICE: ControlService<CertificateService> = {
+  name: "certificates",
+  routes: CERTIFICATE_ROUTES,
+  needsMembership: true,
+  describe: () => import("./operations.ts"),
+  async start({ config, mode, cluster, replica, synced, log }) {
+    const certificates = new CertificateService({ config, mode, cluster, replica, log });
+    await certificates.start(synced);
+    const reportFailureTo = (action: string) => (error: unknown) => {
+      const text = `cannot ${action}: ${errorText(error)}; the next attempt is within six hours`;
+      log.warn?.("certificates-not-removed", text);
+    };
+    const days = config.certificates.expired_upload_days;
+    if (days > 0 && certificates.isHome) {
+      const expire = () => removeExpiredUploads(certificates, days);
+      const report = reportFailureTo("remove expired uploaded certificates");
+      void synced.then(() => every(EXPIRE_EVERY_MS, expire, report));
+    }
+    if (mode === "edge") {
+      // A replica that lacks changes could delete a record that another host has written again.
+      const isCurrent = (): boolean => replica.completeness.isComplete && !replica.isIsolated;
+      const forget = () => forgetRemovals(certificates, isCurrent);
+      const report = reportFailureTo("delete the rows of removed certificates");
+      // The jitter keeps edges that have started together from writing the same deletes.
+      void synced.then(() => every(EXPIRE_EVERY_MS * (1 - Math.random() / 2), forget, report));
+    }
+    return certificates;
+  },
+};
+
+async function removeExpiredUploads({ store }: CertificateService, days: number): Promise<void> {
+  let after: string | null = "";
+  while (after !== null)
+    after = await store.removeExpiredUploads(after, Date.now() - days * DAY_MS);
+}
+
+async function forgetRemovals(
+  { store }: CertificateService,
+  isCurrent: () => boolean,
+): Promise<void> {
+  for (let after: string | null = ""; after !== null && isCurrent();) {
+    after = await store.forgetRemovals(after, Date.now());
+    await sleep(PAGE_PAUSE_MS, undefined, { ref: false });
+  }
+}
+
+/** Deletes are exempt from the write rate limit, so the sweep limits itself. */
+const PAGE_PAUSE_MS = 500;
+const EXPIRE_EVERY_MS = 6 * 3_600_000;

@@ -1,0 +1,17 @@
+/** Searches for live members while all those that this host knows are gone. */
+import { ENROLLMENT_SERVICE } from "../enrollment/service.ts";
+import type { ControlService } from "../../service.ts";
+import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
+
+export const DISCOVERY_SERVICE: ControlService = {
+  name: "discovery",
+  async start(context) {
+    const [uplink, enrollment] = [context.find(UPLINK_SERVICE), context.find(ENROLLMENT_SERVICE)];
+    if (uplink === null && context.config.gossip.standalone) return null;
+    const { MemberSearch } = await import("./member-search.ts");
+    return new MemberSearch(context, {
+      directory: uplink?.directory ?? null,
+      contactSigner: () => enrollment?.contactSigner(),
+    });
+  },
+};

@@ -1,0 +1,341 @@
+/**
+ * Tracks which hosts of one cluster are gone, expires the ephemeral ones, and deletes the registrations of
+ * former writers. See docs/internals/decisions/0066-host-expiry.md.
+ */
+import { printDuration } from "#base/text/duration.ts";
+import type { Logger } from "#base/logger.ts";
+import type { Replica } from "../../../../replica/replica.ts";
+import { RETIRED_WRITER } from "../../../../replica/store/write/host-records.ts";
+import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import { type Absence, Absences, OBSERVED_MS, type WatchedHost } from "./core/absences.ts";
+import {
+  ABSENCES_PER_MESSAGE,
+  decodeExpiryMessage,
+  encodeExpiryMessage,
+  EXPIRY_TOPIC,
+  type ExpiryMessage,
+} from "./expiry-messages.ts";
+import { ExpiryScreen } from "./expiry-screen.ts";
+import { HostTable, type KnownHost } from "./host-table.ts";
+import { HostWrites } from "./host-writes.ts";
+
+export interface HostExpiryOptions {
+  readonly replica: Replica;
+  readonly node: string;
+  readonly isEdge: boolean;
+  readonly isGlobal: boolean;
+  /** Time after which a host that is down is gone. */
+  readonly goneAfterMs: number;
+  /** Returns the replicated form of this host's signed identity, or null if it has none. */
+  readonly ownIdentity: () => string | null;
+  /** Returns the content of this host's `moved` row, or null if it has no former address. */
+  readonly readMoved?: () => Promise<string | null>;
+  readonly isRemoved: (name: string) => boolean;
+  readonly log: Logger;
+  /** Only tests override the interval of one second. */
+  readonly tickMs?: number;
+}
+
+export type NamedActor = readonly [name: string, actorId: ActorId];
+
+export class HostExpiry {
+  readonly #options: HostExpiryOptions;
+  readonly #table: HostTable;
+  readonly #writes: HostWrites;
+  readonly #screen: ExpiryScreen;
+  readonly #absences = new Absences();
+  /** The names of the edges that have announced themselves, because they have no row. */
+  readonly #unlisted = new Map<ActorId, string>();
+  /** Ephemeral hosts whose rows have been deleted. Their last writes may still arrive. */
+  readonly #expired = new Map<string, { host: KnownHost; atMs: number; hasMachines: boolean }>();
+  readonly #listeners = new Set<() => void>();
+  /** When this host first wanted to take over an object of each expired host. */
+  readonly #wantedSinceMs = new Map<string, number>();
+  #hosts: readonly KnownHost[] = [];
+  #gone: ReadonlySet<ActorId> = new Set();
+  #edgeState = "";
+  #timer: NodeJS.Timeout | undefined;
+  #stopListening: () => void = () => undefined;
+  #ticks = 0;
+  #peerSeenMs = performance.now();
+  #sweptMs = performance.now();
+  #queriesSent = 0;
+  /** False until this host's first catch-up. */
+  #hadRows = false;
+  /** Remaining time in which a repair may be removing this host's machines. */
+  #restoreTicks = 0;
+  #isWriting = false;
+
+  constructor(options: HostExpiryOptions) {
+    const { replica, log, node, readMoved } = (this.#options = options);
+    this.#table = new HostTable(replica.store, log);
+    this.#writes = new HostWrites(replica, log);
+    this.#screen = new ExpiryScreen({
+      self: replica.actorId,
+      writerOf: (name) => this.#writerOf(name),
+      defer: (versions) => replica.defer(versions),
+      renew: (name) => this.#writes.renew(name, name === node ? readMoved : undefined),
+      requestRenewal: (writer, expiry) => this.#send(writer, { kind: "expired", expiry }),
+    });
+  }
+
+  /** Must finish before the replica joins its cluster, which may have expired this host. */
+  async start(): Promise<void> {
+    const { replica, node, tickMs = 1_000 } = this.#options;
+    await this.#table.start();
+    this.#hadRows = this.#table.registrations.has(node);
+    replica.onChangesets((changesets) => {
+      if (this.#table.registrations.size > 0) this.#screen.inspect(changesets);
+    });
+    this.#stopListening = replica.direct.listen(EXPIRY_TOPIC, (sender, payload) =>
+      this.#receive(sender, decodeExpiryMessage(payload)),
+    );
+    await this.#register();
+    this.#timer = setInterval(() => this.#tick(), tickMs).unref();
+  }
+
+  stop(): void {
+    clearInterval(this.#timer);
+    this.#options.replica.onChangesets(() => undefined);
+    this.#stopListening();
+    this.#table.stop();
+  }
+
+  /** Returns the hosts that have been down for longer than `replica.gone_after_secs`, by name. */
+  summary(): Omit<Absence, "isUp">[] {
+    return this.#absences
+      .list(this.#options.goneAfterMs)
+      .map(({ name, kind, actorId, downMs, expiryMs }) => {
+        return { name, kind, actorId, downMs: Math.round(downMs), expiryMs };
+      })
+      .toSorted((one, other) => (one.name < other.name ? -1 : 1));
+  }
+
+  /** Returns the unverified identities that hosts have published under a name. */
+  identitiesOf(name: string): string[] {
+    const all = [...(this.#table.registrations.get(name)?.values() ?? [])];
+    return all.flatMap(({ identity }) => identity ?? []);
+  }
+
+  /** A missing row is no evidence, so this requires the registrations that an expiry has retired. */
+  hasExpired(name: string): boolean {
+    const { completeness, isIsolated } = this.#options.replica;
+    const writers = [...(this.#table.registrations.get(name) ?? [])];
+    const isRetired =
+      writers.length > 0 && writers.every(([, one]) => one.column === RETIRED_WRITER);
+    if (!isRetired || !completeness.isComplete || isIsolated) return false;
+    const live = this.#live();
+    return this.#table.find(name, live) === null && !writers.some(([id]) => live.has(id));
+  }
+
+  isTurnToSucceed(name: string): boolean {
+    if (!this.hasExpired(name)) return false;
+    const { direct, actorId } = this.#options.replica;
+    const rank = direct.members().filter((member) => member < actorId).length;
+    const nowMs = performance.now();
+    return nowMs - this.#wantedSinceMs.getOrInsert(name, nowMs) >= rank * TURN_MS;
+  }
+
+  isGone(actorId: ActorId): boolean {
+    return this.#gone.has(actorId.toLowerCase());
+  }
+
+  /** The edges that have no row in `nodes`, and are not gone. */
+  get unlistedEdges(): NamedActor[] {
+    return [...this.#unlisted].map(([actorId, name]) => [name, actorId]);
+  }
+
+  /** Calls `listener` whenever `isGone` or `unlistedEdges` changes. */
+  onChange(listener: () => void): void {
+    this.#listeners.add(listener);
+  }
+
+  #tick(): void {
+    const { replica, goneAfterMs } = this.#options;
+    const [live, nowMs] = [this.#live(), performance.now()];
+    this.#ticks += 1;
+    this.#screen.tick();
+    for (const name of this.#wantedSinceMs.keys())
+      if (!this.hasExpired(name)) this.#wantedSinceMs.delete(name);
+    const hosts = this.#listHosts(live, nowMs);
+    const members = this.#hosts.filter(({ kind }) => kind === "edge" || kind === "worker");
+    if (live.size > 1) this.#peerSeenMs = nowMs;
+    // A replica reports its isolation only after a minute.
+    const mayBeIsolated =
+      live.size === 1 && members.some(({ isUp }) => !isUp) && nowMs - this.#peerSeenMs < ALONE_MS;
+    const isReliable = replica.completeness.isComplete && !replica.isIsolated && !mayBeIsolated;
+    const rank = members.filter(({ isUp, actorId }) => isUp && actorId < replica.actorId).length;
+    const due = this.#absences.tick({ hosts, isReliable, rank }, nowMs);
+    this.#gone = new Set(this.#absences.list(goneAfterMs).map(({ actorId }) => actorId));
+    this.#updateEdges(live);
+    this.#queryPeers();
+    if (this.#isWriting) return;
+    this.#isWriting = true;
+    void this.#write(due, live, rank).finally(() => (this.#isWriting = false));
+  }
+
+  #listHosts(live: ReadonlySet<ActorId>, nowMs: number): WatchedHost[] {
+    const { isGlobal, isRemoved } = this.#options;
+    const before = this.#hosts;
+    // `patina hosts remove` deletes a host's records only in its regional cluster.
+    this.#hosts = this.#table.list(live).map((host) => {
+      return isGlobal && isRemoved(host.name) ? { ...host, expiryMs: 0 } : host;
+    });
+    const names = new Set(this.#hosts.map(({ name }) => name));
+    for (const host of before) {
+      if (host.expiryMs !== null && !names.has(host.name))
+        this.#expired.set(host.name, { host, atMs: nowMs, hasMachines: false });
+    }
+    for (const [name, { atMs, hasMachines }] of this.#expired) {
+      const isOld = !hasMachines && nowMs - atMs > EXPIRED_MS;
+      if (names.has(name) || isOld || this.#expired.size > EXPIRED_MAX) this.#expired.delete(name);
+    }
+    const remains = [...this.#expired.values()].flatMap(({ host, hasMachines }) =>
+      hasMachines ? { ...host, isUp: live.has(host.actorId) } : [],
+    );
+    const unlisted = this.unlistedEdges.map(([name, actorId]) => {
+      return { name, actorId, kind: "edge", isUp: live.has(actorId), expiryMs: null };
+    });
+    return [...unlisted, ...remains, ...this.#hosts];
+  }
+
+  #updateEdges(live: ReadonlySet<ActorId>): void {
+    const { replica, node, isEdge, isGlobal } = this.#options;
+    const listed = new Set(this.#hosts.flatMap(({ kind, actorId }) => (kind ? actorId : [])));
+    if (isEdge && !isGlobal && !listed.has(replica.actorId) && replica.completeness.isComplete) {
+      const isDue = !this.#unlisted.has(replica.actorId) || this.#ticks % SLOW_TICKS === 0;
+      this.#unlisted.set(replica.actorId, node);
+      for (const member of isDue ? live : []) this.#send(member, { kind: "edge", name: node });
+    }
+    for (const actorId of this.#unlisted.keys())
+      if (listed.has(actorId) || this.#gone.has(actorId)) this.#unlisted.delete(actorId);
+    const state = JSON.stringify([[...this.#gone], this.unlistedEdges]);
+    if (state === this.#edgeState) return;
+    this.#edgeState = state;
+    for (const listener of this.#listeners) listener();
+  }
+
+  /** Requests the durations from a few peers, several times after this member has become reliable. */
+  #queryPeers(): void {
+    const { reliableMs } = this.#absences;
+    if (reliableMs === null) this.#queriesSent = 0;
+    const atMs = QUERY_TIMES_MS[this.#queriesSent];
+    if (reliableMs === null || atMs === undefined || reliableMs < atMs) return;
+    this.#queriesSent += 1;
+    if (this.#absences.list(0).length === 0) return;
+    const members = this.#options.replica.direct.members();
+    const first = Math.floor(Math.random() * members.length);
+    for (const member of [...members.slice(first), ...members.slice(0, first)].slice(0, PEERS_MAX))
+      this.#send(member, { kind: "query" });
+  }
+
+  async #write(due: WatchedHost | null, live: ReadonlySet<ActorId>, rank: number): Promise<void> {
+    const { goneAfterMs } = this.#options;
+    await this.#register();
+    if (this.#absences.reliableMs === null) return;
+    if (due !== null) {
+      const time = printDuration(due.expiryMs ?? 0);
+      await this.#writes.expire(due, due.expiryMs ? `was down for ${time}` : "has been removed");
+    }
+    const isSweep = performance.now() - this.#sweptMs >= Math.max(goneAfterMs, SWEEP_MIN_MS);
+    if (isSweep) this.#sweptMs = performance.now();
+    await this.#retireWriters(live, isSweep && rank === 0);
+    if (this.#expired.size === 0 || (due === null && this.#ticks % SLOW_TICKS !== 0)) return;
+    const owners = await this.#writes.withMachines([...this.#expired.keys()]);
+    for (const [name, entry] of this.#expired) entry.hasMachines = owners.has(name);
+  }
+
+  /** Publishes this host's identity. A removed host publishes nothing. */
+  async #register(): Promise<void> {
+    const { replica, node, ownIdentity, isRemoved } = this.#options;
+    const stored = this.#table.registrations.get(node)?.get(replica.actorId);
+    const wanted = ownIdentity() ?? (stored?.identity ? "" : null);
+    if (wanted === null || isRemoved(node)) return;
+    const { isComplete } = replica.completeness;
+    if (wanted !== stored?.column) {
+      if (this.#hadRows && !stored?.identity) this.#restoreTicks = RESTORE_TICKS;
+      return await this.#writes.register(node, wanted);
+    }
+    this.#hadRows ||= isComplete;
+    if (this.#restoreTicks === 0 || stored.expiryMs === null || !isComplete) return;
+    if (this.#restoreTicks % SLOW_TICKS === 0) await this.#writes.restoreAfterRepair(node);
+    this.#restoreTicks -= 1;
+  }
+
+  /**
+   * Deletes, for one of the hosts whose rows this member writes, the leases of members that are gone or the
+   * identities of its predecessors. With `isSweep`, also retries those that the owner rule still needed.
+   */
+  async #retireWriters(live: ReadonlySet<ActorId>, isSweep: boolean): Promise<void> {
+    const { replica, isRemoved } = this.#options;
+    const { registrations } = this.#table;
+    for (const [name, byActor] of isSweep ? [...registrations] : []) {
+      const actors = [...byActor].flatMap(([id, { column }]) =>
+        column === RETIRED_WRITER ? id : [],
+      );
+      await this.#writes.retire(name, actors);
+    }
+    const present = new Set(
+      this.#hosts.flatMap(({ name, actorId }) => (isRemoved(name) ? [] : actorId)),
+    );
+    const isFormer = (id: ActorId) => !live.has(id) && (!present.has(id) || this.#gone.has(id));
+    for (const { name, kind, actorId, writer, isUp } of this.#hosts) {
+      if (writer !== replica.actorId || !isUp) continue;
+      const actors = [...(registrations.get(name) ?? [])].flatMap(([id, { column, identity }]) => {
+        const isRecord = kind === "restricted" ? column !== RETIRED_WRITER : identity !== null;
+        return id !== actorId && isFormer(id) && isRecord ? id : [];
+      });
+      if (actors.length > 0) return await this.#writes.retire(name, actors);
+    }
+  }
+
+  #writerOf(name: string): ActorId | null {
+    const { replica, node, isRemoved } = this.#options;
+    // A new host receives the expiry of its name's predecessor. The replica repeats its early writes.
+    if (name === node && !this.#hadRows && !replica.completeness.isComplete) return null;
+    if (!this.#table.registrations.has(name) || isRemoved(name)) return null;
+    const host = this.#table.find(name, this.#live());
+    return host?.isUp === true && host.expiryMs !== null ? host.writer : null;
+  }
+
+  #receive(sender: ActorId, message: ExpiryMessage | null): void {
+    if (message?.kind === "expired") this.#screen.add(message.expiry);
+    else if (message?.kind === "edge") this.#unlisted.set(sender, message.name);
+    else if (message?.kind === "absences") this.#absences.adopt(new Map(message.list));
+    else if (message?.kind === "query" && this.#absences.reliableMs !== null) {
+      const all = this.#absences.list(0).slice(0, SHARED_MAX);
+      for (let at = 0; at < all.length; at += ABSENCES_PER_MESSAGE) {
+        const some = all.slice(at, at + ABSENCES_PER_MESSAGE);
+        const list = some.map(({ actorId, downMs }) => [actorId, Math.round(downMs)] as const);
+        this.#send(sender, { kind: "absences", list });
+      }
+    }
+  }
+
+  #send(target: ActorId, message: ExpiryMessage): void {
+    const payload = encodeExpiryMessage(message);
+    // SQL can create a row whose name or actor ID is too long for a datagram.
+    if (payload.length <= DIRECT_PAYLOAD_BYTES_MAX)
+      this.#options.replica.direct.send(target, EXPIRY_TOPIC, payload);
+  }
+
+  #live(): Set<ActorId> {
+    const { direct, actorId } = this.#options.replica;
+    return new Set([actorId, ...direct.members()]);
+  }
+}
+
+/** Longer than a replica takes to report its isolation. */
+const ALONE_MS = 70_000;
+/** A query or its response can be lost, and the peer may have just started too. */
+const QUERY_TIMES_MS = [1_000, 10_000, OBSERVED_MS];
+/** Longer than two passes of a source and a broadcast. */
+const TURN_MS = 5_000;
+const PEERS_MAX = 3;
+const SHARED_MAX = 1_024;
+/** Number of ticks between an unlisted edge's announcements, and between checks for late machines. */
+const SLOW_TICKS = 10;
+const RESTORE_TICKS = 600;
+const SWEEP_MIN_MS = 5_000;
+const EXPIRED_MS = 3_600_000;
+const EXPIRED_MAX = 4_096;

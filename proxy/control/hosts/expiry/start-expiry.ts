@@ -1,0 +1,97 @@
+/**
+ * Connects `HostExpiry` to this host's config, certificate and stored removals. It also rejects superseded hosts
+ * on gossip connections, and identifies them for the threads that have no database.
+ */
+import { X509Certificate } from "node:crypto";
+import { watchFiles } from "#base/file-watch.ts";
+import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
+import { PEER_SEEN, PEER_SUPERSEDED } from "../../../removals/peer-topics.ts";
+import { blockedNamesOf } from "../../../removals/removal.ts";
+import { RemovalStore } from "../../../removals/removal-store.ts";
+import { ThreadBus } from "../../../threads/thread-bus.ts";
+import { HOST_POLICIES, verifyHost } from "../../../tls/host-verifier.ts";
+import { certificatesIn } from "../../../tls/pem-files.ts";
+import { movedColumn, readFormerIps } from "../addresses/former-addresses.ts";
+import type { ControlContext } from "../../service.ts";
+import { HostExpiry } from "./host-expiry.ts";
+import type { Expiry } from "./service.ts";
+
+export async function startExpiry(context: ControlContext): Promise<Expiry & { stop(): void }> {
+  const { config, mode, cluster, stateFolder, replica, log } = context;
+  const removals = new RemovalStore(stateFolder);
+  let [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
+  const hosts = new HostExpiry({
+    replica,
+    node: config.replica.node,
+    isEdge: mode === "edge",
+    isGlobal: cluster === "global",
+    goneAfterMs: config.replica.gone_after_secs * 1_000,
+    ownIdentity: await watchIdentity(config),
+    readMoved: async () =>
+      cluster === "global"
+        ? null
+        : movedColumn(config.replica.node, await readFormerIps(stateFolder)),
+    isRemoved: (name) => isBlockedByName.get(name) === true,
+    log,
+  });
+  await hosts.start();
+  removals.watch(config, () => {
+    [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
+  });
+  const isRemoved = (pin: string): boolean => removedKeys.has(pin);
+  const isPredecessor = await watchPredecessors(config, hosts, isRemoved);
+  const evidence = { isRemoved, isSuperseded: isPredecessor };
+  replica.rejectCertificates(
+    (certificate) => !verifyHost(certificate, HOST_POLICIES.gossip, evidence, Date.now()).ok,
+  );
+  const bus = new ThreadBus(config);
+  bus.subscribe(PEER_SEEN, (der) => {
+    const certificate = new X509Certificate(der);
+    if (isPredecessor(certificate)) bus.publish(PEER_SUPERSEDED, pinOf(certificate.publicKey));
+  });
+  return {
+    hosts,
+    isPredecessor,
+    stop() {
+      hosts.stop();
+      removals.close();
+      bus.close();
+    },
+  };
+}
+
+async function watchPredecessors(
+  { gossip }: ControlContext["config"],
+  hosts: HostExpiry,
+  isRevoked: (pin: string) => boolean,
+): Promise<Expiry["isPredecessor"]> {
+  const file = gossip.plaintext ? undefined : gossip.tls?.ca_file;
+  if (file === undefined) return () => false;
+  const { isPredecessor } = await import("./predecessors.ts");
+  const watch = watchFiles([file], () => (trusted = certificatesIn(file)));
+  let trusted = certificatesIn(file);
+  const authorities = (): readonly X509Certificate[] => {
+    // The replica's certificate watcher logs a file that cannot be read.
+    watch.check();
+    return trusted;
+  };
+  const identitiesOf = (name: string): string[] => hosts.identitiesOf(name);
+  return (certificate) => isPredecessor(certificate, { identitiesOf, authorities, isRevoked });
+}
+
+async function watchIdentity({
+  gossip,
+  replica,
+}: ControlContext["config"]): Promise<() => string | null> {
+  const file = gossip.plaintext ? undefined : gossip.tls?.cert_file;
+  if (file === undefined || replica.publish_node === false) return () => null;
+  const { identityColumnOf } = await import("../enrollment/identity-column.ts");
+  const read = (): string | null => identityColumnOf(certificatesIn(file)[0], replica.node);
+  const watch = watchFiles([file], () => (column = read()));
+  let column = read();
+  return () => {
+    // The replica's certificate watcher logs a file that cannot be read.
+    watch.check();
+    return column;
+  };
+}

@@ -1,0 +1,18 @@
+/** Manages the grants of restricted hosts, and checks those hosts and their machines on a member. */
+import type { ControlService } from "../../service.ts";
+import { GRANT_ROUTES, type GrantsState } from "./grant-routes.ts";
+import { Grants } from "./grants.ts";
+
+export const GRANTS_SERVICE: ControlService<GrantsState> = {
+  name: "grants",
+  routes: GRANT_ROUTES,
+  needsMembership: true,
+  describe: () => import("./operations.ts"),
+  start({ config, cluster, mode, replica, synced, log }) {
+    if (cluster === "global" || config.uplink !== undefined) return null;
+    const lacksRelay = mode === "edge" && config.relay.mode === "off";
+    const edgeWithoutRelay = lacksRelay ? config.replica.node : undefined;
+    const grants = new Grants({ replica, synced, log, edgeWithoutRelay });
+    return { grants, stop: () => grants.stop() };
+  },
+};

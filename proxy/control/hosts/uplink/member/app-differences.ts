@@ -1,0 +1,49 @@
+/** Responds to the queries of `../app-comparison.ts`. A response depends only on a granted app's own rows. */
+import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
+import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
+import { APP_SETTINGS, valuesByPath } from "../../../../filters/settings.ts";
+import { printTarget } from "../../../apps/objects/documents/hostname-target.ts";
+import {
+  type AppDifferences,
+  type AppQuery,
+  DEFAULT_SERVICE,
+  digestOfValue,
+  type WantedHostname,
+} from "../app-comparison.ts";
+
+/** Rejects if the store cannot be read. */
+export async function findDifferences(
+  query: AppQuery,
+  isGranted: boolean,
+  store: Pick<StoreClient, "getObject">,
+): Promise<AppDifferences> {
+  if (!isGranted) return { isGranted, settings: [], hostnames: [], cost: 0 };
+  const wanted = Object.entries(query.settings);
+  const app = wanted.length > 0 ? await store.getObject("apps", query.app) : null;
+  const column = app?.settings ?? "";
+  // The API stores normalized values, and validating them again would compile the app's rules.
+  const values = valuesByPath(APP_SETTINGS.decodeColumn(column).stored ?? {});
+  values.set(DEFAULT_SERVICE, app?.defaultService);
+  const settings = wanted.flatMap(([path, digest]) =>
+    digestOfValue(values.get(path)) === digest ? [] : path,
+  );
+  const hostnames: string[] = [];
+  for (const one of query.hostnames) {
+    const stored = await store.getObject("hostnames", one.id);
+    if (stored?.appId !== query.app || !hasFields(stored, one)) hostnames.push(one.id);
+  }
+  const cost = 1 + query.hostnames.length + Math.floor(column.length / CHARACTERS_PER_UNIT);
+  return { isGranted, settings, hostnames, cost };
+}
+
+function hasFields(stored: HostnameDocument, wanted: WantedHostname): boolean {
+  const { service, tcp } = printTarget(stored);
+  // Labels always name a service. Edges choose their default, `web`, for a hostname that names none.
+  const actual = { service: service ?? "web", tcp, tls: stored.tls };
+  return (["service", "tcp", "tls"] as const).every(
+    (field) => wanted[field] === undefined || wanted[field] === actual[field],
+  );
+}
+
+/** The largest settings cost a third of a host's allowance for one second. */
+const CHARACTERS_PER_UNIT = 4_096;

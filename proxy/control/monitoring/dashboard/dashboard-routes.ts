@@ -1,0 +1,265 @@
+/**
+ * Validates the requests of the routes that `dashboard-types.ts` describes, and confines app tokens
+ * to their app. The server has already denied the routes that a token may not use at all.
+ */
+import { lazyImport } from "#base/lazy-import.ts";
+import { isIP } from "node:net";
+import { PatinaError } from "#base/errors.ts";
+import { scopeError } from "../../../../replica/api/server/route-access.ts";
+import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
+import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import type {
+  DashboardBackend,
+  DashboardOptions,
+} from "../../../table-builder/views/dashboard-backend.ts";
+import type { Whoami } from "../../../table-builder/views/dashboard-types.ts";
+import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
+import type { ServiceRequest, ServiceRoute } from "../../service.ts";
+import { limitOf, matches, pageOf, readFlag } from "../../list-pages.ts";
+
+export interface DashboardState {
+  /** Null for the global cluster, whose API has no dashboard data. */
+  readonly data: DashboardOptions | null;
+  readonly hasAuth: boolean;
+}
+
+/** A request for dashboard data on an edge. */
+interface DataRequest {
+  readonly request: ServiceRequest;
+  readonly parameters: URLSearchParams;
+  /** The app of an app token, or null for any other caller. */
+  readonly ownApp: string | null;
+}
+
+type DashboardRoute = ServiceRoute<DashboardState>;
+
+export const DASHBOARD_ROUTES: readonly DashboardRoute[] = [
+  { method: "GET", path: "/v1/whoami", allow: allowAnyToken(), handle: sendWhoami },
+  {
+    method: "GET",
+    path: "/v1/search",
+    allow: allowAnyToken("q", "limit", "after", "quick"),
+    handle: fromEdge(search),
+  },
+  appRoute("detail", [], readDetail),
+  appRoute("machines", ["after", "limit"], (backend, app, { parameters }) =>
+    backend.machines({
+      app,
+      after: parameters.get("after") ?? "",
+      limit: limitOf(parameters, 100, 500),
+    }),
+  ),
+  appRoute("traffic", [], readTraffic),
+  {
+    method: "GET",
+    path: "/v1/explain",
+    allow: { read: ["url", "method", "header", "client"] },
+    handle: fromEdge((backend, { parameters }) => explain(backend, parameters)),
+  },
+  {
+    method: "GET",
+    path: "/v1/history",
+    allow: allowAnyToken("app", "since", "before", "cursor", "limit"),
+    handle: fromEdge((backend, { parameters, ownApp }) => readHistory(backend, parameters, ownApp)),
+  },
+  {
+    method: "GET",
+    path: "/v1/fleet",
+    allow: { read: [] },
+    handle: fromEdge((backend) => backend.fleet()),
+  },
+  {
+    method: "GET",
+    path: "/v1/stalls",
+    allow: { read: ["after", "limit", "kind"] },
+    handle: fromEdge(listStalls),
+  },
+  {
+    method: "GET",
+    path: "/v1/quarantine",
+    allow: { read: ["after", "limit", "app"] },
+    handle: fromEdge(listQuarantine),
+  },
+  { method: "POST", path: "/v1/quarantine/{id}/release", handle: fromEdge(release) },
+];
+
+function sendWhoami({ response, token }: ServiceRequest, { data, hasAuth }: DashboardState): void {
+  if (data === null) throw new HttpProblem(404, "");
+  response.setHeader("cache-control", "no-store");
+  sendJson(response, 200, {
+    ...data.host,
+    has_auth: hasAuth,
+    scope: token?.scope ?? "admin",
+    app: token?.scope === "app" ? token.app : null,
+    token_name: token?.name ?? null,
+    expires_at: token?.expires_at ?? null,
+  } satisfies Whoami);
+}
+
+/** Returns a handler that responds with the result of `read` on an edge, and with 404 on other hosts. */
+function fromEdge(
+  read: (backend: DashboardBackend, query: DataRequest) => Promise<object>,
+): DashboardRoute["handle"] {
+  return async (request, { data }) => {
+    const { response, url, token } = request;
+    if (data === null) throw new HttpProblem(404, "");
+    response.setHeader("cache-control", "no-store");
+    if (data.backend === null) {
+      throw new HttpProblem(404, "this host has no routing table; send the request to an edge");
+    }
+    const ownApp = token?.scope === "app" ? token.app : null;
+    try {
+      const query = { request, parameters: url.searchParams, ownApp };
+      sendJson(response, 200, await read(await data.backend(), query));
+    } catch (error) {
+      const isTimeout = error instanceof PatinaError && error.code === "EDGE_SILENT";
+      throw isTimeout ? new HttpProblem(503, error.message) : error;
+    }
+  };
+}
+
+/** Returns the route for one view of an app. `read` returns null if the app does not exist. */
+function appRoute(
+  view: string,
+  parameters: readonly string[],
+  read: (
+    backend: DashboardBackend,
+    app: string,
+    query: DataRequest,
+  ) => Promise<object | null> | object,
+): DashboardRoute {
+  return {
+    method: "GET",
+    path: `/v1/apps/{id}/${view}`,
+    allow: allowAnyToken(...parameters),
+    pool: "apps/detail",
+    handle: fromEdge(async (backend, query) => {
+      const app = pathParameter(query.request, "id", "the app's ID");
+      // IDs with a slash belong to internal rows, such as those that hold long settings.
+      const isVisible = (query.ownApp ?? app) === app && !/[/\n]/.test(app);
+      const body = isVisible ? await read(backend, app, query) : null;
+      if (body === null) throw new HttpProblem(404, `${app} was not found in apps`);
+      return body;
+    }),
+  };
+}
+
+function search(backend: DashboardBackend, { parameters, ownApp }: DataRequest): Promise<object> {
+  return backend.search({
+    text: textOf(parameters, "q", 253).trim(),
+    limit: limitOf(parameters, 50, 200),
+    app: ownApp,
+    after: parameters.get("after") ?? undefined,
+    isQuick: readFlag(parameters, "quick") ?? false,
+  });
+}
+
+async function readDetail(
+  backend: DashboardBackend,
+  app: string,
+  { ownApp }: DataRequest,
+): Promise<object | null> {
+  const detail = await backend.detail(app);
+  if (detail === null || ownApp === null) return detail;
+  // The defaults are part of the operator's config.
+  return { ...detail, settings: detail.settings.filter(({ from }) => from === "app") };
+}
+
+function readTraffic(backend: DashboardBackend, app: string): object {
+  const traffic = backend.traffic(app);
+  if (traffic !== null) return traffic;
+  throw new HttpProblem(404, "this edge does not count traffic per app; see usage.enabled");
+}
+
+const loadSchemas = lazyImport(() => import("../../../table-builder/views/dashboard-types.ts"));
+
+async function listStalls(backend: DashboardBackend, { parameters }: DataRequest): Promise<object> {
+  const { options } = (await loadSchemas()).Stall.shape.kind;
+  if (!matches(parameters, "kind", ...options))
+    throw invalid("kind", parameters.get("kind") ?? "", options.join(", "));
+  const all = (await backend.stalls()).stalls.filter(({ kind }) =>
+    matches(parameters, "kind", kind),
+  );
+  const { items, next } = pageOf(all, parameters, {
+    keyOf: ({ time, id }) => `${time}_${id}`,
+    isDescending: true,
+  });
+  return { stalls: items, next };
+}
+
+async function listQuarantine(
+  backend: DashboardBackend,
+  { parameters }: DataRequest,
+): Promise<object> {
+  const all = (await backend.quarantine()).entries.filter(({ app }) =>
+    matches(parameters, "app", app),
+  );
+  const { items, next } = pageOf(all, parameters, { keyOf: ({ id }) => id });
+  return { entries: items, next };
+}
+
+async function release(backend: DashboardBackend, { request }: DataRequest): Promise<object> {
+  const id = pathParameter(request, "id", "the ID");
+  if (await backend.release(id)) return {};
+  throw new HttpProblem(404, `no quarantine entry has the ID ${id}`);
+}
+
+function explain(backend: DashboardBackend, parameters: URLSearchParams): Promise<object> {
+  const url = textOf(parameters, "url", 8_192).trim();
+  const method = parameters.get("method") || "GET";
+  const client = parameters.get("client") ?? "";
+  const header = parameters.getAll("header");
+  if (url === "") throw invalid("url", url, "a URL or a hostname");
+  if (!/^[A-Za-z-]{1,32}$/.test(method)) throw invalid("method", method, "a method such as GET");
+  if (client !== "" && isIP(client) === 0) throw invalid("client", client, "an IP address");
+  if (header.some((line) => line.indexOf(":") < 1)) {
+    throw new HttpProblem(400, 'header: each must have the form "Name: value"');
+  }
+  return backend.explain(url, { request: method, header, client });
+}
+
+function readHistory(
+  backend: DashboardBackend,
+  parameters: URLSearchParams,
+  ownApp: string | null,
+): Promise<object> {
+  const app = parameters.get("app") || ownApp;
+  if (ownApp !== null && app !== ownApp) {
+    throw scopeError(`the token is for the app ${ownApp}, not ${app}`);
+  }
+  const cursor = parameters.get("cursor");
+  if (cursor !== null && !/^\d{1,15}$/.test(cursor)) {
+    throw invalid("cursor", cursor, "the value of next from the previous page");
+  }
+  return backend.history({
+    app,
+    includesBulk: ownApp === null,
+    sinceMs: timeOf(parameters, "since") ?? 0,
+    beforeMs: timeOf(parameters, "before") ?? Infinity,
+    cursor: Number(cursor ?? Infinity),
+    limit: limitOf(parameters, 100, 1_000),
+  });
+}
+
+function textOf(parameters: URLSearchParams, name: string, lengthMax: number): string {
+  const text = parameters.get(name) ?? "";
+  if (text.length <= lengthMax) return text;
+  throw new HttpProblem(400, `${name}: allowed: up to ${lengthMax} characters`);
+}
+
+function timeOf(parameters: URLSearchParams, name: string): number | null {
+  // An unescaped plus sign in the offset arrives as a space.
+  const text = (parameters.get(name) ?? "").replace(" ", "+");
+  if (text === "") return null;
+  if (/^\d{1,15}$/.test(text)) return Number(text);
+  const timeMs = ISO_TIME.test(text) ? Date.parse(text) : Number.NaN;
+  if (!Number.isNaN(timeMs)) return timeMs;
+  throw invalid(name, text, "Unix milliseconds, or a time such as 2026-03-14T14:03:00Z");
+}
+
+function invalid(name: string, found: string, allowed: string): HttpProblem {
+  return new HttpProblem(400, `${name}: found ${JSON.stringify(found)}; allowed: ${allowed}`);
+}
+
+/** Requires a time zone, because the edge's own zone would be a surprising default. */
+const ISO_TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)$/;

@@ -1,0 +1,206 @@
+/** Supplies the dashboard's API on an edge, from its databases, its routing table and its files. */
+import { PatinaError } from "#base/errors.ts";
+import type {
+  DashboardBackend,
+  HistoryQuery,
+  MachinesQuery,
+  SearchQuery,
+  TypedRequest,
+} from "../../../../table-builder/views/dashboard-backend.ts";
+import type * as Api from "../../../../table-builder/views/dashboard-types.ts";
+import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
+import type { HostView } from "../../../../../routing/table/table-inspector.ts";
+import type { RouteView, SettingsView } from "../../../../table-builder/views/table-views.ts";
+import { readRequest } from "../../../../table-builder/views/typed-request.ts";
+import { UsageReader } from "../../../../usage/usage-reader.ts";
+import type { Problem } from "../../problems/problem.ts";
+import {
+  APP,
+  DURATION_BOUNDS_MS,
+  requestsOf,
+  STATUS_CLASSES,
+  CACHE_RESULTS,
+} from "../../../../usage/usage-counters.ts";
+import { AppCatalog } from "./app-catalog.ts";
+import type { Query } from "./app-search.ts";
+import { withCertificates } from "./certificate-views.ts";
+import { FleetCollector } from "./fleet-collector.ts";
+import type { EdgeParts } from "./fleet-member.ts";
+import type { ReportExchange } from "./report-exchange.ts";
+import { quarantineEntries, readStalls, type QuarantineListing } from "./stall-views.ts";
+import { QUERY_GLOBAL } from "./topics.ts";
+
+export class EdgeBackend implements DashboardBackend {
+  readonly #parts: EdgeParts;
+  readonly #catalog: AppCatalog;
+  readonly #collector: FleetCollector;
+  readonly #usage: UsageReader | null;
+  /** Reads the database with the certificates of all regions. Null if the edge uses no stored ones. */
+  readonly #certificates: Query | null;
+  #viewing = Promise.resolve();
+
+  constructor(parts: EdgeParts) {
+    const { config, replica, bus } = parts;
+    const regional: Query = (statement) => replica.query(statement);
+    const global = config.global ? bus.caller(QUERY_GLOBAL, GLOBAL_TIMEOUT_MS) : null;
+    const hasCertificates = config.certificates.edge_key_file !== undefined;
+    this.#parts = parts;
+    this.#usage = parts.usage === undefined ? null : new UsageReader(parts.usage);
+    this.#catalog = new AppCatalog(regional, global);
+    this.#certificates = hasCertificates ? (global ?? regional) : null;
+    this.#collector = new FleetCollector(parts, () => this.#ask({ kind: "hosts" }));
+  }
+
+  get exchange(): ReportExchange {
+    return this.#collector.exchange;
+  }
+
+  async search(query: SearchQuery): Promise<Api.AppSearch> {
+    const found = await this.#catalog.search(query);
+    const apps = found.apps.map(({ id }) => id);
+    // The list stays usable while the table thread is stalled.
+    const counts = await this.#view<(number | null)[]>({ kind: "servingCounts", apps }).catch(
+      (error: unknown) => {
+        if (error instanceof PatinaError && error.code === "EDGE_SILENT") return [];
+        throw error;
+      },
+    );
+    return {
+      ...found,
+      apps: found.apps.map((app, at) => ({ ...app, serving: counts[at] ?? null })),
+    };
+  }
+
+  async detail(app: string): Promise<Api.AppDetail | null> {
+    const [{ isKnown, ...settings }, { hostnames, ...row }] = await Promise.all([
+      this.#view<SettingsView>({ kind: "appSettings", app }),
+      this.#catalog.read(app, HOSTNAMES_MAX + 1),
+    ]);
+    if (!isKnown && row.node === null && hostnames.length === 0) return null;
+    const listed = hostnames.slice(0, HOSTNAMES_MAX);
+    const problems = await this.#parts.problems.ofApp(app);
+    const detail: Api.AppDetail = {
+      id: app,
+      ...row,
+      ...settings,
+      warnings: [...settings.warnings, ...problems.map(({ message }) => message)],
+      hostnames: listed.map((one) => ({ ...one, certificate: null, acme: null })),
+      has_more_hostnames: hostnames.length > listed.length,
+    };
+    if (this.#certificates === null) return detail;
+    try {
+      return { ...detail, hostnames: await withCertificates(this.#certificates, listed) };
+    } catch (error) {
+      if (!(error instanceof PatinaError) || error.code !== "EDGE_SILENT") throw error;
+      const warning = "The certificates cannot be listed, because the global replica is down.";
+      return { ...detail, warnings: [...detail.warnings, warning] };
+    }
+  }
+
+  machines(query: MachinesQuery): Promise<Api.AppMachines> {
+    return this.#view({ kind: "appMachines", ...query });
+  }
+
+  traffic(app: string): Api.AppTraffic | null {
+    return this.#usage && readTraffic(this.#usage, app, Date.now());
+  }
+
+  async explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
+    const route = await this.#view<RouteView>({
+      kind: "routeDecision",
+      ...readRequest(url, request),
+    });
+    const problems = await this.#parts.problems.forRoute(route);
+    const step = /^http:/i.test(url) ? null : await this.#parts.checkCertificate?.(route.host);
+    if (step?.result === "failed") {
+      const { message, remedy } = step;
+      problems.unshift({
+        kind: "certificate",
+        severity: "critical",
+        subject: route.host,
+        message,
+        remedy,
+      });
+    }
+    return { ...route, problems };
+  }
+
+  fleet(): Promise<Api.Fleet> {
+    return this.#collector.overview();
+  }
+
+  problemsElsewhere(): Promise<Problem[]> {
+    return this.#collector.problemsElsewhere();
+  }
+
+  history(query: HistoryQuery): Promise<Api.History> {
+    return this.#ask({ kind: "history", ...query });
+  }
+
+  stalls(): Promise<Api.Stalls> {
+    return Promise.try(() => ({ stalls: readStalls(this.#parts.stateFolder) }));
+  }
+
+  async quarantine(): Promise<Api.QuarantineList> {
+    const listing = await this.#ask<QuarantineListing>({
+      kind: "quarantine",
+      action: "list",
+      id: "",
+    });
+    const { holds, origins, changesets } = listing;
+    if (holds.length + origins.length + changesets.length === 0) return { entries: [] };
+    const hosts = await this.#ask<HostView[]>({ kind: "hosts" });
+    const names = new Map(hosts.map(({ actorId, id }) => [actorId, id]));
+    const nameOf = (actorId: string) =>
+      actorId === "" ? "unknown" : (names.get(actorId) ?? actorId);
+    return { entries: quarantineEntries(listing, nameOf) };
+  }
+
+  async release(id: string): Promise<boolean> {
+    return !("problem" in (await this.#ask<object>({ kind: "quarantine", action: "release", id })));
+  }
+
+  /**
+   * Runs a query whose cost grows with the size of an app. Such queries run one at a time, with a pause
+   * as long as the query after each, so that viewers cannot keep the table thread from applying changes.
+   */
+  #view<Answer>(question: EdgeQuery): Promise<Answer> {
+    const previous = this.#viewing;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#viewing = promise;
+    return previous.then(() => {
+      const startMs = performance.now();
+      const pause = () => void setTimeout(resolve, performance.now() - startMs).unref();
+      return this.#ask<Answer>(question).finally(pause);
+    });
+  }
+
+  async #ask<Answer>(question: EdgeQuery): Promise<Answer> {
+    const answer = await this.#parts.ask(question);
+    if (answer === null) throw new PatinaError("EDGE_SILENT", "the edge is stopping");
+    return answer as Answer;
+  }
+}
+
+/** Reads an app's running totals from the usage counters, for the dashboard's charts. */
+function readTraffic(usage: UsageReader, app: string, nowMs: number): Api.AppTraffic {
+  const counters = usage.readOne(app);
+  const countOf = (status: "4xx" | "5xx") =>
+    counters[APP.statuses + STATUS_CLASSES.indexOf(status)] ?? 0;
+  const buckets = counters.subarray(APP.buckets, APP.buckets + DURATION_BOUNDS_MS.length + 1);
+  return {
+    time: nowMs,
+    requests: requestsOf(counters),
+    client_errors: countOf("4xx"),
+    errors: countOf("5xx"),
+    bytes_in: counters[APP.receivedBytes] ?? 0,
+    bytes_out: counters[APP.sentBytes] ?? 0,
+    in_flight: counters[APP.inFlight] ?? 0,
+    cache_hits: counters[APP.cacheLookups + CACHE_RESULTS.indexOf("hit")] ?? 0,
+    cache_misses: counters[APP.cacheLookups + CACHE_RESULTS.indexOf("miss")] ?? 0,
+    latency: { bounds_ms: DURATION_BOUNDS_MS, counts: [...buckets] },
+  };
+}
+
+const HOSTNAMES_MAX = 100;
+const GLOBAL_TIMEOUT_MS = 2_000;

@@ -1,0 +1,103 @@
+/** Describes the routes that supply the dashboard's data. */
+import { z } from "zod";
+import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import * as bodies from "../../../table-builder/views/dashboard-types.ts";
+import {
+  after,
+  appFilter,
+  emptyObject,
+  limitParameter,
+  optionalPage,
+} from "../../apps/openapi/shared-schemas.ts";
+
+const time = z.string().optional().describe("Unix milliseconds, or ISO 8601 with a time zone.");
+
+export const SCHEMAS = { ...bodies };
+
+export const OPERATIONS: ApiDescription["OPERATIONS"] = {
+  "GET /v1/whoami": {
+    id: "getWhoami",
+    summary: "Read the host's name and the permissions of the request's token",
+    response: bodies.Whoami,
+  },
+  "GET /v1/search": {
+    id: "searchApps",
+    summary: "Find apps by ID, name or hostname, with an exact match first",
+    query: {
+      q: z.string().max(253).optional().describe("The text to find, ignoring ASCII case."),
+      limit: limitParameter(50, 200),
+      after: z
+        .string()
+        .optional()
+        .describe("Orders the apps by ID. Empty, or the `next` of the previous page."),
+      quick: z
+        .boolean()
+        .optional()
+        .describe(
+          "In a large fleet, returns only the apps whose ID or hostname starts with `q`, if there are any.",
+        ),
+    },
+    response: bodies.AppSearch,
+  },
+  "GET /v1/apps/{id}/detail": {
+    id: "getAppDetail",
+    summary: "Read an app's hostnames, rules and effective settings",
+    response: bodies.AppDetail,
+  },
+  "GET /v1/apps/{id}/machines": {
+    id: "listAppMachines",
+    summary: "List an app's machines as this edge routes to them",
+    query: { after, limit: limitParameter(100, 500) },
+    response: bodies.AppMachines,
+  },
+  "GET /v1/apps/{id}/traffic": {
+    id: "getAppTraffic",
+    summary: "Read an app's running totals on this edge. A total that decreases has been reset",
+    response: bodies.AppTraffic,
+  },
+  "GET /v1/explain": {
+    id: "explainRequest",
+    summary: "Explain how this edge would route a request",
+    query: {
+      url: z.string().describe("A URL or a hostname."),
+      method: z.string().default("GET"),
+      header: z.array(z.string()).optional().describe("Each has the form `Name: value`."),
+      client: z.string().optional().describe("The client's IP address."),
+    },
+    response: bodies.RouteExplanation,
+  },
+  "GET /v1/history": {
+    id: "listHistory",
+    summary: "List the routing changes that this edge has applied, newest first",
+    query: {
+      app: z.string().optional().describe("Selects one app."),
+      since: time,
+      before: time,
+      cursor: z.int().optional().describe("The `next` of the previous page."),
+      limit: limitParameter(100, 1_000),
+    },
+    response: bodies.History,
+  },
+  "GET /v1/fleet": {
+    id: "getFleet",
+    summary: "Read the state of all edges. Poll it at most every `step_ms`",
+    response: bodies.Fleet,
+  },
+  "GET /v1/stalls": {
+    id: "listStalls",
+    summary: "List this edge's stall and crash reports, newest first",
+    query: { ...optionalPage, kind: bodies.Stall.shape.kind.optional() },
+    response: bodies.Stalls,
+  },
+  "GET /v1/quarantine": {
+    id: "listQuarantine",
+    summary: "List the changes that this edge withholds",
+    query: { ...optionalPage, app: appFilter },
+    response: bodies.QuarantineList,
+  },
+  "POST /v1/quarantine/{id}/release": {
+    id: "releaseFromQuarantine",
+    summary: "Apply a quarantined change",
+    response: emptyObject,
+  },
+};

@@ -1,0 +1,55 @@
+/** A list of problems, each with its severity and its kind. */
+import { h, type ComponentChild } from "preact";
+import type { FleetProblem } from "../../../../../table-builder/views/dashboard-types.ts";
+import { hrefOf } from "../data/location.ts";
+import { icon } from "./icons.ts";
+
+/** `node` is the edge that serves the page. */
+export function problemList(problems: readonly FleetProblem[], node: string): ComponentChild {
+  return h(
+    "ul",
+    { class: "problems" },
+    problems.map((one) => problem(one, node)),
+  );
+}
+
+function problem(
+  { kind, severity, subject, message, remedy }: FleetProblem,
+  node: string,
+): ComponentChild {
+  // Only the edge that stalled has the report.
+  const hasReport = (kind === "quarantine" || kind === "edge-stalled") && subject === node;
+  return h(
+    "li",
+    { class: severity },
+    icon(severity),
+    h("b", null, h("span", { class: "unseen" }, `${severity}: `), PROBLEM_TITLES[kind]),
+    h(
+      "span",
+      null,
+      message,
+      " ",
+      hasReport && h("a", { href: hrefOf(["stalls"]) }, "Show report"),
+      remedy !== undefined && [
+        h("br", null),
+        ...`${remedy}.`.split("`").map((part, at) => (at % 2 === 0 ? part : h("code", null, part))),
+      ],
+    ),
+  );
+}
+
+const PROBLEM_TITLES: Readonly<Record<FleetProblem["kind"], string>> = {
+  "edge-stale": "Stale edge",
+  "edge-silent": "Unresponsive edge",
+  "edge-fault": "Host fault",
+  "edge-stalled": "Stall",
+  "host-down": "Host down",
+  quarantine: "Quarantine",
+  "writer-throttled": "Throttled writer",
+  "rows-removed": "Removed rows",
+  "rows-unresolved": "Differing rows",
+  certificate: "Certificate",
+  traffic: "Failing requests",
+  source: "Source",
+  setting: "App setting",
+};

@@ -1,0 +1,132 @@
+/**
+ * Raises `app-failing` and `gateway-unreachable`. The sample of failed requests names the apps and the
+ * causes, and the usage counters of only those apps give the rates. Successful requests cost nothing more.
+ */
+import { firstItems, raiseCondition, setCondition } from "#model/conditions/conditions.ts";
+import type { Logger } from "#base/logger.ts";
+import type { RecordedRequest } from "../../../data-plane/request-types.ts";
+import { APP, STATUS_CLASSES } from "../../../usage/usage-counters.ts";
+import type { UsageReader } from "../../../usage/usage-reader.ts";
+import { failureText, isServerFailure } from "./request-failures.ts";
+
+interface ResponseCounts {
+  errors: number;
+  successes: number;
+}
+
+/** The inherited counts decay, so they describe about the last half minute of traffic. */
+interface TrackedApp extends ResponseCounts {
+  cause: string;
+  failedMs: number;
+  /** The sampled failures since the last update. */
+  sampled: number;
+  /** The usage counters at the last update. */
+  totals: ResponseCounts;
+  hasSucceededSince: boolean;
+}
+
+export class FailingApps {
+  readonly #log: Logger;
+  readonly #totalsOf: (app: string) => ResponseCounts;
+  readonly #apps = new Map<string, TrackedApp>();
+  #logAtMs = 0;
+
+  constructor(log: Logger, totalsOf: (app: string) => ResponseCounts) {
+    this.#log = log;
+    this.#totalsOf = totalsOf;
+  }
+
+  add(request: RecordedRequest, nowMs: number): void {
+    for (const { isGateway, outcome, machine, region, cause } of request.attempts) {
+      if (!isGateway || !outcome.startsWith("connect-")) continue;
+      const text = `this edge cannot connect to ${machine} in the region ${region}: ${cause ?? outcome}`;
+      raiseCondition(this.#log, "gateway-unreachable", text, { region });
+    }
+    const { app } = request;
+    if (app === null || !isServerFailure(request)) return;
+    const before = this.#apps.get(app) ?? {
+      errors: 0,
+      successes: 0,
+      sampled: 0,
+      totals: this.#totalsOf(app),
+    };
+    this.#apps.delete(app);
+    this.#apps.set(app, {
+      ...before,
+      cause: failureText(request),
+      failedMs: nowMs,
+      sampled: before.sampled + 1,
+      hasSucceededSince: false,
+    });
+    const [oldest = ""] = this.#apps.keys();
+    if (this.#apps.size > APPS_MAX) this.#apps.delete(oldest);
+  }
+
+  isFailing(app: string): boolean {
+    const { errors = 0, successes = 0, sampled = 0 } = this.#apps.get(app) ?? {};
+    return errors + sampled > (errors + sampled + successes) * FAILING_SHARE;
+  }
+
+  /** Call it about once a second. */
+  update(nowMs: number): void {
+    for (const [app, tracked] of this.#apps) {
+      advance(tracked, this.#totalsOf(app), nowMs);
+      if (nowMs - tracked.failedMs >= (tracked.hasSucceededSince ? RECOVERED_MS : IDLE_MS))
+        this.#apps.delete(app);
+    }
+    const failing = [...this.#apps]
+      .filter(([app]) => this.isFailing(app))
+      .toSorted(([, one], [, other]) => other.errors - one.errors);
+    const count = failing.length;
+    if (count === 0) return setCondition(this.#log, "app-failing", null);
+    const apps = firstItems(failing.map(([app, { cause }]) => `${app} (${cause})`));
+    const text = `requests fail for ${count === 1 ? "the app" : `${count} apps:`} ${apps}`;
+    setCondition(this.#log, "app-failing", text, { count });
+    if (nowMs < this.#logAtMs) return;
+    this.#logAtMs = nowMs + LOG_PERIOD_MS;
+    this.#log.warn?.("app-failing", text, { count });
+  }
+}
+
+function advance(app: TrackedApp, totals: ResponseCounts, nowMs: number): void {
+  // The counters omit requests from other regions, and all requests if usage is disabled.
+  const errors = Math.max(totals.errors - app.totals.errors, app.sampled);
+  const successes = totals.successes - app.totals.successes;
+  if (errors > 0) [app.failedMs, app.hasSucceededSince] = [nowMs, false];
+  else if (successes > 0) app.hasSucceededSince = true;
+  app.errors = app.errors * DECAY + errors;
+  app.successes = app.successes * DECAY + successes;
+  [app.totals, app.sampled] = [totals, 0];
+}
+
+/** Only 2xx is a success, because the edge sends redirects and denials even while an app is down. */
+export function responseCountsOf(usage: UsageReader | undefined, app: string): ResponseCounts {
+  const countOf = readStatusCounts(usage, app);
+  return { errors: countOf("5xx"), successes: countOf("2xx") };
+}
+
+/** Returns whether an app has responses of a status class, but no 2xx response. */
+export function hasOnlyStatus(
+  usage: UsageReader | undefined,
+  app: string,
+  status: "3xx" | "4xx",
+): boolean {
+  const countOf = readStatusCounts(usage, app);
+  return countOf(status) > 0 && countOf("2xx") === 0;
+}
+
+function readStatusCounts(usage: UsageReader | undefined, app: string) {
+  const counters = usage?.readOne(app);
+  return (status: (typeof STATUS_CLASSES)[number]) =>
+    counters?.[APP.statuses + STATUS_CLASSES.indexOf(status)] ?? 0;
+}
+
+/** Most busy apps return a few errors all the time. */
+const FAILING_SHARE = 0.05;
+const DECAY = 0.97;
+/** Time without a failure after which an app that has responded again is healthy. */
+const RECOVERED_MS = 5_000;
+/** Time for which an app without further requests stays listed. */
+const IDLE_MS = 5 * 60_000;
+const APPS_MAX = 5_000;
+const LOG_PERIOD_MS = 60_000;

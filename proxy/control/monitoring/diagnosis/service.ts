@@ -1,0 +1,119 @@
+/** Raises the conditions that have no other owner, and checks each step of a request for `patina explain`. */
+import { errorText } from "#base/errors.ts";
+import { lazyImport } from "#base/lazy-import.ts";
+import { every } from "#base/periodic-task.ts";
+import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
+import type { HostView } from "../../../../routing/table/table-inspector.ts";
+import { FIND_SERVED_CHAIN, NAME_UNMATCHED } from "../../../data-plane/certificate-reports.ts";
+import { ThreadBus } from "../../../threads/thread-bus.ts";
+import { UsageReader } from "../../../usage/usage-reader.ts";
+import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
+import { REQUESTS_SERVICE } from "../requests/service.ts";
+import type { ControlContext, ControlService } from "../../service.ts";
+import { ClockWatch } from "./clock-watch.ts";
+import { DownHosts, isTracked } from "./down-hosts.ts";
+import { FailingApps, hasOnlyStatus, responseCountsOf } from "./failing-apps.ts";
+import { MissingCertificates } from "./missing-certificates.ts";
+import type { DiagnosedEdge, ExplainedRoute, Step } from "./steps.ts";
+
+export const DIAGNOSIS_SERVICE: ControlService<Diagnosis> = {
+  name: "diagnosis",
+  start: (context) => new Diagnosis(context),
+};
+
+const loadSteps = lazyImport(() => import("./request-steps.ts"));
+
+class Diagnosis {
+  readonly #context: ControlContext;
+  readonly #resources = new DisposableStack();
+  /** Null on a worker host, and for the global replica. */
+  readonly #edge: DiagnosedEdge | null;
+
+  constructor(context: ControlContext) {
+    const { config, mode, cluster, replica, log } = (this.#context = context);
+    this.#edge = mode === "edge" && cluster !== "global" ? this.#watchTraffic() : null;
+    if (config.gossip.standalone) return;
+    const clock = new ClockWatch({ node: config.replica.node, direct: replica.direct, log });
+    this.#resources.defer(() => clock.stop());
+    this.#repeat(CLOCK_PERIOD_MS, () => clock.probe());
+    if (this.#edge !== null) this.#watchHosts();
+  }
+
+  /** `route` is the routing table's response to the query `explain`. */
+  async diagnose(route: unknown, query: DiagnosisQuery): Promise<Step[]> {
+    if (this.#edge === null) return [];
+    return await (await loadSteps()).requestSteps(this.#edge, route as ExplainedRoute, query);
+  }
+
+  /** Like `diagnose`, but returns only the step of the certificate, if a request for the host has one. */
+  async checkCertificate(host: string): Promise<Step | undefined> {
+    if (this.#edge?.config.proxy.tls.addr === undefined) return undefined;
+    const route = await this.#context.queryEdge({ kind: "explain", host });
+    const steps = route === null ? [] : await this.diagnose(route, { host, isSchemeAssumed: true });
+    return steps.find(({ step }) => step === "certificate");
+  }
+
+  stop(): void {
+    this.#resources.dispose();
+  }
+
+  #watchTraffic(): DiagnosedEdge {
+    const { config, replica, shared, queryEdge, log, find } = this.#context;
+    const bus = this.#resources.adopt(new ThreadBus(config), (one) => one.close());
+    const findChain = bus.caller(FIND_SERVED_CHAIN, CALL_TIMEOUT_MS);
+    const usage = shared.usage && new UsageReader(shared.usage);
+    const apps = new FailingApps(log, (app) => responseCountsOf(usage, app));
+    const store = find(REQUESTS_SERVICE)?.store;
+    if (store) store.onRequest = (request) => apps.add(request, performance.now());
+    const certificates = new MissingCertificates({
+      log,
+      findChain,
+      publishersOf: async (names) =>
+        ((await queryEdge({ kind: "publishedNames", names })) ?? []) as (string | null)[],
+    });
+    bus.subscribe(NAME_UNMATCHED, (name) => certificates.add(name));
+    this.#repeat(TRAFFIC_PERIOD_MS, () => apps.update(performance.now()));
+    if (config.proxy.tls.addr !== undefined)
+      this.#repeat(TRAFFIC_PERIOD_MS, () => certificates.update(performance.now()));
+    return {
+      config,
+      stateFolder: this.#context.stateFolder,
+      log,
+      findChain,
+      queryCertificates: config.global
+        ? bus.caller(QUERY_GLOBAL, CALL_TIMEOUT_MS)
+        : (statement) => replica.query(statement),
+      recentRequests: () => store?.list() ?? [],
+      isFailing: (app) => apps.isFailing(app),
+      hasOnlyRedirected: (app) => hasOnlyStatus(usage, app, "3xx"),
+      hasOnlyRejected: (app) => hasOnlyStatus(usage, app, "4xx"),
+      rejectedProxyHeaders: () => shared.metrics.value("patina_http_proxy_headers_refused_total"),
+      routeOf: async (host) =>
+        (await queryEdge({ kind: "explain", host })) as ExplainedRoute | null,
+    };
+  }
+
+  #watchHosts(): void {
+    const { queryEdge, log } = this.#context;
+    const hosts = new DownHosts(log);
+    this.#repeat(HOSTS_PERIOD_MS, async () => {
+      const down = ((await queryEdge({ kind: "downHosts" })) ?? []) as HostView[];
+      hosts.update(down.filter((host) => isTracked(host, this.#context)));
+    });
+  }
+
+  /** Runs a task periodically until the service stops. */
+  #repeat(periodMs: number, task: () => Promise<void> | void): void {
+    const { log } = this.#context;
+    const repeated = every(periodMs, task, (error) => {
+      // A thread that does not respond is reported by the watchdog.
+      log.debug?.("diagnosis-failed", `a condition was not updated: ${errorText(error)}`);
+    });
+    this.#resources.defer(() => repeated.stop());
+  }
+}
+
+const TRAFFIC_PERIOD_MS = 1_000;
+const HOSTS_PERIOD_MS = 5_000;
+const CLOCK_PERIOD_MS = 10_000;
+const CALL_TIMEOUT_MS = 3_000;

@@ -1,0 +1,96 @@
+/** The inputs and results of the checks that `patina explain` makes along the path of a request. */
+import type { Logger } from "#base/logger.ts";
+import type { Replica } from "../../../../replica/replica.ts";
+import type { PatinaConfig } from "../../../config/config.ts";
+import type { RecordedRequest } from "../../../data-plane/request-types.ts";
+import type { RequestPlan } from "../../../table-builder/request-explanation.ts";
+import type { ExplainedSetting } from "../../../table-builder/settings-view.ts";
+import type { Via } from "../../../../routing/types.ts";
+
+export interface Step {
+  readonly step:
+    | "dns"
+    | "listener"
+    | "hostname"
+    | "certificate"
+    | "redirect"
+    | "access"
+    | "route"
+    | "gateway"
+    | "relay"
+    | "machine"
+    | "requests";
+  /** A `note` describes something that may be intended, or that the edge cannot verify. */
+  readonly result: "ok" | "note" | "failed";
+  readonly message: string;
+  readonly remedy?: string;
+}
+
+export function ok(step: Step["step"], message: string): Step {
+  return { step, result: "ok", message };
+}
+
+export function note(step: Step["step"], message: string): Step {
+  return { step, result: "note", message };
+}
+
+/** Returns a note about a likely cause of an outage, which the edge cannot confirm. */
+export function suspected(step: Step["step"], message: string, remedy: string): Step {
+  return { step, result: "note", message, remedy };
+}
+
+export function failed(step: Step["step"], message: string, remedy: string): Step {
+  return { step, result: "failed", message, remedy };
+}
+
+export interface ExplainedCandidate {
+  readonly machine: string;
+  readonly address: { readonly host: string; readonly port: number };
+  readonly service?: string;
+  readonly via?: Via & { readonly app: string };
+  readonly node: string;
+  readonly region: string;
+  readonly isRegion: boolean;
+  readonly isTls: boolean;
+  readonly skipsVerification?: true;
+  readonly serverName?: string;
+  readonly avoidedFor: string;
+}
+
+/** The fields of the routing table's explanation that the checks read. */
+export interface ExplainedRoute {
+  readonly app: string | null;
+  readonly service?: { readonly tcp?: string } | null;
+  readonly candidates: readonly ExplainedCandidate[];
+  readonly excluded: readonly { readonly machine: string; readonly reason: string }[];
+  /** The settings of the app that receives the request. */
+  readonly settings: readonly ExplainedSetting[];
+  readonly brokenRules: readonly string[];
+  readonly plan?: RequestPlan;
+  /** The app that owns the hostname, and its setting `redirect_https`. A rule can lead to another app. */
+  readonly owner: { readonly app: string; readonly redirectsHttps?: boolean | "when_ready" } | null;
+}
+
+export interface DiagnosedEdge {
+  readonly config: PatinaConfig;
+  readonly stateFolder: string;
+  readonly log: Logger;
+  /** Returns the PEM chain that the HTTPS listener has for a name, or null. */
+  readonly findChain: (name: string) => Promise<string | null>;
+  /** Reads the database that has the certificates of all regions. */
+  readonly queryCertificates: (
+    ...statement: Parameters<Replica["query"]>
+  ) => Promise<readonly (readonly unknown[])[]>;
+  /** Returns the slow and failed requests, the newest first. */
+  readonly recentRequests: () => readonly RecordedRequest[];
+  readonly isFailing: (app: string) => boolean;
+  /** Returns whether this edge has counted a 3xx response for the app, but no 2xx response. */
+  readonly hasOnlyRedirected: (app: string) => boolean;
+  /** Returns whether this edge has counted a 4xx response for the app, but no 2xx response. */
+  readonly hasOnlyRejected: (app: string) => boolean;
+  /** Returns the number of connections that were closed because they had no valid PROXY header. */
+  readonly rejectedProxyHeaders: () => number;
+  readonly routeOf: (host: string) => Promise<ExplainedRoute | null>;
+  /** Replaces the system's resolver. */
+  readonly resolve?: (name: string) => Promise<string[]>;
+}

@@ -1,0 +1,84 @@
+/** Finds this host's TCP services that take visitors for local users, unless the operator has chosen that. */
+import { errorText } from "#base/errors.ts";
+import { LOOPBACK } from "#base/net/network-set.ts";
+import { isSocketPlace } from "#model/rows/service-via.ts";
+import { type ConnectAs, REMOTE_SOURCE_IP } from "#model/rows/source-address.ts";
+import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
+import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import { parseTarget } from "../../../../routing/table/service-place.ts";
+import {
+  type MachineListener,
+  type OwnService,
+  pacedScan,
+  readOwnServices,
+} from "../../apps/objects/own-services.ts";
+import { firstProblems, type Problem } from "./problem.ts";
+
+interface LocalUserScanOptions {
+  readonly store: Pick<StoreClient, "select">;
+  readonly node: string;
+  /** The value of `local_services.tcp_connect_as`. */
+  readonly configured: ConnectAs | undefined;
+  readonly report: (problems: readonly Problem[]) => void;
+}
+
+/** Scans this host's services now. Returns the listener that repeats the scan after a relevant write. */
+export function watchLocalUsers(options: LocalUserScanOptions): MachineListener {
+  let hasProblems = true;
+  const request = pacedScan(async () => {
+    const problems = await findProblems(options);
+    hasProblems = problems.length > 0;
+    options.report(firstProblems(problems, REPORTED_MAX, options.node));
+  });
+  request();
+  return (services) => {
+    const isAtRisk =
+      services?.some((one) => describeRisk(one, options.configured) !== null) ?? true;
+    hasProblems ||= isAtRisk;
+    if (hasProblems) request();
+  };
+}
+
+/** Returns one problem for each such service of an app. A failure is also reported as a problem. */
+async function findProblems({ store, node, configured }: LocalUserScanOptions): Promise<Problem[]> {
+  const common = { kind: "source", severity: "warning", subject: node } as const;
+  const byService = new Map<string, Problem>();
+  try {
+    for await (const service of readOwnServices(store, node)) {
+      const { machine, app, name, address } = service;
+      const text = describeRisk(service, configured);
+      if (text === null) continue;
+      const message = `The service ${name} of the app ${app} (${machine} at ${address} on ${node}) ${text}`;
+      byService.getOrInsert(`${app}/${name}`, { ...common, app, message });
+    }
+  } catch (error) {
+    return [
+      { ...common, message: `The services of ${node} cannot be checked: ${errorText(error)}` },
+    ];
+  }
+  return [...byService.values()];
+}
+
+/** Returns the end of a sentence about a service, or null if nothing is to be reported. */
+function describeRisk(
+  { address, protocol, connectAs }: Pick<OwnService, "address" | "protocol" | "connectAs">,
+  configured: ConnectAs | undefined,
+): string | null {
+  if (connectAs === undefined && !isTcpProtocol(protocol)) return null;
+  const place = parseTarget(address);
+  if (place === null || (connectAs ?? configured) === "local") return null;
+  if (!isSocketPlace(place) && !LOOPBACK.has(place.host)) return null;
+  if (place.host.startsWith("127."))
+    return (connectAs ?? configured) === "remote" ? null : UNDECIDED;
+  return connectAs === "remote" && !isSocketPlace(place) ? UNREACHABLE : NO_OTHER_SOURCE;
+}
+
+const RISK = "sees visitors as local users, whom a database may admit without a password.";
+const UNDECIDED =
+  `${RISK} Allow logins from ${REMOTE_SOURCE_IP} and set the service's connect_as = "remote", or accept` +
+  ' the risk with "local". local_services.tcp_connect_as decides for all services.';
+const NO_OTHER_SOURCE = `${RISK} Publish it at 127.0.0.1, or accept the risk with connect_as = "local".`;
+const UNREACHABLE =
+  'is unreachable, because connect_as = "remote" needs IPv4. Publish it at 127.0.0.1.';
+/** Leaves space for other warnings among the problems that a host sends to the edges. */
+const REPORTED_MAX = 20;

@@ -1,0 +1,148 @@
+/** Collects the problems of this host's sources, of the other hosts' sources, and of app settings. */
+import { networkInterfaces } from "node:os";
+import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
+import { syntaxWarnings } from "#model/settings/foreign-syntax.ts";
+import { CertificateAdvice } from "../../../certificates/certificate-advice.ts";
+import { CONFIG_SYNTAX } from "../../../config/config-syntax.ts";
+import type { PatinaConfig } from "../../../config/config.ts";
+import type { GlobalClaims } from "../../../table-builder/edge-query.ts";
+import { GRANTS_SERVICE } from "../../hosts/grants/service.ts";
+import { readEdges } from "../../apps/objects/drain/machine-drains.ts";
+import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
+import type { ControlContext, ControlService } from "../../service.ts";
+import { ThreadBus } from "../../../threads/thread-bus.ts";
+import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
+import { TOKENS_SERVICE } from "../../apps/tokens/service.ts";
+import type { TokenState } from "../../apps/tokens/token-routes.ts";
+import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
+import { AddressScan } from "./address-scan.ts";
+import { watchLocalUsers } from "./local-user-scan.ts";
+import type { Problem } from "./problem.ts";
+import { ProblemBoard } from "./problem-board.ts";
+import { listRegionProblems } from "./region-problems.ts";
+import { SettingWatch } from "./setting-watch.ts";
+
+export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
+  name: "problems",
+  start({ config, mode, cluster, replica, queryEdge, log, find, reportImpairment }) {
+    const objects = find(OBJECTS_SERVICE);
+    if (cluster === "global" || objects === null) return null;
+    const { node } = config.replica;
+    const isEdge = mode === "edge";
+    const edge = {
+      hasAcme: config.acme !== undefined,
+      certificates: new CertificateAdvice(config),
+      existsElsewhere: async (app: string) =>
+        config.global !== undefined && (await hasGlobalRow(config, EXISTS_ELSEWHERE, [app, app])),
+      defaults: config.proxy.app_defaults,
+      runsElsewhere: config.global && ((app: string) => runsElsewhere(config, app)),
+    };
+    const settings = new SettingWatch({
+      store: replica,
+      node,
+      edge: isEdge ? edge : null,
+      backend: objects.publisher.backend,
+      query: (statement) => replica.query(statement),
+      async hasElsewhere(app, hostname) {
+        if (config.global === undefined) return false;
+        const claims = await queryEdge({ kind: "globalClaims", app, hostname });
+        return (claims as GlobalClaims | null)?.hostnameApp === app;
+      },
+    });
+    const listEdges = async () => (await readEdges(replica.store)).map(({ actorId }) => actorId);
+    const uplink = find(UPLINK_SERVICE);
+    const board = new ProblemBoard({
+      node,
+      isEdge,
+      direct: replica.direct,
+      listEdges,
+      settings,
+      listConflicts:
+        isEdge && config.global !== undefined
+          ? () => listRegionProblems(config.replica.region, queryEdge)
+          : undefined,
+      listAddresses: isEdge ? addressProblemsOf({ config, replica }) : undefined,
+      onSource: (source, problems) => uplink?.setProblems(source, problems),
+      log,
+    });
+    const report = (problems: readonly Problem[]): void => {
+      board.set("local-users", problems);
+      uplink?.setProblems("local-users", problems);
+    };
+    const configured = config.local_services.tcp_connect_as;
+    objects.machineListeners.add(
+      watchLocalUsers({ store: replica.store, node, configured, report }),
+    );
+    const ofConfig = configProblemsOf(config);
+    if (ofConfig.length > 0) board.set("config", ofConfig);
+    const grants = find(GRANTS_SERVICE)?.grants;
+    const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
+    if (grants)
+      grants.onWarning = (message) => board.set("grants", message ? [{ ...problem, message }] : []);
+    reportTokens(find(TOKENS_SERVICE), board, node);
+    uplink?.status.subscribe((problems) => {
+      board.set("uplink", problems);
+      reportImpairment?.("uplink", uplink.status.outage);
+    });
+    return board;
+  },
+};
+
+function reportTokens(state: TokenState | null, board: ProblemBoard, subject: string): void {
+  const { tokens, warnAboutNetworks } = state ?? {};
+  if (!tokens) return;
+  tokens.onChange = () => {
+    const message = warnAboutNetworks?.(tokens.appTokens);
+    board.set(
+      "tokens",
+      message ? [{ kind: "setting", severity: "warning", subject, message }] : [],
+    );
+  };
+  tokens.onChange();
+}
+
+function configProblemsOf(config: PatinaConfig): Problem[] {
+  const { node } = config.replica;
+  return syntaxWarnings(CONFIG_SYNTAX, config).map(({ keys, warning }) => {
+    const message = `The config of ${node} may not work as intended: ${keys.join(".")}: ${warning}`;
+    return { kind: "setting", severity: "warning", subject: node, message };
+  });
+}
+
+/** Returns undefined if the cluster cannot include another computer. */
+function addressProblemsOf({ config, replica }: Pick<ControlContext, "config" | "replica">) {
+  const { standalone, addr } = config.gossip;
+  if (standalone || config.replica.engine !== "patina" || isLoopbackHost(splitHostPort(addr).host))
+    return undefined;
+  const scan = new AddressScan({
+    store: replica.store,
+    ownIps: () => [
+      splitHostPort(replica.gossipAddress).host,
+      ...Object.values(networkInterfaces()).flatMap((all = []) => all.map((one) => one.address)),
+    ],
+  });
+  return () => scan.list();
+}
+
+/** Returns whether another region has machines of an app. The host must have a global replica. */
+export function runsElsewhere(config: PatinaConfig, app: string): Promise<boolean> {
+  return hasGlobalRow(config, RUNS_ELSEWHERE, [app, config.replica.region]);
+}
+
+/** Returns whether the global cluster has a host in another region. */
+export function hasOtherRegions(config: PatinaConfig): Promise<boolean> {
+  return hasGlobalRow(config, OTHER_REGIONS, [config.replica.region]);
+}
+
+async function hasGlobalRow(config: PatinaConfig, sql: string, params: string[]): Promise<boolean> {
+  const bus = new ThreadBus(config);
+  const query = bus.caller(QUERY_GLOBAL, GLOBAL_TIMEOUT_MS);
+  const rows = query({ sql, params });
+  return (await rows.finally(() => bus.close())).length > 0;
+}
+
+const RUNS_ELSEWHERE = "SELECT 1 FROM patina_region_apps WHERE app_id = ? AND region <> ? LIMIT 1";
+const EXISTS_ELSEWHERE =
+  "SELECT 1 FROM patina_region_apps WHERE app_id = ? UNION ALL SELECT 1 FROM patina_apps WHERE id = ? LIMIT 1";
+const OTHER_REGIONS = "SELECT 1 FROM patina_nodes WHERE region NOT IN (?, '') LIMIT 1";
+const GLOBAL_TIMEOUT_MS = 2_000;

@@ -1,0 +1,33 @@
+/** Describes the routes for recent requests. */
+import { z } from "zod";
+import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import {
+  RecentRequests,
+  RecordedAttempt,
+  RecordedRequest,
+  RequestKind,
+} from "../../../data-plane/request-types.ts";
+import { after, limitParameter } from "../../apps/openapi/shared-schemas.ts";
+import { DEFAULT_LIMIT } from "./request-routes.ts";
+import { REQUESTS_MAX } from "./request-store.ts";
+
+export const SCHEMAS = { RecentRequests, RecordedRequest, RecordedAttempt };
+
+export const OPERATIONS: ApiDescription["OPERATIONS"] = {
+  "GET /v1/requests": {
+    id: "listRequests",
+    summary: "List this edge's recent slow and failed requests",
+    query: {
+      app: z.string().optional().describe("Selects one app."),
+      kind: RequestKind.optional(),
+      after,
+      limit: limitParameter(DEFAULT_LIMIT, REQUESTS_MAX),
+    },
+    response: RecentRequests,
+  },
+  "GET /v1/requests/{id}": {
+    id: "getRequest",
+    summary: "Read a recent request by its `X-Request-Id`",
+    response: RecordedRequest,
+  },
+};

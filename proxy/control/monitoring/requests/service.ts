@@ -1,0 +1,16 @@
+/** Collects an edge's recent slow and failed requests, and serves the routes that list them. */
+import type { ControlService } from "../../service.ts";
+import { REQUEST_ROUTES, type RequestState } from "./request-routes.ts";
+import { RequestStore } from "./request-store.ts";
+
+export const REQUESTS_SERVICE: ControlService<RequestState> = {
+  name: "requests",
+  routes: REQUEST_ROUTES,
+  describe: () => import("./operations.ts"),
+  start({ config, shared: { requestRings: rings } }) {
+    if (rings.length === 0) return { store: null };
+    const { replica, proxy } = config;
+    const store = new RequestStore({ rings, slowMs: proxy.slow_request_ms, node: replica.node });
+    return { store, stop: () => store.close() };
+  },
+};

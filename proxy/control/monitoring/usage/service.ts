@@ -1,0 +1,68 @@
+/** Merges an edge's saved usage totals, and serves the routes that report them. */
+import { existsSync } from "node:fs";
+import { DAY_MS } from "#base/text/duration.ts";
+import type { ControlContext, ControlService } from "../../service.ts";
+import { USAGE_ROUTES, type UsageState } from "./usage-routes.ts";
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import type { DeletedAppsOptions } from "../../../usage/deleted-apps.ts";
+import type { UsageService, UsageServiceOptions } from "../../../usage/usage-service.ts";
+
+export const USAGE_SERVICE: ControlService<UsageState> = {
+  name: "usage",
+  routes: USAGE_ROUTES,
+  describe: () => import("./operations.ts"),
+  start(context) {
+    const { config, cluster, log } = context;
+    const plan = context.shared.usage;
+    if (cluster === "global" || plan === undefined) return { loadBackend: null };
+    const [appsMax, deletedApps] = [config.usage.metrics_apps_max, deletedAppsOf(context)];
+    return { loadBackend: openUsage({ plan, appsMax, deletedApps }, log) };
+  },
+};
+
+/** The routing table knows the apps of all regions, but not those whose row has only a name. */
+function deletedAppsOf(context: ControlContext): DeletedAppsOptions | undefined {
+  const { config, replica, synced, queryEdge } = context;
+  if (config.usage.deleted_app_days === 0) return undefined;
+  let isSynced = false;
+  void synced.then(() => (isSynced = true));
+  return {
+    retentionMs: config.usage.deleted_app_days * DAY_MS,
+    nowMs: () => performance.now(),
+    async absentOf(apps) {
+      const unrouted = isSynced ? await queryEdge({ kind: "absentApps", apps }) : null;
+      if (!Array.isArray(unrouted)) return null;
+      const rows = await replica.query({ sql: WITHOUT_ROW, params: [JSON.stringify(unrouted)] });
+      return rows.map(([app]) => String(app));
+    },
+  };
+}
+
+/**
+ * Returns a function that loads the service, and merges the files of exited processes from now on. An
+ * edge without traffic never loads the code.
+ */
+function openUsage(options: UsageServiceOptions, log: Logger): () => Promise<UsageService> {
+  let service: Promise<UsageService> | undefined;
+  const load = () =>
+    (service ??= import("../../../usage/usage-service.ts").then(
+      (module) => new module.UsageService(options),
+    ));
+  const compact = async (): Promise<void> => {
+    try {
+      if (existsSync(options.plan.directory)) await (await load()).compact();
+    } catch (error) {
+      log.error("usage-not-merged", `cannot merge the saved usage totals: ${errorText(error)}`);
+    }
+    setTimeout(() => void compact(), COMPACT_EVERY_MS).unref();
+  };
+  setTimeout(() => void compact(), FIRST_COMPACT_MS).unref();
+  return load;
+}
+
+/** Long enough for startup to finish, and for the process that an upgrade has replaced to drain. */
+const FIRST_COMPACT_MS = 60_000;
+const WITHOUT_ROW =
+  "SELECT value FROM json_each(?) WHERE value NOT IN (SELECT id FROM patina_apps)";
+const COMPACT_EVERY_MS = 600_000;

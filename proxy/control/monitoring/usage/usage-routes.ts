@@ -1,0 +1,90 @@
+/**
+ * Routes for an edge's per-app traffic. They validate the request and leave the rest to a backend
+ * that the process supplies.
+ *
+ * | Request | Response |
+ * |---|---|
+ * | `GET /v1/metrics/apps?app=` | 200 in Prometheus's text format |
+ * | `GET /v1/usage?app=&after=&limit=` | 200 with a `UsagePage` |
+ */
+import { setImmediate as nextIteration } from "node:timers/promises";
+import { PatinaError } from "#base/errors.ts";
+import type { UsageBackend } from "../../../usage/usage-types.ts";
+import type { TokenInfo } from "../../apps/tokens/token-documents.ts";
+import { sendJson, writeText } from "../../../../replica/api/server/api-request.ts";
+import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
+import type { ServiceRequest, ServiceRoute } from "../../service.ts";
+
+export interface UsageState {
+  /** Null if the host does not count usage. */
+  readonly loadBackend: (() => Promise<UsageBackend>) | null;
+}
+
+/** `selectedApps` confines an app token to its app. */
+export const USAGE_ROUTES: readonly ServiceRoute<UsageState>[] = [
+  {
+    method: "GET",
+    path: "/v1/usage",
+    allow: allowAnyToken("after", "limit", "app"),
+    handle: sendTotals,
+  },
+  {
+    method: "GET",
+    path: "/v1/metrics/apps",
+    allow: allowAnyToken("app"),
+    pool: "usage",
+    handle: sendMetrics,
+  },
+];
+
+async function sendTotals(
+  { response, url, token }: ServiceRequest,
+  state: UsageState,
+): Promise<void> {
+  const backend = await backendOf(state);
+  const apps = selectedApps(url, token);
+  const after = url.searchParams.get("after") ?? "";
+  sendJson(response, 200, await backend.list({ apps, after, limit: limitOf(url) }));
+}
+
+async function sendMetrics(request: ServiceRequest, state: UsageState): Promise<void> {
+  const { response, url, token } = request;
+  const backend = await backendOf(state);
+  const parts = await backend.metrics(selectedApps(url, token));
+  response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" });
+  for (const part of parts) {
+    await writeText(request, part);
+    await nextIteration();
+  }
+  response.end();
+}
+
+function backendOf({ loadBackend }: UsageState): Promise<UsageBackend> {
+  if (loadBackend !== null) return loadBackend();
+  const text = "this host does not count usage; send the request to an edge with usage.enabled";
+  throw new PatinaError("USAGE_DISABLED", text);
+}
+
+/** Returns null for all apps. To an app token, other apps appear not to exist. */
+function selectedApps(url: URL, token: TokenInfo | null): readonly string[] | null {
+  const named = [...new Set(url.searchParams.getAll("app"))];
+  if (named.includes("")) throw new HttpProblem(400, "app: must not be empty");
+  if (named.length > APPS_MAX)
+    throw new HttpProblem(400, `app: found ${named.length} apps; allowed: up to ${APPS_MAX}`);
+  if (token?.scope !== "app") return named.length === 0 ? null : named;
+  return named.length === 0 || named.includes(token.app) ? [token.app] : [];
+}
+
+function limitOf(url: URL): number {
+  const text = url.searchParams.get("limit") ?? String(LIMIT_DEFAULT);
+  const limit = Number(text);
+  if (/^\d+$/.test(text) && limit >= 1 && limit <= LIMIT_MAX) return limit;
+  throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIMIT_MAX}`);
+}
+
+/** Maximum number of apps that one request may select. */
+export const APPS_MAX = 200;
+/** Default and maximum number of apps per page. */
+export const LIMIT_DEFAULT = 1_000;
+export const LIMIT_MAX = 10_000;

@@ -138,7 +138,7 @@ export const ADDON_SOURCES = [
   "memory.c",
   "poller.h",
   "poller.c",
-  "relay.c",
+  "bridge.c",
   "scheduler.c",
   "tcp-state.c",
   "tls.h",

@@ -176,7 +176,7 @@ export class Engine implements ListenerEngine {
       if (this.#parts.isClosing) session.drain();
       session.receiveFirstBytes(first);
     };
-    const relayTcp: ListenerShare["relayTcp"] = (socket, client, head, window) => {
+    const forwardTcp: ListenerShare["forwardTcp"] = (socket, client, head, window) => {
       const target = readTunnelRequest(head, window);
       if (target === null) return false;
       const connection = this.#openTcp(share, { socket, client, target });
@@ -195,7 +195,7 @@ export class Engine implements ListenerEngine {
       requestHeads: isGateway ? this.#parts.gatewayRequestHeads : this.#parts.requestHeads,
       addedLines: bytesOf(listener.addedLines ?? ""),
       speakHttp2: sizes.http2StreamsMax === 0 ? null : speakHttp2,
-      relayTcp: isGateway ? relayTcp : null,
+      forwardTcp: isGateway ? forwardTcp : null,
       onClosed: (peer) => {
         this.#parts.bindings.release(peer);
         this.#parts.clientCharges.release(peer);
@@ -240,7 +240,7 @@ export class Engine implements ListenerEngine {
     this.#parts.dates.expire();
     this.#parts.shedder.tick(nowMs - this.#tickedAtMs - TICK_MS);
     this.#tickedAtMs = nowMs;
-    this.sockets.collectRelayed?.();
+    this.sockets.collectBridged?.();
     this.#parts.deadlines.sweep(nowMs);
     this.#parts.unread.sweep();
     this.#parts.retryBudget.tick(nowMs);

@@ -1,6 +1,6 @@
 /**
  * The read-only view of an exchange (one request and its response) for its helpers: the upload, the
- * response relay and the tunnel. The helpers only return results. The exchange itself changes the
+ * response forwarder and the tunnel. The helpers only return results. The exchange itself changes the
  * phase, picks machines and ends the request.
  */
 import type { UpstreamLink } from "../upstream/upstream-link.ts";

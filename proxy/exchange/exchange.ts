@@ -1,5 +1,5 @@
 /**
- * Handles one request and its response: picks an upstream, sends the head, relays both bodies and
+ * Handles one request and its response: picks an upstream, sends the head, forwards both bodies and
  * sends error responses. Exchanges are pooled and reused across requests and connections.
  *
  * ```
@@ -11,7 +11,7 @@
  * With buffering enabled, a `buffering` phase for the request body comes first, and a `flushing`
  * phase for the response comes last. A stored response for a slow client has the phase `sending-stored`.
  *
- * `RequestUpload` moves bytes to the machine, `ResponseRelay` to the client, and `Tunnel` both ways
+ * `RequestUpload` moves bytes to the machine, `ResponseForwarder` to the client, and `Tunnel` both ways
  * after a 101. They only return verdicts. This class decides on phase changes, retries and how a
  * request ends.
  */
@@ -35,7 +35,7 @@ import { RequestRecord } from "./request/request-record.ts";
 import type { QueuedRequest } from "../upstream/request-queue.ts";
 import { ResponseOutput } from "./response/response-output.ts";
 import { allowedSilenceMs } from "./response/response-pace.ts";
-import { ResponseRelay } from "./response/response-relay.ts";
+import { ResponseForwarder } from "./response/response-forwarder.ts";
 import { StoredSender } from "./response/stored-sender.ts";
 import { Tunnel } from "./response/tunnel.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
@@ -72,7 +72,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   readonly #upload: RequestUpload;
   readonly #output: ResponseOutput;
   /** Created on first use, because a TCP connection to a machine has no response. */
-  #relay: ResponseRelay | null = null;
+  #forwarder: ResponseForwarder | null = null;
   #stored: StoredSender | null = null;
   readonly #tunnel: Tunnel;
   readonly #attempts: Attempts;
@@ -145,8 +145,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     return !this.#upload.isBuffered && !this.client.isGrpc;
   }
 
-  get relay(): ResponseRelay {
-    return this.#relay ?? this.#createRelay();
+  get forwarder(): ResponseForwarder {
+    return this.#forwarder ?? this.#createForwarder();
   }
 
   rewriteHead(): void {
@@ -271,7 +271,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     if (this.#hasClientEnded || !this.isRequestComplete) return;
     this.#hasClientEnded = true;
     if (phase === "sent") this.setSentDeadline();
-    else if (phase === "answering") this.relay.clientEnded();
+    else if (phase === "answering") this.forwarder.clientEnded();
   }
 
   /** Aborts the request because the client connection has closed. */
@@ -298,7 +298,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
       if (this.#stored?.resume() === true) this.#finish(this.#stored.isPersistent);
       return;
     }
-    this.relay.clientDrained();
+    this.forwarder.clientDrained();
     this.#finishIfFlushed();
   }
 
@@ -321,7 +321,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
         break;
       case "answering":
       case "flushing":
-        this.#upstream.responseHeldUp(this.relay.blameTimeout());
+        this.#upstream.responseHeldUp(this.forwarder.blameTimeout());
         break;
       case "sending-stored":
         if (this.#stored?.isStalled() === true) this.#fail("CLIENT_BODY_STALLED");
@@ -351,8 +351,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
       return this.retry("elsewhere", "no-machine-there");
     }
     // Outlier detection must see a server error even if the client gets a stored response instead.
-    if (verdict === REPLY) this.record.status = this.relay.discardedStatus;
-    this.#attempts.release(this.relay);
+    if (verdict === REPLY) this.record.status = this.forwarder.discardedStatus;
+    this.#attempts.release(this.forwarder);
     if (verdict === REROUTE && this.#pipeline.request.isRerouted) this.record.reroutes += 1;
     this.#obey(verdict);
   }
@@ -417,28 +417,28 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** Finishes the attempt after the complete response has been received. */
   complete(): void {
     this.#upload.release();
-    this.relay.upstreamFinished();
-    this.#attempts.release(this.relay);
-    if (this.relay.isFlushing) this.phase = "flushing";
-    else this.#finish(this.relay.isClientPersistent);
+    this.forwarder.upstreamFinished();
+    this.#attempts.release(this.forwarder);
+    if (this.forwarder.isFlushing) this.phase = "flushing";
+    else this.#finish(this.forwarder.isClientPersistent);
   }
 
-  #createRelay(): ResponseRelay {
-    this.#relay = new ResponseRelay(this, this.#pipeline, this.#output, {
+  #createForwarder(): ResponseForwarder {
+    this.#forwarder = new ResponseForwarder(this, this.#pipeline, this.#output, {
       ended: () => this.#finishIfFlushed(),
       failed: (cause) => this.failAttempt(clientFailure("PROXY_TRANSFORM"), cause),
     });
-    return this.#relay;
+    return this.#forwarder;
   }
 
   #resetResponse(): void {
-    if (this.#relay === null) this.#output.reset();
-    else this.#relay.reset();
+    if (this.#forwarder === null) this.#output.reset();
+    else this.#forwarder.reset();
   }
 
   #finishIfFlushed(): void {
-    if (this.phase === "flushing" && !this.relay.isFlushing)
-      this.#finish(this.relay.isClientPersistent);
+    if (this.phase === "flushing" && !this.forwarder.isFlushing)
+      this.#finish(this.forwarder.isClientPersistent);
   }
 
   #fail(code: ProxyErrorCode): void {

@@ -45,7 +45,7 @@ export interface ListenerShare {
    * Hands a socket over to the TCP code and returns true, if the request that another edge has sent on it
    * stands for a TCP connection. Null unless `isGateway` is set.
    */
-  readonly relayTcp:
+  readonly forwardTcp:
     | ((socket: ClientSocket, client: ClientFacts, head: RequestHead, window: Window) => boolean)
     | null;
   /** Called once when a connection closes. */

@@ -279,7 +279,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
         at = end;
         break;
       }
-      if (this.#share.relayTcp !== null && this.#handOverTcp(head, { bytes, start: at, end }))
+      if (this.#share.forwardTcp !== null && this.#handOverTcp(head, { bytes, start: at, end }))
         return;
       at = this.#startExchange(head, { bytes, start: at, end });
     }
@@ -315,7 +315,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   /** Returns true if the request stands for a TCP connection, which has then taken over the socket. */
   #handOverTcp(head: RequestHead, window: Window): boolean {
     const { address, peer } = this;
-    if (this.#share.relayTcp?.(this.#socket, { address, peer }, head, window) !== true)
+    if (this.#share.forwardTcp?.(this.#socket, { address, peer }, head, window) !== true)
       return false;
     this.#giveHead();
     this.#parts.deadlines.remove(this);

@@ -15,7 +15,7 @@ function setUp(overrides: Partial<Recipients> = {}, { isStopping = false } = {})
     planes: { send: receiver("planes") },
     table: {
       send: receiver("table"),
-      relayWake: receiver("table"),
+      forwardWake: receiver("table"),
       ask: () => Promise.resolve("result"),
     },
     quarantine: null,
@@ -68,7 +68,7 @@ test.each([
     "while stopping",
     {
       send: () => undefined,
-      relayWake: () => undefined,
+      forwardWake: () => undefined,
       ask: () => Promise.reject(new Error("exited")),
     },
     true,

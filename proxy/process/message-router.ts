@@ -20,7 +20,7 @@ import type { ReplicaThreadEvent } from "./threads/messages.ts";
 export interface Recipients {
   readonly plane: Pick<DataPlane, "handleUpdate"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
-  readonly table: Pick<TableReplacement, "send" | "ask" | "relayWake"> | null;
+  readonly table: Pick<TableReplacement, "send" | "ask" | "forwardWake"> | null;
   readonly quarantine: Pick<QuarantineStore, "answer"> | null;
   readonly http3Status: Http3Status | null;
   readonly replica: ReplicaRecipient;
@@ -76,7 +76,7 @@ export class MessageRouter {
   /** Routes an event of the HTTP proxy in any thread. */
   fromDataPlane(event: AppUsed | HostMoved | ListenerBound | WakeRequest): void {
     if (event.kind !== "wake") this.#to.table?.send(event);
-    else if (this.#hasSuccessor) this.#to.table?.relayWake(event);
+    else if (this.#hasSuccessor) this.#to.table?.forwardWake(event);
     else this.#to.replica.send(event);
   }
 

@@ -1,7 +1,7 @@
 /** Copies bytes between an accepted connection and a local service, with backpressure and half-close. */
 import type { Place } from "../../routing/types.ts";
 import { HandleSocket } from "../sockets/handle-socket.ts";
-import { SocketRelay } from "../sockets/socket-relay.ts";
+import { SocketBridge } from "../sockets/socket-bridge.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { dial, type UpstreamSocket } from "../upstream/dial.ts";
 
@@ -20,7 +20,7 @@ export class SocketPipe {
   readonly #edge: HandleSocket;
   readonly #service: UpstreamSocket;
   readonly #options: PipeOptions;
-  #shortcut: SocketRelay | null = null;
+  #shortcut: SocketBridge | null = null;
   #isConnected = false;
   #errorCode = "";
 
@@ -49,7 +49,7 @@ export class SocketPipe {
   #start(): void {
     const [edge, service] = [this.#edge, this.#service];
     this.#isConnected = true;
-    this.#shortcut = SocketRelay.between(edge, service, SHORTCUT_OWNER);
+    this.#shortcut = SocketBridge.between(edge, service, SHORTCUT_OWNER);
     edge.divertTo = (bytes) => this.#copy(bytes, edge, service);
     edge.on("drain", () => service.resume());
     service.on("drain", () => edge.resume());
@@ -102,4 +102,4 @@ function afterFlush(isFlushed: () => boolean, then: () => void, waitMs = 1): voi
 }
 
 const FLUSH_WAIT_MAX_MS = 20_000;
-const SHORTCUT_OWNER = { canRelay: true, frames: null, relayed: () => undefined };
+const SHORTCUT_OWNER = { canBridge: true, frames: null, bridged: () => undefined };

@@ -83,8 +83,8 @@ export interface PollerCalls {
   close(fd: number, isReset: 0 | 1): void;
   placeOf(fd: number, isLocal: 0 | 1): Place | undefined;
   /**
-   * Starts relaying between two sockets that have no pending writes. A socket that uses TLS is given with
-   * the functions that opened it. If `hasFrames` is set, the relay tracks the machine's WebSocket frames
+   * Starts bridging between two sockets that have no pending writes. A socket that uses TLS is given with
+   * the functions that opened it. If `hasFrames` is set, the bridge tracks the machine's WebSocket frames
    * from the cursor in `state`. Set `hasUnread` if epoll has reported bytes that were not read.
    */
   startRelay(
@@ -97,19 +97,19 @@ export interface PollerCalls {
     hasUnread: 0 | 1,
   ): number;
   /**
-   * Removes a socket from its relay and writes its `RELAY_STATE` fields. Returns the bytes that it has not
+   * Removes a socket from its bridge and writes its `BRIDGE_STATE` fields. Returns the bytes that it has not
    * accepted yet, which are already encrypted if it uses TLS.
    */
   stopRelay(fd: number, state: Float64Array): Buffer | undefined;
-  /** Returns a relayed socket with an uncollected byte count, which it moves to `state`, or -1. */
+  /** Returns a bridged socket with an uncollected byte count, which it moves to `state`, or -1. */
   nextRelayed(state: Float64Array): number;
 }
 
 /**
- * Fields of a relayed socket's state. `bytes` counts plaintext read from the socket. `outcome` is 0, a
+ * Fields of a bridged socket's state. `bytes` counts plaintext read from the socket. `outcome` is 0, a
  * negative errno, or 1 after a TLS close_notify. `cursor` is the first of a frame cursor's four fields.
  */
-export const RELAY_STATE = { bytes: 0, outcome: 1, cursor: 2, fields: 6 } as const;
+export const BRIDGE_STATE = { bytes: 0, outcome: 1, cursor: 2, fields: 6 } as const;
 
 export interface TlsCalls {
   createServerContext(options: ServerContextOptions): TlsContext;

@@ -43,8 +43,8 @@ export class HandleSocket implements ClientSocket, HandleOwner {
    */
   readsAfterReset = false;
   splicer: Splicer | null = null;
-  /** The running relay of this socket. Writing, pausing, ending or closing stops it first. */
-  relay: { stop(): void } | null = null;
+  /** The running bridge of this socket. Writing, pausing, ending or closing stops it first. */
+  bridge: { stop(): void } | null = null;
 
   #handle: SocketHandle;
   readonly #onread: ReadInto;
@@ -138,7 +138,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   }
 
   write(bytes: Uint8Array, whenWritten?: () => void): boolean {
-    this.relay?.stop();
+    this.bridge?.stop();
     if (this.#sending !== "open") this.destroy();
     if (this.destroyed) return false;
     if (bytes.length > 0) {
@@ -154,7 +154,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   /** Writes the final bytes of the connection. Only `end` or `destroy` may follow. */
   writeLast(bytes: Uint8Array): boolean {
-    this.relay?.stop();
+    this.bridge?.stop();
     const handle = this.#isCorked ? null : this.idleHandle;
     if (handle?.writeLast === undefined || bytes.length >= HIGH_WATER_BYTES)
       return this.write(bytes);
@@ -165,7 +165,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   /** Like `write`, for two buffers in one system call. Returns null, and writes nothing, if it cannot. */
   writePair(first: Uint8Array, second: Buffer): boolean | null {
-    const handle = this.#isCorked || this.relay !== null ? null : this.idleHandle;
+    const handle = this.#isCorked || this.bridge !== null ? null : this.idleHandle;
     if (handle?.writePair === undefined) return null;
     this.writableLength = first.length + second.length;
     this.#started(handle.writePair(first, second));
@@ -186,7 +186,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   }
 
   end(whenEnded?: () => void): void {
-    this.relay?.stop();
+    this.bridge?.stop();
     if (this.#sending !== "open" || this.destroyed) return;
     this.#sending = "ending";
     const ended = (): void => {
@@ -200,7 +200,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   }
 
   pause(): void {
-    this.relay?.stop();
+    this.bridge?.stop();
     if (!this.destroyed) this.#handle.pause();
   }
 
@@ -290,7 +290,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   }
 
   #close(isReset: boolean): void {
-    this.relay?.stop();
+    this.bridge?.stop();
     if (this.destroyed) return;
     this.destroyed = true;
     this.#handle.close(isReset);

@@ -52,8 +52,8 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
     return this.#fd;
   }
 
-  /** The poller whose addon can relay this socket now, or null if the socket is not idle and open. */
-  get relayPoller(): Poller | null {
+  /** The poller whose addon can bridge this socket now, or null if the socket is not idle and open. */
+  get bridgePoller(): Poller | null {
     const isOpen = this.#fd >= 0 && !this.#isConnecting && !this.#hasHungUp && !this.#isAtEnd;
     return isOpen && !this.#isPaused && this.#unsent === null ? this.#poller : null;
   }
@@ -63,12 +63,12 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
     return this.#isReadable;
   }
 
-  /** Routes the socket's events to a relay. The handle does not read until it gets an event again. */
-  lendTo(relay: Polled): void {
+  /** Routes the socket's events to a bridge. The handle does not read until it gets an event again. */
+  lendTo(bridge: Polled): void {
     this.#isReadable = false;
-    // The relay's writes are not tracked, so the handle's next write must not be queued.
+    // The bridge's writes are not tracked, so the handle's next write must not be queued.
     this.#writeBatch = Number.POSITIVE_INFINITY;
-    this.#poller.set(this.#fd, relay);
+    this.#poller.set(this.#fd, bridge);
   }
 
   start(owner: HandleOwner): void {

@@ -60,8 +60,8 @@ export class NativeSockets implements Sockets {
     this.#poller.afterTurn(then);
   }
 
-  collectRelayed(): void {
-    this.#poller.collectRelayed();
+  collectBridged(): void {
+    this.#poller.collectBridged();
   }
 
   createTlsServer(settings: TlsSettings): TlsServer {

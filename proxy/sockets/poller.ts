@@ -2,15 +2,15 @@
  * Dispatches the epoll events of a thread's native sockets to their handlers, in one batch per
  * event-loop iteration.
  */
-import { type Binding, type PollerCalls, RELAY_STATE } from "./binding.ts";
+import { type Binding, type PollerCalls, BRIDGE_STATE } from "./binding.ts";
 import { SendQueue } from "./send-queue.ts";
 import type { HandleOwner } from "./types.ts";
 
 export interface Polled {
   /** Called with the epoll flags, or with 0 if the call was requested with `callLater`. */
   ready(flags: number): void;
-  /** Called with the number of bytes that the addon has read from the socket and relayed. */
-  relayed?(bytes: number): void;
+  /** Called with the number of bytes that the addon has read from the socket and bridged. */
+  bridged?(bytes: number): void;
 }
 
 export class Poller {
@@ -20,8 +20,8 @@ export class Poller {
   batchNumber = 0;
   /** Receives the number of bytes that `calls.splice` moved. */
   readonly passed = new Int32Array(new ArrayBuffer(4));
-  /** The arguments and results of the relay calls. */
-  readonly relayState = new Float64Array(new ArrayBuffer(RELAY_STATE.fields * 8));
+  /** The arguments and results of the bridge calls. */
+  readonly bridgeState = new Float64Array(new ArrayBuffer(BRIDGE_STATE.fields * 8));
   readonly #events = new Int32Array(EVENTS_MAX * 2);
   readonly #polledByFd: (Polled | null)[] = [];
   /**
@@ -71,11 +71,11 @@ export class Poller {
     else process.nextTick(() => owner.handleClosed());
   }
 
-  /** See `Sockets.collectRelayed`. */
-  collectRelayed(): void {
-    const { calls, relayState } = this;
-    for (let fd = calls.nextRelayed(relayState); fd >= 0; fd = calls.nextRelayed(relayState)) {
-      this.#polledByFd[fd]?.relayed?.(relayState[RELAY_STATE.bytes] as number);
+  /** See `Sockets.collectBridged`. */
+  collectBridged(): void {
+    const { calls, bridgeState } = this;
+    for (let fd = calls.nextRelayed(bridgeState); fd >= 0; fd = calls.nextRelayed(bridgeState)) {
+      this.#polledByFd[fd]?.bridged?.(bridgeState[BRIDGE_STATE.bytes] as number);
     }
   }
 

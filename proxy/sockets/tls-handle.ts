@@ -114,12 +114,12 @@ export class TlsHandle implements SocketHandle, HandleOwner {
     return this.#tcp.fd;
   }
 
-  /** The parts that a `SocketRelay` needs, or null unless the connection is secure in both directions. */
-  get relayParts(): { readonly tcp: NativeHandle; readonly tls: TlsCalls } | null {
+  /** The parts that a `SocketBridge` needs, or null unless the connection is secure in both directions. */
+  get bridgeParts(): { readonly tcp: NativeHandle; readonly tls: TlsCalls } | null {
     return this.#isSecure && !this.#hasPeerEnded ? { tcp: this.#tcp, tls: this.#tls.calls } : null;
   }
 
-  /** Sends bytes that a relay has already encrypted, ahead of any later write. */
+  /** Sends bytes that a bridge has already encrypted, ahead of any later write. */
   writeEncrypted(bytes: Uint8Array): void {
     const status = this.#tcp.write(bytes);
     if (status === WRITE_PENDING) this.#isBackpressured = true;

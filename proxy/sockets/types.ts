@@ -23,10 +23,10 @@ export interface Sockets {
   /** Calls `then` after all currently ready sockets have been served. */
   afterTurn(then: () => void): void;
   /**
-   * Reports the bytes that each `SocketRelay` of this thread has moved since the previous call. Call it
+   * Reports the bytes that each `SocketBridge` of this thread has moved since the previous call. Call it
    * periodically, before checking idle timeouts. Available only with the addon.
    */
-  collectRelayed?(): void;
+  collectBridged?(): void;
   /** Creates a TLS server. Throws if the certificates are unusable. */
   createTlsServer(settings: TlsSettings): TlsServer;
   /**

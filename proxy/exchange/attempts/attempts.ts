@@ -22,7 +22,7 @@ import type { QueuedRequest } from "../../upstream/request-queue.ts";
 import type { RequestRecord } from "../request/request-record.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
 import { queueKeyOf } from "../../upstream/attempt-request.ts";
-import type { ResponseRelay } from "../response/response-relay.ts";
+import type { ResponseForwarder } from "../response/response-forwarder.ts";
 
 /**
  * The exchange (request handler) that owns these attempts. Each attempt clears its upstream
@@ -435,17 +435,17 @@ export class Attempts {
   }
 
   /** Ends an attempt that got a response, and pools its connection if that can serve another request. */
-  release(relay: ResponseRelay): void {
+  release(forwarder: ResponseForwarder): void {
     const { connection } = this.#exchange;
     // An HTTP/2 stream would report its end from within `resumeUpstream`.
     if (connection !== null) connection.owner = null;
-    relay.resumeUpstream();
+    forwarder.resumeUpstream();
     this.#exchange.connection = null;
     if (connection === null) return;
     const trailers = this.#exchange.client.isGrpc ? connection.trailers : undefined;
     if (typeof trailers === "object")
       this.#record.grpcStatus = grpcStatusIn(trailers, 0, trailers.length);
-    if (relay.isUpstreamPersistent && this.#upload.body.isComplete && !connection.isCongested) {
+    if (forwarder.isUpstreamPersistent && this.#upload.body.isComplete && !connection.isCongested) {
       this.#parts.settings.pool.put(connection, this.#parts.deadlines.nowMs);
     } else connection.destroy();
     this.#end("answered", "answered");

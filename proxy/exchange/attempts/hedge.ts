@@ -3,7 +3,7 @@
  * machine to learn whether it has recovered. If the retest takes longer than usual or gets a server error,
  * the request is also sent to a healthy machine. The first response with a status below 500 is used.
  *
- * The exchange relays one of the two attempts, and the other is a `DetachedAttempt`. They change places if
+ * The exchange forwards one of the two attempts, and the other is a `DetachedAttempt`. They change places if
  * the detached attempt responds first, or if the exchange's attempt fails.
  */
 import { isEquallyNear } from "../../../routing/pick/pick.ts";
@@ -47,13 +47,13 @@ export class Hedge implements DetachedListener {
 
   /** Ends the attempt whose server error `discards` has rejected, and continues with the other one. */
   replaceDiscarded(): void {
-    const { record, relay } = this.#exchange;
+    const { record, forwarder } = this.#exchange;
     const pick = this.#pick;
     this.#pick = null;
-    record.status = relay.discardedStatus;
+    record.status = forwarder.discardedStatus;
     this.#attempts.abandon("answered", "answered");
     record.status = 0;
-    relay.reset();
+    forwarder.reset();
     if (!this.resume() && pick !== null) this.#send(pick);
   }
 
@@ -68,7 +68,7 @@ export class Hedge implements DetachedListener {
     const { link, received } = other.attach(record, this.#attempts.evidence);
     record.attemptLog.resumePrevious();
     record.cause = record.retrySkipped = "";
-    exchange.relay.reset();
+    exchange.forwarder.reset();
     exchange.connection = link;
     exchange.phase = "sent";
     link.owner = this.#owner;
@@ -111,7 +111,7 @@ export class Hedge implements DetachedListener {
   }
 
   #isAwaitingHead(): boolean {
-    return this.#exchange.phase === "sent" && !this.#exchange.relay.hasBegun;
+    return this.#exchange.phase === "sent" && !this.#exchange.forwarder.hasBegun;
   }
 
   #detach(listener: DetachedListener | null): DetachedAttempt {

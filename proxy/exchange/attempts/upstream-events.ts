@@ -22,7 +22,7 @@ import type { ExchangeContext } from "../exchange-context.ts";
 import type { ResponseVerdict } from "../filter.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
 import type { TimeoutCause } from "../response/response-pace.ts";
-import type { HeadVerdict, ResponseRelay } from "../response/response-relay.ts";
+import type { HeadVerdict, ResponseForwarder } from "../response/response-forwarder.ts";
 import type { Tunnel } from "../response/tunnel.ts";
 import type { AttemptResult } from "../types.ts";
 
@@ -43,7 +43,7 @@ export interface ExchangeControl extends ExchangeContext {
   phase: Phase;
   connection: UpstreamLink | null;
   readonly isRequestComplete: boolean;
-  readonly relay: ResponseRelay;
+  readonly forwarder: ResponseForwarder;
   releaseReceivedHead(): void;
   use(pick: Extract<Pick, { kind: "upstream" }>): boolean;
   sendAgain(): void;
@@ -112,30 +112,30 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#exchange.parts.settings.observer.progressed(end - start);
     this.#attempts.evidence.receivedBody();
     if (this.#exchange.phase === "answering")
-      this.#follow(this.#exchange.relay.passBody(bytes, start, end));
+      this.#follow(this.#exchange.forwarder.passBody(bytes, start, end));
     else if (this.#exchange.phase === "sent") this.#takeHeads({ bytes, start, end });
     else if (this.#exchange.phase === "tunnel") this.#tunnel.fromMachine(bytes, start, end);
   }
 
   nextSplice(): Splice | null {
-    return this.#exchange.phase === "answering" ? this.#exchange.relay.nextSplice() : null;
+    return this.#exchange.phase === "answering" ? this.#exchange.forwarder.nextSplice() : null;
   }
 
   upstreamSpliced(length: number): void {
     this.#exchange.parts.settings.observer.progressed(length);
     this.#attempts.evidence.receivedBody();
-    this.#follow(this.#exchange.relay.spliced(length));
+    this.#follow(this.#exchange.forwarder.spliced(length));
   }
 
   upstreamUnreachable(): void {
-    if (!this.isAwaitingResponse || this.#exchange.relay.hasBegun) return;
+    if (!this.isAwaitingResponse || this.#exchange.forwarder.hasBegun) return;
     if (!this.#attempts.claimEarlyRetry()) return;
     // Only a gateway responds with this code. After a reset, the first edge would need retry budget too.
     this.#connectionLost(CLOSE_CAUSE.silent, "UPSTREAM_CONNECT_TIMEOUT");
   }
 
   upstreamForgotten(): void {
-    if (!this.isAwaitingResponse || this.#exchange.relay.hasBegun) return;
+    if (!this.isAwaitingResponse || this.#exchange.forwarder.hasBegun) return;
     if (this.#attempts.mayReconnect()) this.#connectionLost(CLOSE_CAUSE.forgotten);
   }
 
@@ -147,7 +147,7 @@ export class UpstreamEvents implements UpstreamOwner {
     const endIfEndless = (): void => {
       if (exchange.connection !== connection) return;
       const { phase } = exchange;
-      if (phase === "tunnel" || (phase === "answering" && exchange.relay.isEndless))
+      if (phase === "tunnel" || (phase === "answering" && exchange.forwarder.isEndless))
         exchange.failAttempt(MACHINE_FAILURE.tcpReset, "RELAY_CLOSED");
     };
     setTimeout(endIfEndless, ENDLESS_GRACE_MS).unref();
@@ -216,19 +216,19 @@ export class UpstreamEvents implements UpstreamOwner {
   }
 
   #takeHeads(window: Window): void {
-    const verdict = this.#exchange.relay.takeHeads(window);
+    const verdict = this.#exchange.forwarder.takeHeads(window);
     if (verdict === "upgraded") this.#startTunnel(window);
     else this.#follow(verdict);
   }
 
-  /** Acts on the result of relaying the upstream's bytes to the client. */
+  /** Acts on the result of forwarding the upstream's bytes to the client. */
   #follow(verdict: Exclude<HeadVerdict, "upgraded">): void {
     switch (verdict) {
       case "more":
         break;
       case "begun":
         this.#exchange.phase = "answering";
-        this.#attempts.responseOpened(this.#exchange.relay.beganWithBody);
+        this.#attempts.responseOpened(this.#exchange.forwarder.beganWithBody);
         // The request cannot be retried once the response has begun.
         this.#upload.release();
         break;
@@ -239,19 +239,19 @@ export class UpstreamEvents implements UpstreamOwner {
         this.#skipLeftover();
         break;
       case "refused":
-        this.#responseRefused(this.#exchange.relay.refusal);
+        this.#responseRefused(this.#exchange.forwarder.refusal);
         break;
       case "hedged":
         this.#exchange.hedge?.replaceDiscarded();
         break;
       case "filtered":
-        this.#exchange.discardResponse(this.#exchange.relay.filterVerdict);
+        this.#exchange.discardResponse(this.#exchange.forwarder.filterVerdict);
         break;
     }
   }
 
   /**
-   * Switches to relaying raw bytes in both directions. `window` holds the first bytes from the
+   * Switches to forwarding raw bytes in both directions. `window` holds the first bytes from the
    * machine.
    */
   #startTunnel({ bytes, start, end }: Window): void {
@@ -260,7 +260,7 @@ export class UpstreamEvents implements UpstreamOwner {
     const { isTcp } = this.#exchange.record;
     if (isTcp) this.#prepareTcp();
     this.#exchange.meter?.upgraded();
-    this.#tunnel.start(!isTcp && this.#exchange.relay.isWebSocket);
+    this.#tunnel.start(!isTcp && this.#exchange.forwarder.isWebSocket);
     if (end > start) this.#tunnel.fromMachine(bytes, start, end);
     if (this.#exchange.parts.isClosing) this.#tunnel.leave();
     this.#exchange.client.flushHeld();
@@ -286,7 +286,7 @@ export class UpstreamEvents implements UpstreamOwner {
   /** Retries after a reused connection delivered stray bytes from an earlier response. */
   #skipLeftover(): void {
     this.#exchange.parts.settings.observer.parseRefused("upstream", "STATUS_LINE");
-    this.#exchange.relay.reset();
+    this.#exchange.forwarder.reset();
     this.#exchange.record.cause = "STATUS_LINE";
     this.#attempts.lastCode = "UPSTREAM_RESPONSE";
     this.#exchange.retry("sent", "bad-response");
@@ -302,7 +302,7 @@ export class UpstreamEvents implements UpstreamOwner {
   #lacksOnlyEnd(): boolean {
     return (
       this.#exchange.phase === "answering" &&
-      this.#exchange.relay.hasCompleteBody &&
+      this.#exchange.forwarder.hasCompleteBody &&
       !this.#exchange.client.isGrpc
     );
   }
@@ -312,7 +312,7 @@ export class UpstreamEvents implements UpstreamOwner {
    * otherwise the error code.
    */
   #responseEnded(systemCode: string): void {
-    if (systemCode === "" && this.#exchange.relay.endOfStream()) this.#exchange.complete();
+    if (systemCode === "" && this.#exchange.forwarder.endOfStream()) this.#exchange.complete();
     else this.#exchange.failAttempt(MACHINE_FAILURE.reset, systemCode);
   }
 
@@ -321,7 +321,7 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#exchange.record.cause = systemCode;
     this.#attempts.lastCode = code;
     this.#exchange.retry(
-      this.#exchange.relay.hasBegun ? "answering" : stageOf(systemCode),
+      this.#exchange.forwarder.hasBegun ? "answering" : stageOf(systemCode),
       "reset-before-response",
     );
   }

@@ -1,5 +1,5 @@
 /**
- * Relays bytes in both directions after a 101 response. They are not parsed, except to track the
+ * Forwards bytes in both directions after a 101 response. They are not parsed, except to track the
  * boundaries of WebSocket frames sent to the client. During a drain, the edge inserts a close frame
  * (1001, going away) between two frames. The client's reply is forwarded to the machine, which then
  * closes as if the client had left.
@@ -8,22 +8,22 @@
  * open ─► leaving (finishing a frame) ─► close frame sent ─► closed or timed out
  * ```
  *
- * If both connections are sockets of the addon, a `SocketRelay` moves the bytes whenever it can, and the
+ * If both connections are sockets of the addon, a `SocketBridge` moves the bytes whenever it can, and the
  * byte counts in the record are updated at each tick of the engine.
  */
-import { type RelayOwner, SocketRelay } from "../../sockets/socket-relay.ts";
+import { type BridgeOwner, SocketBridge } from "../../sockets/socket-bridge.ts";
 import { FrameCursor, GOING_AWAY } from "../core/websocket-frames.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
 import type { ResponseOutput } from "./response-output.ts";
 
 /** The tunnel of an exchange. It is reused along with the exchange. */
-export class Tunnel implements RelayOwner {
+export class Tunnel implements BridgeOwner {
   readonly #context: ExchangeContext;
   readonly #upload: RequestUpload;
   readonly #output: ResponseOutput;
   #frames: FrameCursor | null = null;
-  #relay: SocketRelay | null = null;
+  #bridge: SocketBridge | null = null;
   #state: "open" | "leaving" | "closeSent" = "open";
   /** Whether a WebSocket's client has half-closed. */
   #isLeft = false;
@@ -40,26 +40,26 @@ export class Tunnel implements RelayOwner {
     this.#state = "open";
     this.#isLeft = false;
     const { client, connection } = this.#context;
-    this.#relay = SocketRelay.between(client.socket, connection?.socket, this);
-    this.#relay?.request();
+    this.#bridge = SocketBridge.between(client.socket, connection?.socket, this);
+    this.#bridge?.request();
     this.touch();
   }
 
   /** Releases the closed sockets when the exchange returns to its pool. */
   release(): void {
-    this.#relay = null;
+    this.#bridge = null;
   }
 
   get frames(): FrameCursor | null {
     return this.#frames;
   }
 
-  get canRelay(): boolean {
+  get canBridge(): boolean {
     const { client, connection } = this.#context;
     return this.#state === "open" && !client.hasHeld && connection?.isCongested === false;
   }
 
-  relayed(fromClient: number, fromMachine: number): void {
+  bridged(fromClient: number, fromMachine: number): void {
     const { parts, record } = this.#context;
     record.bytesIn += fromClient;
     record.bytesOut += fromMachine;
@@ -72,7 +72,7 @@ export class Tunnel implements RelayOwner {
     this.#context.record.bytesIn += end - start;
     if (!this.#upload.pass(bytes, start, end)) this.#upload.pause();
     this.touch();
-    this.#relay?.request();
+    this.#bridge?.request();
   }
 
   /** Forwards bytes from the machine, which are valid only during the call. */
@@ -85,7 +85,7 @@ export class Tunnel implements RelayOwner {
     const keepsUp = client.write(Buffer.from(bytes.subarray(start, stop)));
     if (this.#state === "leaving" && this.#frames?.isAtBoundary) this.#sendCloseFrame();
     this.touch();
-    if (keepsUp) this.#relay?.request();
+    if (keepsUp) this.#bridge?.request();
     else this.#output.pause();
   }
 
@@ -121,7 +121,7 @@ export class Tunnel implements RelayOwner {
    */
   leave(): void {
     if (this.#frames === null || this.#state !== "open") return;
-    this.#relay?.stop();
+    this.#bridge?.stop();
     this.#state = "leaving";
     if (this.#frames.isAtBoundary) this.#sendCloseFrame();
   }

@@ -22,9 +22,9 @@ import type { RequestRecord } from "../request/request-record.ts";
 
 /** There is one instance per exchange. */
 export class FilteredResponse extends HeadEdits implements ResponseView {
-  /** The stream that a filter passed to `transformBody`, until the response relay takes it over. */
+  /** The stream that a filter passed to `transformBody`, until the response forwarder takes it over. */
   transform: Duplex | null = null;
-  /** The argument of `tapBody`, until the response relay takes it over. */
+  /** The argument of `tapBody`, until the response forwarder takes it over. */
   tap: BodyTap | null = null;
   /** The arguments of `retry`. */
   retryCode: ProxyErrorCode = "UPSTREAM_RESET";

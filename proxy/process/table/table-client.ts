@@ -100,7 +100,7 @@ export class TableClient {
   }
 
   /** Sends a wake request through the process that has replaced this one. */
-  relayWake(request: WakeRequest): void {
+  forwardWake(request: WakeRequest): void {
     this.#post(request);
   }
 

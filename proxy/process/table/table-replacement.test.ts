@@ -16,7 +16,7 @@ class FakeThread implements TableThread {
     this.#onCaughtUp = onCaughtUp;
   }
 
-  relayWake(): void {}
+  forwardWake(): void {}
 
   caughtUp(): Promise<boolean> {
     const current = Promise.withResolvers<boolean>();

@@ -93,9 +93,9 @@ export class TableReplacement {
     this.#client.send(update);
   }
 
-  /** See `TableClient.relayWake`. */
-  relayWake(request: WakeRequest): void {
-    this.#client.relayWake(request);
+  /** See `TableClient.forwardWake`. */
+  forwardWake(request: WakeRequest): void {
+    this.#client.forwardWake(request);
   }
 
   /**

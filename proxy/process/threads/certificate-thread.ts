@@ -5,7 +5,7 @@
 import { parentPort, workerData } from "node:worker_threads";
 import { LogLevelCell } from "#base/logger.ts";
 import { CertificateLookup } from "../../certificates/certificate-lookup.ts";
-import { ClusterRelay } from "../../certificates/cluster-relay.ts";
+import { CertificateCopier } from "../../certificates/certificate-copier.ts";
 import { EdgeKeyFile } from "../../certificates/edge-keys.ts";
 import { scanPeriodMs, watchExpiry } from "../../certificates/expiry-watch.ts";
 import { RecordReader } from "../../certificates/record-reader.ts";
@@ -35,7 +35,7 @@ await Atomics.waitAsync(isActive, 0, 0).value;
 const edgeKeys = new EdgeKeyFile(keyFile, log);
 const lookup = new CertificateLookup({ readers, edgeKeys, log });
 bus.serve(FIND_CERTIFICATE, (name) => lookup.find(name));
-if (global !== null) startRelay(global);
+if (global !== null) startCopier(global);
 setInterval(() => edgeKeys.refresh(), REFRESH_MS);
 watchExpiry({
   reader: global ?? regional,
@@ -44,12 +44,12 @@ watchExpiry({
   report: (survey) => parentPort?.postMessage(survey),
 });
 
-function startRelay(globalReader: RecordReader): void {
+function startCopier(globalReader: RecordReader): void {
   const publishers = {
     regional: bus.caller(PUBLISH_RECORDS.regional, PUBLISH_TIMEOUT_MS),
     global: bus.caller(PUBLISH_RECORDS.global, PUBLISH_TIMEOUT_MS),
   };
-  const relay = new ClusterRelay({
+  const copier = new CertificateCopier({
     node: config.replica.node,
     readers: { regional, global: globalReader },
     publish: (cluster, statements) => publishers[cluster](statements),
@@ -58,7 +58,7 @@ function startRelay(globalReader: RecordReader): void {
   let nextSweep: NodeJS.Timeout | undefined;
   const sweep = async (): Promise<void> => {
     const startMs = performance.now();
-    await relay.sweep();
+    await copier.sweep();
     clearTimeout(nextSweep);
     nextSweep = setTimeout(() => void sweep(), scanPeriodMs(performance.now() - startMs));
   };
@@ -66,6 +66,6 @@ function startRelay(globalReader: RecordReader): void {
   const sweepSoon = setTimeout(() => void sweep(), REFRESH_MS);
   bus.subscribe(RECORDS_CHANGED, (keys) => {
     if (keys === null) sweepSoon.refresh();
-    else void relay.compare(keys.map(([name]) => name));
+    else void copier.compare(keys.map(([name]) => name));
   });
 }

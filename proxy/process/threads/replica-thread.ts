@@ -24,7 +24,7 @@ import { RemovalStore } from "../../removals/removal-store.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { createIdleLimit, createRetiredCheck } from "../retired-processes.ts";
 import { readSchemaFiles } from "../replicas/schema-sources.ts";
-import { serveRelay } from "../wake-relay.ts";
+import { serveForwardedWakes } from "../wake-forwarder.ts";
 import { WriteFaultNotices } from "../write-fault-notices.ts";
 import { EdgeQuestions } from "./edge-questions.ts";
 import type { ReplicaThreadData, ReplicaThreadEvent, ThreadCommand } from "./messages.ts";
@@ -232,7 +232,7 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
 
 async function relay(body: unknown): Promise<unknown> {
   const replica = await running.promise;
-  return await serveRelay(
+  return await serveForwardedWakes(
     body,
     replica,
     (wake) => control.find(AUTOSTART_SERVICE)?.relay(wake) ?? null,

@@ -18,7 +18,7 @@ import { type RequestPlan, withLiveFilters } from "../../table-builder/request-e
 import { TableWorker } from "../../table-builder/table-worker.ts";
 import { ROUTING_TABLES } from "../../table-builder/stream/routing-tables.ts";
 import { applyWakeResult } from "../../control/apps/autostart/wake-results.ts";
-import type { WakeRelay } from "../wake-relay.ts";
+import type { WakeForwarder } from "../wake-forwarder.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { TableUpdate } from "../../data-plane/updates.ts";
@@ -51,14 +51,14 @@ let isStopping = false;
 /** Whether the routing table follows the regional replica's store. */
 let isFollowing = false;
 /** Created when a request waits for a machine after this process has handed over. */
-let relay: Promise<WakeRelay> | null = null;
+let forwarder: Promise<WakeForwarder> | null = null;
 const early: TableUpdate[] = [];
 /** The store connection of each replica (regional or global). */
 const connecting = new Map<SourceName, Promise<StoreClient>>();
 parentPort?.on("message", (command: TableCommand) => {
   if (command.kind === "update") return handleUpdate(command.update);
   if (command.kind === "wake") {
-    return void (relay ??= createRelay(workerOf())).then((one) => one.wake(command));
+    return void (forwarder ??= createForwarder(workerOf())).then((one) => one.wake(command));
   }
   if (command.kind === "follow") {
     return void follow(StoreClient.connect(command.storePort), command.source);
@@ -183,12 +183,12 @@ async function answer({ builder }: TableWorker, question: TableQuery): Promise<u
   }
 }
 
-async function createRelay({ builder: { feed, table } }: TableWorker): Promise<WakeRelay> {
-  const { WakeRelay } = await import("../wake-relay.ts");
+async function createForwarder({ builder: { feed, table } }: TableWorker): Promise<WakeForwarder> {
+  const { WakeForwarder } = await import("../wake-forwarder.ts");
   const cells = attachCells(data.table.cells);
   const canApply = (): boolean =>
     !isFollowing && !isStopping && table.isInUse && !feed.isResetting();
-  return new WakeRelay({
+  return new WakeForwarder({
     adminPath: adminPathOf(data.effective),
     tables: Object.keys(ROUTING_TABLES),
     log: createThreadLog(new LogLevelCell(data.logLevel), "table"),

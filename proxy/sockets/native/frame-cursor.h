@@ -1,7 +1,7 @@
 /*
- * Tracks WebSocket frame boundaries while the addon relays a tunnel. The fields and phases are those of
+ * Tracks WebSocket frame boundaries while the addon bridges a tunnel. The fields and phases are those of
  * `FrameCursor` in `proxy/exchange/core/websocket-frames.ts`, which continues from this position when
- * the relay stops. Lengths are doubles so that both cursors round them in the same way.
+ * the bridge stops. Lengths are doubles so that both cursors round them in the same way.
  */
 #pragma once
 #include "addon.h"

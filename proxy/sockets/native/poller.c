@@ -1,7 +1,7 @@
 /*
  * TCP sockets for one thread: thin wrappers around system calls, and an epoll instance in Node's
  * event loop that reports all ready sockets in one callback. Buffering and policy are left to
- * JavaScript. Events of relayed sockets go to `relay.c` first.
+ * JavaScript. Events of bridged sockets go to `bridge.c` first.
  *
  * File descriptors are shared by the whole process, so a poller only operates on those that it
  * opened. It closes them when its thread exits, even if the thread is forcibly terminated.
@@ -55,7 +55,7 @@ bool poll_again(Poller *poller, int fd) {
 }
 
 static void release(Poller *poller, int fd) {
-  drop_relay(poller, fd);
+  drop_bridge(poller, fd);
   poller->serials[fd] = 0;
   close(fd);
   if (--poller->open_count == 0) uv_unref((uv_handle_t *)&poller->poll);
@@ -71,7 +71,7 @@ static void on_ready(uv_poll_t *poll, int status, int flags) {
     // Skip closed sockets. A forked child holds copies of all descriptors until `exec`, which keeps
     // them registered.
     if (poller->serials[fd] != ready[at].data.u64 >> 32) continue;
-    if (poller->relays != NULL && relay_event(poller, fd, ready[at].events)) continue;
+    if (poller->bridges != NULL && bridge_event(poller, fd, ready[at].events)) continue;
     poller->events[count * 2] = fd;
     poller->events[count * 2 + 1] = (int32_t)ready[at].events;
     count++;
@@ -387,7 +387,7 @@ static void on_thread_end(napi_async_cleanup_hook_handle hook, void *self) {
   }
   if (poller->spare >= 0) close(poller->spare);
   close_pipe(poller);
-  free_relays(poller);
+  free_bridges(poller);
   uv_close((uv_handle_t *)&poller->poll, on_closed);
 }
 
@@ -400,8 +400,8 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"shutdown", shut_down}, {"close", close_socket},
       {"placeOf", place_of},   {"splice", splice_bytes},
       {"sendLast", send_last}, {"acknowledge", acknowledge},
-      {"startRelay", start_relay}, {"stopRelay", stop_relay},
-      {"nextRelayed", next_relayed}, {"sendPair", send_pair},
+      {"startRelay", start_bridge}, {"stopRelay", stop_bridge},
+      {"nextRelayed", next_bridged}, {"sendPair", send_pair},
       {"sendAll", send_all},   {0},
   };
   Call call = call_of(env, info, 2);

@@ -1,11 +1,11 @@
-/* The state of one thread's sockets, which `poller.c` and `relay.c` share. */
+/* The state of one thread's sockets, which `poller.c` and `bridge.c` share. */
 #pragma once
 #include "addon.h"
 #include <arpa/inet.h>
 #include <sys/epoll.h>
 #include <uv.h>
 
-typedef struct Relays Relays;
+typedef struct Bridges Bridges;
 
 typedef union {
   struct sockaddr any;
@@ -34,7 +34,7 @@ typedef struct {
   uint32_t last_serial;
   size_t open_count;
   Address accepted;
-  Relays *relays; /* NULL until the first relay starts. */
+  Bridges *bridges; /* NULL until the first bridge starts. */
 } Poller;
 
 /* Reads a descriptor argument. Throws unless it is an open socket of the calling poller. */
@@ -49,11 +49,11 @@ bool has_pipe(Poller *poller);
  */
 ssize_t empty_pipe(Poller *poller, int target, size_t count, unsigned char *rest);
 
-/* Handles an event of a relayed socket. Returns false if JavaScript must receive the event. */
-bool relay_event(Poller *poller, int fd, uint32_t events);
-/* Ends the relay of a socket, if it has one, and frees its unsent bytes. */
-void drop_relay(Poller *poller, int fd);
-void free_relays(Poller *poller);
-napi_value start_relay(napi_env env, napi_callback_info info);
-napi_value stop_relay(napi_env env, napi_callback_info info);
-napi_value next_relayed(napi_env env, napi_callback_info info);
+/* Handles an event of a bridged socket. Returns false if JavaScript must receive the event. */
+bool bridge_event(Poller *poller, int fd, uint32_t events);
+/* Ends the bridge of a socket, if it has one, and frees its unsent bytes. */
+void drop_bridge(Poller *poller, int fd);
+void free_bridges(Poller *poller);
+napi_value start_bridge(napi_env env, napi_callback_info info);
+napi_value stop_bridge(napi_env env, napi_callback_info info);
+napi_value next_bridged(napi_env env, napi_callback_info info);

@@ -1,4 +1,4 @@
-/* The functions of `tls.c` that `relay.c` uses. */
+/* The functions of `tls.c` that `bridge.c` uses. */
 #pragma once
 #include "addon.h"
 

@@ -20,7 +20,7 @@ import { readMachines } from "./app-machines.ts";
 import { DeployWatcher } from "./deploy-watcher.ts";
 import type { ListEdges } from "./edge-list.ts";
 import { EdgeSurvey } from "./edge-survey.ts";
-import { GlobalRelay } from "./global-relay.ts";
+import { PurgeCopier } from "./purge-copier.ts";
 import { MachineChanges } from "./machine-changes.ts";
 import { PurgeLedger } from "./purge-ledger.ts";
 import { deleteStatement, WHOLE_APP } from "./purge-rows.ts";
@@ -102,18 +102,18 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
   let isSynced = false;
   void synced.then(() => (isSynced = true));
   const publish: typeof replica.publish = async (all) => isSynced && (await replica.publish(all));
-  const relay = cluster === "global" ? new GlobalRelay({ ledger, publish, log }) : null;
+  const copier = cluster === "global" ? new PurgeCopier({ ledger, publish, log }) : null;
   const publishers = new Map([[cluster, publish]]);
   const onEvent = (event: PurgeRowEvent): void => {
     apply(cluster, event);
-    relay?.globalChanged(event);
+    copier?.globalChanged(event);
   };
   const follower = new RowFollower({ store, onEvent, log });
   await follower.start();
-  if (relay !== null) {
+  if (copier !== null) {
     bus.subscribe(REGIONAL_PURGES, ({ event, rank }) => {
       apply("regional", event);
-      relay.regionalChanged(event, rank);
+      copier.regionalChanged(event, rank);
     });
     bus.serve(POLL_PURGE, (id) => survey.poll(id));
     publishers.set("regional", bus.caller(PUBLISH_PURGES, CALL_MS_MAX));
@@ -135,7 +135,7 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
   return {
     pollEdges: (id) => survey.poll(id),
     stop() {
-      for (const part of [sweep, follower, survey, relay, deploys, republished]) part?.stop();
+      for (const part of [sweep, follower, survey, copier, deploys, republished]) part?.stop();
       bus.close();
       outbox.send({ kind: "suspend" });
     },

@@ -11,7 +11,7 @@ import {
   withoutApp,
 } from "./problem.ts";
 import { ANNOUNCE_MS, ProblemExchange, SENT_MAX } from "./problem-exchange.ts";
-import { ProblemRelay } from "./problem-relay.ts";
+import { ProblemFetcher } from "./problem-fetcher.ts";
 import type { SettingWatch } from "./setting-watch.ts";
 import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import { conditionProblem, groupByCondition, hostConditions } from "./host-conditions.ts";
@@ -52,7 +52,7 @@ export class ProblemBoard {
   readonly #exchange: ProblemExchange;
   readonly #bySource = new Map<string, readonly Problem[]>();
   readonly #announcements: PeriodicTask;
-  readonly #relay: ProblemRelay;
+  readonly #fetcher: ProblemFetcher;
   readonly #stopListening: readonly (() => void)[];
   #listRegions: (() => Promise<readonly Problem[]>) | null = null;
   /** The timer of the announcement that follows a change, while it is pending. */
@@ -66,15 +66,14 @@ export class ProblemBoard {
       send: (target, payload) => void (this.#isStopped || direct.send(target, TOPIC, payload)),
       nowMs: () => performance.now(),
     });
-    this.#relay = new ProblemRelay({
+    this.#fetcher = new ProblemFetcher({
       node,
-      send: (target, payload) =>
-        void (this.#isStopped || direct.send(target, RELAY_TOPIC, payload)),
+      send: (target, payload) => void (this.#isStopped || direct.send(target, LIST_TOPIC, payload)),
       list: isEdge ? () => this.listEverywhere() : null,
     });
     this.#stopListening = [
       direct.listen(TOPIC, (...message) => this.#exchange.receive(...message)),
-      direct.listen(RELAY_TOPIC, (...message) => this.#relay.receive(...message)),
+      direct.listen(LIST_TOPIC, (...message) => this.#fetcher.receive(...message)),
     ];
     this.#announcements = every(ANNOUNCE_MS, () => this.#announce(), this.#logFailure);
   }
@@ -226,7 +225,7 @@ export class ProblemBoard {
     if (members.size === 0) return [];
     try {
       const edges = (await listEdges()).filter((one) => members.has(one));
-      const problems = edges.length === 0 ? [] : await this.#relay.fetch(edges);
+      const problems = edges.length === 0 ? [] : await this.#fetcher.fetch(edges);
       if (problems === null)
         return [
           this.#notShown("hosts", "no edge has responded, as happens while all edges run 0.2"),
@@ -261,7 +260,7 @@ function distinct(problems: readonly Problem[]): Problem[] {
 }
 
 const TOPIC = "problems";
-const RELAY_TOPIC = "problem-list";
+const LIST_TOPIC = "problem-list";
 /** The collection waits for the scan of settings, and twice 350 ms for the other edges. */
 const REGIONS_WAIT_MS = 2_000;
 /** Combines the changes of a deployment, and limits the traffic that a flapping container causes. */

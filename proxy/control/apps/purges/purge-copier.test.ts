@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import type { SqlValue } from "../../../../replica/types.ts";
 import type { PurgeRow, PurgeRowEvent } from "../../../filters/cache/purge-messages.ts";
-import { GlobalRelay } from "./global-relay.ts";
+import { PurgeCopier } from "./purge-copier.ts";
 import { PurgeLedger } from "./purge-ledger.ts";
 import { createWriterId, printRecord, rowKeyOf, WHOLE_APP } from "./purge-rows.ts";
 
@@ -26,7 +26,7 @@ test("a later edge copies only the purges that the first edge has not", async ()
   expect(edge.copied).toEqual([edge.row(2).record]);
 });
 
-test("a relay copies a row again after an older copy has overwritten it", async () => {
+test("a copier copies a row again after an older copy has overwritten it", async () => {
   const edge = setUp({ rank: 1 });
   edge.regional(edge.row(17));
   edge.global(edge.row(17));
@@ -35,7 +35,7 @@ test("a relay copies a row again after an older copy has overwritten it", async 
   expect(edge.copied).toEqual([edge.row(17).record]);
 });
 
-test("a relay retries a failed copy until it succeeds, and logs the failure once", async () => {
+test("a copier retries a failed copy until it succeeds, and logs the failure once", async () => {
   const edge = setUp({ rank: 0, failures: 3 });
   edge.regional(edge.row(1));
   await vi.advanceTimersByTimeAsync(10_000);
@@ -43,7 +43,7 @@ test("a relay retries a failed copy until it succeeds, and logs the failure once
   expect(edge.logged).toEqual([expect.stringContaining("purges-not-copied")]);
 });
 
-test("a relay does not restore an expired row that the global cluster has deleted", async () => {
+test("a copier does not restore an expired row that the global cluster has deleted", async () => {
   const edge = setUp({ rank: 1 });
   edge.regional(edge.row(1));
   edge.global(edge.row(1));
@@ -57,7 +57,7 @@ function setUp({ rank, failures = 0 }: { rank: number; failures?: number }) {
   const [ledger, writer] = [new PurgeLedger(), createWriterId(Date.now())];
   const [copied, logged]: [unknown[], string[]] = [[], []];
   let attempts = 0;
-  const relay = new GlobalRelay({
+  const copier = new PurgeCopier({
     ledger,
     log: createLogger({ level: "warn", write: (line) => void logged.push(line), nowMs: () => 0 }),
     publish(statements) {
@@ -66,7 +66,7 @@ function setUp({ rank, failures = 0 }: { rank: number; failures?: number }) {
       return Promise.resolve(true);
     },
   });
-  relay.regionalChanged({ kind: "caughtUp" }, rank);
+  copier.regionalChanged({ kind: "caughtUp" }, rank);
   return {
     copied,
     logged,
@@ -77,12 +77,12 @@ function setUp({ rank, failures = 0 }: { rank: number; failures?: number }) {
     regional(row: PurgeRow) {
       const event: PurgeRowEvent = { kind: "rows", rows: [row] };
       ledger.handle("regional", event, Date.now());
-      relay.regionalChanged(event, rank);
+      copier.regionalChanged(event, rank);
     },
     global(row: PurgeRow) {
       const event: PurgeRowEvent = { kind: "rows", rows: [row] };
       ledger.handle("global", event, Date.now());
-      relay.globalChanged(event);
+      copier.globalChanged(event);
     },
   };
 }

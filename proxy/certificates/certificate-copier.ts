@@ -5,7 +5,7 @@
  * direction, a region receives only the records of its own hostnames, so that its worker hosts can
  * show their status. The newer record always wins, so copying is idempotent.
  *
- * Every edge of the region runs a relay. Each waits one second longer than the edge before it, and
+ * Every edge of the region runs a copier. Each waits one second longer than the edge before it, and
  * usually finds that nothing is left to copy.
  */
 import { setTimeout as sleep } from "node:timers/promises";
@@ -18,7 +18,7 @@ import type { Cluster } from "../config/host-role.ts";
 import type { RecordReader } from "./record-reader.ts";
 import { isNewer, isObsolete, parseRecord, swapStatement, upsertStatement } from "./records.ts";
 
-interface ClusterRelayOptions {
+interface CertificateCopierOptions {
   readonly node: string;
   readonly readers: Readonly<Record<Cluster, RecordReader>>;
   /** Commits a transaction. Returns false if the replica is not ready for it. */
@@ -26,15 +26,15 @@ interface ClusterRelayOptions {
   readonly log: Logger;
 }
 
-export class ClusterRelay {
-  readonly #options: ClusterRelayOptions;
+export class CertificateCopier {
+  readonly #options: CertificateCopierOptions;
   /** The names to compare, in order, each with the time at which it changed. */
   readonly #queue = new Map<string, number>();
   readonly #failures = new Repeats();
   #sweeps = 0;
   #work: Promise<void> | null = null;
 
-  constructor(options: ClusterRelayOptions) {
+  constructor(options: CertificateCopierOptions) {
     this.#options = options;
   }
 
@@ -48,7 +48,7 @@ export class ClusterRelay {
   }
 
   /**
-   * Compares all of the region's names, to find changes that were made while no relay was running. It replaces
+   * Compares all of the region's names, to find changes that were made while no copier was running. It replaces
    * a sweep that is in progress.
    */
   async sweep(): Promise<void> {

@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { makeCustomCertificate as make } from "../testing/custom-certificates.ts";
-import { ClusterRelay } from "./cluster-relay.ts";
+import { CertificateCopier } from "./certificate-copier.ts";
 import { RecordReader } from "./record-reader.ts";
 import { memoryCertificateStore } from "./store-fixture.ts";
 
@@ -19,7 +19,7 @@ function start() {
     return reader;
   };
   const copies: string[] = [];
-  const relay = new ClusterRelay({
+  const copier = new CertificateCopier({
     node: "edge",
     readers: { regional: readerOf(regional), global: readerOf(global) },
     log: createLogger({ level: "warn", nowMs: () => 0, write: (line) => void copies.push(line) }),
@@ -30,51 +30,51 @@ function start() {
       return true;
     },
   });
-  return { regional, global, relay, copies };
+  return { regional, global, copier, copies };
 }
 
 test("a regional certificate reaches the global cluster once, with its chain, and so does its removal", async () => {
-  const { regional, global, relay, copies } = start();
+  const { regional, global, copier, copies } = start();
   await regional.store.putCertificate("x.a.test", "uploaded", certificate);
-  await relay.compare(["x.a.test"]);
-  await relay.sweep();
+  await copier.compare(["x.a.test"]);
+  await copier.sweep();
   const all = "SELECT * FROM patina_certificates ORDER BY name";
   expect(global.database.prepare(all).all()).toEqual(regional.database.prepare(all).all());
   expect(copies).toEqual(["global"]);
   await regional.store.removeCertificate("x.a.test", "uploaded");
-  await relay.sweep();
+  await copier.sweep();
   expect((await global.store.get("x.a.test")).uploaded).toBeNull();
 });
 
 test("a sweep replaces the one in progress", async () => {
-  const { regional, relay } = start();
+  const { regional, copier } = start();
   const insert = regional.database.prepare(
     "INSERT INTO hostnames (hostname) SELECT key FROM json_each(?)",
   );
   insert.run(JSON.stringify(Array.from({ length: 500 })));
   using reads = vi.spyOn(RecordReader.prototype, "recordsOfEach");
-  await Promise.all([relay.sweep(), relay.sweep()]);
+  await Promise.all([copier.sweep(), copier.sweep()]);
   expect(reads, "one page and five pages, in two databases").toHaveBeenCalledTimes(12);
 });
 
 test("a region receives global records only for its own hostnames", async () => {
-  const { regional, global, relay } = start();
+  const { regional, global, copier } = start();
   regional.database.exec("INSERT INTO hostnames (hostname) VALUES ('own.a.test')");
   for (const name of ["own.a.test", "other.a.test"]) {
     await global.store.setStatus(name, { state: "ordering", reason: "" });
   }
-  await relay.compare(["other.a.test"]);
-  await relay.sweep();
+  await copier.compare(["other.a.test"]);
+  await copier.sweep();
   const listed = await regional.store.list({ after: "", limit: 9 });
   expect(listed).toMatchObject([{ hostname: "own.a.test", status: { state: "ordering" } }]);
 });
 
 test("a removal in another region is not undone by this region's older copy", async () => {
-  const { regional, global, relay } = start();
+  const { regional, global, copier } = start();
   await regional.store.putCertificate("x.a.test", "uploaded", certificate);
-  await relay.sweep();
+  await copier.sweep();
   await global.store.removeCertificate("x.a.test", "uploaded");
-  await relay.sweep();
+  await copier.sweep();
   for (const { store } of [regional, global]) {
     expect((await store.get("x.a.test")).uploaded).toBeNull();
   }
@@ -86,7 +86,7 @@ test.each([
 ])(
   "a region that was cut off cannot bring back a removed $lifetimeDays-day certificate for $markerDays days",
   async ({ lifetimeDays, markerDays }) => {
-    const { regional, global, relay } = start();
+    const { regional, global, copier } = start();
     global.database.exec("CREATE VIEW IF NOT EXISTS patina_hostnames AS SELECT * FROM hostnames");
     const inDays = (days: number): number => Date.now() + days * 86_400_000;
     const { pem, keyPem } = await make({
@@ -95,10 +95,10 @@ test.each([
       notAfterMs: inDays(lifetimeDays),
     });
     await regional.store.putCertificate("x.a.test", "uploaded", { chain: pem, key: keyPem });
-    await relay.sweep();
+    await copier.sweep();
     await global.store.removeCertificate("x.a.test", "uploaded");
     await global.store.forgetRemovals("", inDays(markerDays - 1));
-    await relay.sweep();
+    await copier.sweep();
     for (const { store } of [regional, global])
       expect(await store.list({ after: "", limit: 9 })).toEqual([]);
     await global.store.forgetRemovals("", inDays(markerDays + 1));
@@ -107,7 +107,7 @@ test.each([
 );
 
 test("the row of a removed and expired certificate is deleted after a week, and is not copied back", async () => {
-  const { regional, global, relay } = start();
+  const { regional, global, copier } = start();
   global.database.exec(`CREATE VIEW IF NOT EXISTS patina_hostnames AS SELECT * FROM hostnames;
     INSERT INTO hostnames (hostname) VALUES ('routed.a.test')`);
   const all = ["deleted.a.test", "kept.a.test", "routed.a.test"];
@@ -115,13 +115,13 @@ test("the row of a removed and expired certificate is deleted after a week, and 
     await regional.store.putCertificate(name, "uploaded", certificate);
     if (name !== "kept.a.test") await regional.store.removeCertificate(name, "uploaded");
   }
-  await relay.sweep();
+  await copier.sweep();
   onTestFinished(() => void vi.useRealTimers());
   const namesAfter = async (days: number) => {
     vi.setSystemTime(Date.now() + days * 86_400_000);
     for (let after: string | null = ""; after !== null;)
       after = await global.store.forgetRemovals(after, Date.now());
-    await relay.sweep();
+    await copier.sweep();
     const sql = "SELECT name FROM patina_certificates WHERE kind = 'uploaded' ORDER BY name";
     return global.database.prepare(sql).pluck().all();
   };

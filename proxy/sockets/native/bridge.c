@@ -3,7 +3,7 @@
  *
  * Only the common case is handled here: bytes arrive, and the other socket accepts all of them. Anything
  * else (a full send buffer, an end of stream, an error) halts the pair, and the event goes to JavaScript.
- * `../socket-relay.ts` then stops the relay and continues with the ordinary socket code.
+ * `../socket-bridge.ts` then stops the bridge and continues with the ordinary socket code.
  *
  * The scratch buffers and the splice pipe are shared by all pairs, and hold no data between events.
  * Bytes that a socket does not accept are copied to memory that belongs to that socket.
@@ -21,10 +21,10 @@
 #define READS_MAX 2
 /* After a read of this size, the next one uses `splice`, which costs more than a copy for small reads. */
 #define BULK_BYTES 32768
-/* The outcome of a socket whose peer has sent close_notify. See `RELAY_STATE` in `../binding.ts`. */
+/* The outcome of a socket whose peer has sent close_notify. See `BRIDGE_STATE` in `../binding.ts`. */
 #define TLS_ENDED 1
 
-/* The layout of `RELAY_STATE` in `../binding.ts`. */
+/* The layout of `BRIDGE_STATE` in `../binding.ts`. */
 typedef struct {
   double bytes, outcome;
   FrameCursor cursor;
@@ -32,7 +32,7 @@ typedef struct {
 
 /* One socket of a pair, and the direction that starts at it. */
 typedef struct {
-  bool is_relayed, is_halted, is_bulk, has_frames;
+  bool is_bridged, is_halted, is_bulk, has_frames;
   int other;
   State state; /* `bytes` counts the plaintext read from this socket that JavaScript has not collected. */
   Tls *tls;
@@ -41,12 +41,12 @@ typedef struct {
 
 typedef struct {
   Side side;
-  /* Membership in the list of sockets with uncollected counts. It can outlast the relay. */
+  /* Membership in the list of sockets with uncollected counts. It can outlast the bridge. */
   bool is_listed;
   int next_listed;
 } Slot;
 
-struct Relays {
+struct Bridges {
   Slot *slots; /* Indexed by descriptor. */
   size_t slot_count;
   int first_listed; /* -1 if the list is empty. */
@@ -56,18 +56,18 @@ struct Relays {
 typedef enum { DRAINED, READ_MORE, HALT } Progress;
 
 static Side *side_of(Poller *poller, int fd) {
-  Relays *relays = poller->relays;
-  if (relays == NULL || (size_t)fd >= relays->slot_count) return NULL;
-  return relays->slots[fd].side.is_relayed ? &relays->slots[fd].side : NULL;
+  Bridges *bridges = poller->bridges;
+  if (bridges == NULL || (size_t)fd >= bridges->slot_count) return NULL;
+  return bridges->slots[fd].side.is_bridged ? &bridges->slots[fd].side : NULL;
 }
 
-static void count_bytes(Relays *relays, int fd, size_t count) {
-  Slot *slot = &relays->slots[fd];
+static void count_bytes(Bridges *bridges, int fd, size_t count) {
+  Slot *slot = &bridges->slots[fd];
   slot->side.state.bytes += (double)count;
   if (slot->is_listed) return;
   slot->is_listed = true;
-  slot->next_listed = relays->first_listed;
-  relays->first_listed = fd;
+  slot->next_listed = bridges->first_listed;
+  bridges->first_listed = fd;
 }
 
 static Progress fail(Side *side, int error) {
@@ -100,46 +100,46 @@ static bool send_to(Side *side, int fd, Bytes bytes) {
   return sent == bytes.length;
 }
 
-static Progress copy_once(Relays *relays, int fd, Side *from, Side *to) {
+static Progress copy_once(Bridges *bridges, int fd, Side *from, Side *to) {
   size_t capacity = from->tls == NULL ? READ_BYTES : TLS_READ_BYTES;
-  ssize_t count = recv(fd, relays->received, capacity, 0);
+  ssize_t count = recv(fd, bridges->received, capacity, 0);
   if (count < 0) return errno == EAGAIN ? DRAINED : fail(from, errno);
   // The next read, in JavaScript, finds the end of the stream again.
   if (count == 0) return HALT;
   from->is_bulk = count >= BULK_BYTES;
   Progress progress = (size_t)count == capacity ? READ_MORE : DRAINED;
-  Bytes plain = {relays->received, (size_t)count};
+  Bytes plain = {bridges->received, (size_t)count};
   if (from->tls != NULL) {
-    TlsResult result = tls_decrypt(from->tls, fd, plain, (Bytes){relays->decrypted, READ_BYTES});
+    TlsResult result = tls_decrypt(from->tls, fd, plain, (Bytes){bridges->decrypted, READ_BYTES});
     if (result.output.length > 0) progress = keep_unsent(from, result.output);
     if (result.flags & FAILED) return fail(from, EPROTO);
     if (result.flags & PEER_ENDED) {
       from->state.outcome = TLS_ENDED;
       progress = HALT;
     }
-    plain = (Bytes){relays->decrypted, result.plain_length};
+    plain = (Bytes){bridges->decrypted, result.plain_length};
   }
   if (plain.length == 0) return progress;
-  count_bytes(relays, fd, plain.length);
+  count_bytes(bridges, fd, plain.length);
   if (from->has_frames) advance_frames(&from->state.cursor, plain);
   return send_to(to, from->other, plain) ? progress : HALT;
 }
 
 static Progress splice_once(Poller *poller, int fd, Side *from, Side *to) {
-  Relays *relays = poller->relays;
+  Bridges *bridges = poller->bridges;
   ssize_t count = splice(fd, NULL, poller->pipe[1], NULL, READ_BYTES, SPLICE_F_NONBLOCK);
   if (count < 0 && errno != EAGAIN) return fail(from, errno);
   // `splice` also returns nothing at TCP urgent data, so only `recv` can confirm that the socket is
   // drained.
-  if (count <= 0) return copy_once(relays, fd, from, to);
+  if (count <= 0) return copy_once(bridges, fd, from, to);
   from->is_bulk = count >= BULK_BYTES;
-  count_bytes(relays, fd, (size_t)count);
-  ssize_t left = empty_pipe(poller, from->other, (size_t)count, relays->received);
+  count_bytes(bridges, fd, (size_t)count);
+  ssize_t left = empty_pipe(poller, from->other, (size_t)count, bridges->received);
   if (left < 0) return fail(from, (int)-left);
-  return left == 0 ? READ_MORE : keep_unsent(to, (Bytes){relays->received, (size_t)left});
+  return left == 0 ? READ_MORE : keep_unsent(to, (Bytes){bridges->received, (size_t)left});
 }
 
-bool relay_event(Poller *poller, int fd, uint32_t events) {
+bool bridge_event(Poller *poller, int fd, uint32_t events) {
   Side *from = side_of(poller, fd);
   if (from == NULL || from->is_halted) return false;
   Side *to = side_of(poller, from->other);
@@ -148,7 +148,7 @@ bool relay_event(Poller *poller, int fd, uint32_t events) {
   bool is_opaque = from->tls == NULL && to->tls == NULL && !from->has_frames;
   for (int reads = 0; progress == READ_MORE && reads < READS_MAX; reads++) {
     bool should_splice = is_opaque && from->is_bulk && has_pipe(poller);
-    progress = should_splice ? splice_once(poller, fd, from, to) : copy_once(poller->relays, fd, from, to);
+    progress = should_splice ? splice_once(poller, fd, from, to) : copy_once(poller->bridges, fd, from, to);
   }
   if (progress == DRAINED || (progress == READ_MORE && poll_again(poller, fd))) return true;
   from->is_halted = to->is_halted = true;
@@ -163,33 +163,33 @@ static void remove_side(Poller *poller, int fd, Side *side) {
   *side = (Side){0};
 }
 
-void drop_relay(Poller *poller, int fd) {
+void drop_bridge(Poller *poller, int fd) {
   Side *side = side_of(poller, fd);
   if (side != NULL) remove_side(poller, fd, side);
 }
 
-void free_relays(Poller *poller) {
-  if (poller->relays != NULL) free(poller->relays->slots);
-  free(poller->relays);
-  poller->relays = NULL;
+void free_bridges(Poller *poller) {
+  if (poller->bridges != NULL) free(poller->bridges->slots);
+  free(poller->bridges);
+  poller->bridges = NULL;
 }
 
 static bool reserve_slot(Poller *poller, int fd) {
-  if (poller->relays == NULL) {
-    poller->relays = calloc(1, sizeof(Relays));
-    if (poller->relays == NULL) return false;
-    poller->relays->first_listed = -1;
+  if (poller->bridges == NULL) {
+    poller->bridges = calloc(1, sizeof(Bridges));
+    if (poller->bridges == NULL) return false;
+    poller->bridges->first_listed = -1;
   }
-  return make_room(&poller->relays->slots, &poller->relays->slot_count, sizeof(Slot), (size_t)fd);
+  return make_room(&poller->bridges->slots, &poller->bridges->slot_count, sizeof(Slot), (size_t)fd);
 }
 
 static State *state_at(Call *call, int index) {
   Bytes state = bytes_of(call, call->args[index]);
-  require(call, state.length == sizeof(State), "expected the relay state");
+  require(call, state.length == sizeof(State), "expected the bridge state");
   return (State *)state.at;
 }
 
-napi_value start_relay(napi_env env, napi_callback_info info) {
+napi_value start_bridge(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 7);
   Poller *poller = call.self;
   int client = own_at(&call, 0), machine = own_at(&call, 2);
@@ -198,25 +198,25 @@ napi_value start_relay(napi_env env, napi_callback_info info) {
   bool has_frames = int_at(&call, 5) == 1, has_unread = int_at(&call, 6) == 1;
   if (!call.is_ok) return NULL;
   bool is_free = client != machine && side_of(poller, client) == NULL && side_of(poller, machine) == NULL;
-  require(&call, is_free, "expected two sockets without a relay");
+  require(&call, is_free, "expected two sockets without a bridge");
   if (!call.is_ok) return NULL;
   if (!reserve_slot(poller, client > machine ? client : machine)) return int_result(&call, -ENOMEM);
   if (has_unread && !(poll_again(poller, client) && poll_again(poller, machine))) {
     return int_result(&call, -errno);
   }
-  Slot *slots = poller->relays->slots;
-  slots[client].side = (Side){.is_relayed = true, .other = machine, .tls = client_tls};
-  slots[machine].side = (Side){.is_relayed = true, .other = client, .tls = machine_tls,
+  Slot *slots = poller->bridges->slots;
+  slots[client].side = (Side){.is_bridged = true, .other = machine, .tls = client_tls};
+  slots[machine].side = (Side){.is_bridged = true, .other = client, .tls = machine_tls,
                                .has_frames = has_frames, .state.cursor = state->cursor};
   return int_result(&call, 0);
 }
 
-napi_value stop_relay(napi_env env, napi_callback_info info) {
+napi_value stop_bridge(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = own_at(&call, 0);
   State *state = state_at(&call, 1);
   Side *side = call.is_ok ? side_of(call.self, fd) : NULL;
-  require(&call, side != NULL, "expected a relayed socket");
+  require(&call, side != NULL, "expected a bridged socket");
   if (!call.is_ok) return NULL;
   napi_value unsent = NULL;
   *state = side->state;
@@ -228,15 +228,15 @@ napi_value stop_relay(napi_env env, napi_callback_info info) {
   return unsent;
 }
 
-napi_value next_relayed(napi_env env, napi_callback_info info) {
+napi_value next_bridged(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   State *state = state_at(&call, 0);
   if (!call.is_ok) return NULL;
-  Relays *relays = ((Poller *)call.self)->relays;
-  while (relays != NULL && relays->first_listed >= 0) {
-    int fd = relays->first_listed;
-    Slot *slot = &relays->slots[fd];
-    relays->first_listed = slot->next_listed;
+  Bridges *bridges = ((Poller *)call.self)->bridges;
+  while (bridges != NULL && bridges->first_listed >= 0) {
+    int fd = bridges->first_listed;
+    Slot *slot = &bridges->slots[fd];
+    bridges->first_listed = slot->next_listed;
     slot->is_listed = false;
     state->bytes = slot->side.state.bytes;
     slot->side.state.bytes = 0;

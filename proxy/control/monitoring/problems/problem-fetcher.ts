@@ -12,7 +12,7 @@ import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/type
 import { evenPauses, resendQuery } from "../../edge-queries.ts";
 import { firstProblems, type Problem } from "./problem.ts";
 
-interface ProblemRelayOptions {
+interface ProblemFetcherOptions {
   readonly node: string;
   readonly send: (target: ActorId, payload: Uint8Array) => void;
   /** Returns the problems to respond with, and never rejects. Null on a worker host. */
@@ -27,13 +27,13 @@ interface Request {
   readonly resolve: (problems: Problem[]) => void;
 }
 
-export class ProblemRelay {
-  readonly #options: ProblemRelayOptions;
+export class ProblemFetcher {
+  readonly #options: ProblemFetcherOptions;
   readonly #requests = new Map<number, Request>();
   /** The latest request of each host that waits for the list in progress. */
   readonly #waiting = new Map<ActorId, number>();
 
-  constructor(options: ProblemRelayOptions) {
+  constructor(options: ProblemFetcherOptions) {
     this.#options = options;
   }
 

@@ -1,5 +1,5 @@
 /**
- * Relays a response from an upstream to the client. It validates and rewrites the head, and streams
+ * Forwards a response from an upstream to the client. It validates and rewrites the head, and streams
  * the body with backpressure.
  *
  * A head and the body bytes that arrive with it are sent in one write. Longer bodies are read into
@@ -36,7 +36,7 @@ import type { Pipeline } from "../pipeline.ts";
 import { TransformedBody, type TransformEvents } from "./transformed-body.ts";
 
 /**
- * The result of relaying upstream bytes. `more`: the response continues. `whole`: the response is
+ * The result of forwarding upstream bytes. `more`: the response continues. `whole`: the response is
  * complete. `refused`: the bytes are invalid; see `refusal`.
  */
 type BodyVerdict = "more" | "whole" | "refused";
@@ -50,10 +50,10 @@ type BodyVerdict = "more" | "whole" | "refused";
 export type HeadVerdict = BodyVerdict | "begun" | "upgraded" | "leftover" | "filtered" | "hedged";
 
 /** The events of a body transform, which works asynchronously. */
-type RelayEvents = Pick<TransformEvents, "ended" | "failed">;
+type ForwarderEvents = Pick<TransformEvents, "ended" | "failed">;
 
 /** The response side of an exchange. It is reused along with the exchange. */
-export class ResponseRelay {
+export class ResponseForwarder {
   /** Whether any response byte has arrived, including from an interim response. */
   hasBegun = false;
   readonly output: ResponseOutput;
@@ -98,7 +98,7 @@ export class ResponseRelay {
     context: ExchangeContext,
     pipeline: Pipeline,
     output: ResponseOutput,
-    events: RelayEvents,
+    events: ForwarderEvents,
   ) {
     this.#context = context;
     this.#pipeline = pipeline;

@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 import { expect, test } from "vitest";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
 import type { Problem } from "./problem.ts";
-import { ProblemRelay } from "./problem-relay.ts";
+import { ProblemFetcher } from "./problem-fetcher.ts";
 
 /** Returns problems that do not compress well. */
 function problemsOf(count: number): Problem[] {
@@ -15,9 +15,9 @@ function problemsOf(count: number): Problem[] {
 }
 
 /** Returns a worker host that can reach only the edge `edge`, which loses its message number `lost`. */
-function connect(problems: readonly Problem[], lost = 0): ProblemRelay {
+function connect(problems: readonly Problem[], lost = 0): ProblemFetcher {
   let sent = 0;
-  const edge = new ProblemRelay({
+  const edge = new ProblemFetcher({
     node: "edge",
     list: () => Promise.resolve(problems),
     send(_target, payload) {
@@ -26,7 +26,7 @@ function connect(problems: readonly Problem[], lost = 0): ProblemRelay {
         worker.receive("edge", payload);
     },
   });
-  const worker: ProblemRelay = new ProblemRelay({
+  const worker: ProblemFetcher = new ProblemFetcher({
     node: "worker",
     list: null,
     retryMs: 1,

@@ -19,21 +19,21 @@ import type {
   WakeTarget,
 } from "../../routing/autostart/autostart-client.ts";
 
-interface RelayRequest {
+interface ForwardRequest {
   /** The position of the old process's routing table. */
   readonly from: Watermark;
   readonly tables: readonly string[];
   readonly wakes: readonly WakeTarget[];
 }
 
-interface RelayResponse {
+interface ForwardResponse {
   /** One entry for each wake request, which is null while its host has not responded. */
   readonly results: readonly (WakeResult | null)[];
   /** The change stream's events after `from`, as encoded by `encodeValue`. */
   readonly events: string;
 }
 
-interface WakeRelayOptions {
+interface WakeForwarderOptions {
   readonly adminPath: string;
   readonly tables: readonly string[];
   readonly log: Logger;
@@ -44,13 +44,13 @@ interface WakeRelayOptions {
 }
 
 /** The old process's side. Waiting requests repeat their wake requests, so a lost one needs no retry. */
-export class WakeRelay {
-  readonly #options: WakeRelayOptions;
+export class WakeForwarder {
+  readonly #options: WakeForwarderOptions;
   /** Pending wake requests, oldest first. The routing table bounds the number of slots. */
   readonly #wakeByCell = new Map<number, WakeRequest>();
   #isRunning = false;
 
-  constructor(options: WakeRelayOptions) {
+  constructor(options: WakeForwarderOptions) {
     this.#options = options;
   }
 
@@ -75,12 +75,12 @@ export class WakeRelay {
     const from = position();
     if (from === null) return;
     const targets = wakes.map(({ machineId, appId, host }) => ({ machineId, appId, host }));
-    const request = { Edge: { Relay: { from, tables, wakes: targets } satisfies RelayRequest } };
+    const request = { Edge: { Relay: { from, tables, wakes: targets } satisfies ForwardRequest } };
     try {
       for await (const reply of sendAdminRequest({ path, silenceMs: SILENCE_MS }, request)) {
         // After a rollback, the routing table follows the local store again.
         if (reply.kind !== "json" || position() !== from) continue;
-        const { events, results } = reply.value as RelayResponse;
+        const { events, results } = reply.value as ForwardResponse;
         for (const event of JSON.parse(events, decodeValue) as ChangeStreamEvent[]) onEvent(event);
         for (const [at, wake] of wakes.entries()) {
           const result = results[at];
@@ -97,12 +97,13 @@ export class WakeRelay {
 }
 
 /** The successor's side. Throws `ADMIN_REFUSED` if the old routing table cannot be brought up to date. */
-export async function serveRelay(
+export async function serveForwardedWakes(
   request: unknown,
   replica: Pick<Replica, "changes">,
   wake: (target: WakeTarget) => WakeResult | null,
-): Promise<RelayResponse> {
-  if (!isRelayRequest(request)) throw adminError("ADMIN_REFUSED", "the Relay request is malformed");
+): Promise<ForwardResponse> {
+  if (!isForwardRequest(request))
+    throw adminError("ADMIN_REFUSED", "the Relay request is malformed");
   const { from, tables, wakes } = request;
   const events: ChangeStreamEvent[] = [];
   for await (const event of replica.changes({ from, tables })) {
@@ -114,8 +115,8 @@ export async function serveRelay(
   return { results: wakes.map(wake), events: JSON.stringify(events, encodeValue) };
 }
 
-function isRelayRequest(value: unknown): value is RelayRequest {
-  const { from, tables, wakes } = (value ?? {}) as Partial<RelayRequest>;
+function isForwardRequest(value: unknown): value is ForwardRequest {
+  const { from, tables, wakes } = (value ?? {}) as Partial<ForwardRequest>;
   if (!Array.isArray(tables) || !Array.isArray(wakes) || wakes.includes(null)) return false;
   const names = (wakes as WakeTarget[]).flatMap((one) => [one.machineId, one.appId, one.host]);
   const strings: unknown[] = [from?.databaseId, ...names, ...(tables as unknown[])];

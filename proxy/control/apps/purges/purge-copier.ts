@@ -1,9 +1,9 @@
 /**
  * Copies a region's purges to the global cluster, and thus to the edges of all regions.
  *
- * Every edge of the region runs a relay. The first copies immediately. Each of the others waits longer
+ * Every edge of the region runs a copier. The first copies immediately. Each of the others waits longer
  * than the one before it, and usually finds that nothing is left to copy. If an older copy overwrites a
- * newer one, the relays copy the newer one again.
+ * newer one, the copiers copy the newer one again.
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -13,8 +13,8 @@ import type { PurgeRow, PurgeRowEvent } from "../../../filters/cache/purge-messa
 import type { PurgeLedger } from "./purge-ledger.ts";
 import { isWriterExpired, keyText, upsertStatement, type RowKey } from "./purge-rows.ts";
 
-interface GlobalRelayOptions {
-  /** The ledger must have handled each event before the relay does. */
+interface PurgeCopierOptions {
+  /** The ledger must have handled each event before the copier does. */
   readonly ledger: Pick<PurgeLedger, "seqIn">;
   /** Commits a transaction in the global cluster. Returns false if its replica is not ready. */
   readonly publish: (statements: readonly Statement[]) => Promise<boolean>;
@@ -23,10 +23,10 @@ interface GlobalRelayOptions {
 
 type RegionalRow = RowKey & { readonly record: string };
 
-export class GlobalRelay {
-  readonly #options: GlobalRelayOptions;
+export class PurgeCopier {
+  readonly #options: PurgeCopierOptions;
   readonly #regionalRows = new Map<string, RegionalRow>();
-  /** The rows that the global cluster lacks, each with the time at which the relay noticed. */
+  /** The rows that the global cluster lacks, each with the time at which the copier noticed. */
   readonly #queue = new Map<string, number>();
   readonly #failures = new Repeats();
   #timer: NodeJS.Timeout | undefined;
@@ -35,7 +35,7 @@ export class GlobalRelay {
   #isCopying = false;
   #isStopped = false;
 
-  constructor(options: GlobalRelayOptions) {
+  constructor(options: PurgeCopierOptions) {
     this.#options = options;
   }
 

@@ -1,4 +1,4 @@
-/** Tests the addon's relay between Node's sockets, with and without TLS on each side. */
+/** Tests the addon's bridge between Node's sockets, with and without TLS on each side. */
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
@@ -11,7 +11,7 @@ import { FrameCursor } from "../exchange/core/websocket-frames.ts";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { HandleSocket } from "./handle-socket.ts";
-import { SocketRelay } from "./socket-relay.ts";
+import { SocketBridge } from "./socket-bridge.ts";
 import type { SocketHandle, TlsCertificate } from "./types.ts";
 
 let certificate: TlsCertificate;
@@ -25,25 +25,25 @@ beforeAll(async () => {
   certificate = { chain, key };
 });
 
-describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
+describe.runIf(TEST_SOCKETS.name === "native")("SocketBridge", () => {
   describe.each([
     { isClientTls: false, isMachineTls: false },
     { isClientTls: true, isMachineTls: false },
     { isClientTls: false, isMachineTls: true },
     { isClientTls: true, isMachineTls: true },
   ])("client TLS: $isClientTls, machine TLS: $isMachineTls", (kind) => {
-    test("messages bypass JavaScript, and are counted while the relay runs", async () => {
-      const { client, machine, counts } = await relayed(kind);
+    test("messages bypass JavaScript, and are counted while the bridge runs", async () => {
+      const { client, machine, counts } = await bridged(kind);
       for (let round = 0; round < 3; round += 1) {
         expect(await pass(client, machine, "ping")).toBe("ping");
         expect(await pass(machine, client, "pong!")).toBe("pong!");
       }
-      TEST_SOCKETS.collectRelayed?.();
+      TEST_SOCKETS.collectBridged?.();
       expect(counts).toEqual({ fromClient: 12, fromMachine: 15, inJavaScript: 0 });
     });
 
     test("concurrent tunnels with stalled readers deliver only their own bytes, in order", async () => {
-      const tunnels = [await relayed(kind), await relayed(kind)];
+      const tunnels = [await bridged(kind), await bridged(kind)];
       await Promise.all(
         tunnels.map(async ({ client, machine, counts, inner }) => {
           const [upload, download] = [randomBytes(BULK_BYTES), randomBytes(BULK_BYTES + 1)];
@@ -58,14 +58,14 @@ describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
             read(client, download.length),
           ]);
           expect(uploaded.equals(upload) && downloaded.equals(download)).toBe(true);
-          // The relay restarts once the queues are empty.
+          // The bridge restarts once the queues are empty.
           await untilTrue(
             () => inner.client.writableLength + inner.machine.writableLength === 0,
             EVERY_TURN,
           );
           await pass(client, machine, "a");
-          await untilTrue(() => inner.client.relay !== null, EVERY_TURN);
-          TEST_SOCKETS.collectRelayed?.();
+          await untilTrue(() => inner.client.bridge !== null, EVERY_TURN);
+          TEST_SOCKETS.collectBridged?.();
           expect(counts.fromClient + counts.fromMachine + counts.inJavaScript).toBe(
             2 * BULK_BYTES + 2,
           );
@@ -74,7 +74,7 @@ describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
     });
 
     test("a half-close follows the last bytes, and the other direction stays open", async () => {
-      const { client, machine } = await relayed(kind);
+      const { client, machine } = await bridged(kind);
       const received: Buffer[] = [];
       machine.on("data", (bytes: Buffer) => received.push(bytes));
       client.end("question");
@@ -84,34 +84,34 @@ describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
       expect(String(await buffer(client))).toBe("answer");
     });
 
-    test("closing a socket stops the relay and reports the uncollected bytes", async () => {
-      const { client, machine, counts, inner } = await relayed(kind);
+    test("closing a socket stops the bridge and reports the uncollected bytes", async () => {
+      const { client, machine, counts, inner } = await bridged(kind);
       await pass(client, machine, "last");
       inner.machine.destroy();
       expect(counts.fromClient).toBe(4);
-      expect(inner.client.relay).toBeNull();
+      expect(inner.client.bridge).toBeNull();
     });
   });
 
   test("a reset reaches the owner of the socket as an error", async () => {
-    const { client, errors } = await relayed({});
+    const { client, errors } = await bridged({});
     client.resetAndDestroy();
     await untilTrue(() => errors.length > 0, EVERY_TURN);
     expect(errors).toEqual(["ECONNRESET"]);
   });
 
   test("an invalid TLS record fails the socket and is not forwarded", async () => {
-    const { tcp, errors, counts } = await relayed({ isClientTls: true });
+    const { tcp, errors, counts } = await bridged({ isClientTls: true });
     tcp.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 32]), Buffer.alloc(32)]));
     await untilTrue(() => errors.length > 0, EVERY_TURN);
     expect(errors).toEqual(["EPROTO"]);
     expect(counts).toEqual({ fromClient: 0, fromMachine: 0, inJavaScript: 0 });
   });
 
-  test("the frame cursor matches JavaScript's wherever the relay stops and restarts", async () => {
+  test("the frame cursor matches JavaScript's wherever the bridge stops and restarts", async () => {
     const frames = new FrameCursor();
     const expected = new FrameCursor();
-    const { client, machine, relay, counts } = await relayed({ frames });
+    const { client, machine, bridge, counts } = await bridged({ frames });
     const stream = Buffer.concat([
       Buffer.from([0x89, 0, 0x89, 0x80, 1, 2, 3, 4, 0x81, 0x82, 1, 2, 3, 4, 0x7e, 0x7f]),
       Buffer.from([0x82, 126, 0, 0, 0x82, 127, 0, 0, 0, 0, 0, 0, 0, 2, 0x7f, 0xff]),
@@ -122,10 +122,10 @@ describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
         const piece = stream.subarray(at, at + step);
         machine.write(piece);
         await read(client, piece.length);
-        relay.stop();
+        bridge.stop();
         expected.advance(piece, 0, piece.length);
         expect(positionOf(frames)).toEqual(positionOf(expected));
-        relay.request();
+        bridge.request();
         await nextTurn();
       }
     }
@@ -165,8 +165,8 @@ interface Options {
   readonly frames?: FrameCursor;
 }
 
-/** Connects a client to a machine through a running relay, whose owner forwards with backpressure. */
-async function relayed({ isClientTls = false, isMachineTls = false, frames }: Options) {
+/** Connects a client to a machine through a running bridge, whose owner forwards with backpressure. */
+async function bridged({ isClientTls = false, isMachineTls = false, frames }: Options) {
   const counts = { fromClient: 0, fromMachine: 0, inJavaScript: 0 };
   const errors: (string | undefined)[] = [];
   const wrap = (handle: SocketHandle, side: "client" | "machine"): HandleSocket => {
@@ -177,7 +177,7 @@ async function relayed({ isClientTls = false, isMachineTls = false, frames }: Op
       callback: (length) => {
         counts.inJavaScript += length;
         if (!other().write(Buffer.from(into.subarray(0, length)))) socket.pause();
-        relay.request();
+        bridge.request();
         return true;
       },
     });
@@ -193,22 +193,22 @@ async function relayed({ isClientTls = false, isMachineTls = false, frames }: Op
     client: socket,
     machine: dialled.socket,
   };
-  const relay: SocketRelay = SocketRelay.between(inner.client, inner.machine, {
-    canRelay: true,
+  const bridge: SocketBridge = SocketBridge.between(inner.client, inner.machine, {
+    canBridge: true,
     frames: frames ?? null,
-    relayed: (fromClient, fromMachine) => {
+    bridged: (fromClient, fromMachine) => {
       counts.fromClient += fromClient;
       counts.fromMachine += fromMachine;
     },
   })!;
   for (const peer of [client, dialled.machine]) {
-    // The tests end by closing the relay's sockets, which may reset their peers.
+    // The tests end by closing the bridge's sockets, which may reset their peers.
     peer.on("error", () => undefined);
     onTestFinished(() => void peer.destroy());
   }
-  relay.request();
-  await untilTrue(() => socket.relay !== null, EVERY_TURN);
-  return { client, tcp, machine: dialled.machine, inner, relay, counts, errors };
+  bridge.request();
+  await untilTrue(() => socket.bridge !== null, EVERY_TURN);
+  return { client, tcp, machine: dialled.machine, inner, bridge, counts, errors };
 }
 
 async function acceptClient(isTls: boolean, wrap: (handle: SocketHandle) => HandleSocket) {

@@ -48,8 +48,6 @@ export interface InitOptions extends HostOptions {
 
 /** Never overwrites a file, and removes what it has created if it fails. */
 export async function init(options: InitOptions): Promise<void> {
-  if (options.ca !== undefined)
-    return await (await import("./restore-signer.ts")).restoreSigner(options.ca, options);
   if (options.member !== undefined)
     throw new PatinaError("USAGE", "--member is for an existing cluster, so it needs --ca");
   const paths = hostPathsOf(options);

@@ -1,5 +1,6 @@
 /** Defines the commands for getting started: `proxy`, `init`, `join`, `join-token` and `hosts`. */
 import { type Command, Option } from "commander";
+import type { InitOptions } from "../cluster/init.ts";
 
 export function addStartCommands(patina: Command): void {
   patina
@@ -41,9 +42,11 @@ export function addStartCommands(patina: Command): void {
     .option("--ca <dir>", "become a signer of an existing cluster, with this copy of its CA keys")
     .option("--member <address...>", "with --ca, addresses or DNS names of running members")
     .option("--wait <duration>", "with --ca, time to wait for this host's name (default: 10m)");
-  addHostFlags(init).action(async (_options, command: Command) =>
-    (await import("../cluster/init.ts")).init(command.optsWithGlobals()),
-  );
+  addHostFlags(init).action(async (_options, command: Command) => {
+    const options = command.optsWithGlobals<InitOptions>();
+    if (options.ca === undefined) return (await import("../cluster/init.ts")).init(options);
+    return (await import("../cluster/restore-signer.ts")).restoreSigner(options.ca, options);
+  });
   const join = patina
     .command("join")
     .description("get this host's certificates and config with a join token, or update its address")

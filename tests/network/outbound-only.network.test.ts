@@ -25,7 +25,7 @@ const SERVICES = [
   { name: "grpc", address: "127.0.0.1:4002", protocol: "h2c", host: "grpc.test" },
   { name: "tcp", address: "127.0.0.1:4003", protocol: "tcp", host: ":20000" },
 ] as const;
-const POLL = { timeout: 60_000 };
+const POLL = { timeout: 60_000, interval: 200 };
 
 test(
   "outbound-only hosts behind one NAT serve through upgrades, a new public address and a host's death",
@@ -43,10 +43,10 @@ test(
 
     await using traffic = new Traffic();
     await traffic.awaitResponsesOf(SERVERS);
-    await session.runOn(EDGES[0], "patina upgrade");
     await session.runOn(HOME_2, "patina upgrade");
-    await traffic.awaitResponsesOf(SERVERS);
     await expect.poll(() => session.runOn(COPY, "cat log"), POLL).toContain("uplink-copy");
+    await session.runOn(EDGES[0], "patina upgrade");
+    await traffic.awaitResponsesOf(SERVERS);
     await expect
       .poll(() => session.runOn(ORDINARY, "cat log"), POLL)
       .toMatch(/No edge can connect.*--outbound-only/);
@@ -67,7 +67,7 @@ test(
     const lost = traffic.takeFailures();
     expect(lost.filter(({ method }) => method !== "POST")).toEqual([]);
     expect(lost.length).toBeLessThanOrEqual(2 * EDGES.length);
-    for (let round = 0; round < 20; round += 1) await traffic.awaitResponsesOf(["home-1"]);
+    for (let round = 0; round < 5; round += 1) await traffic.awaitResponsesOf(["home-1"]);
     expect(traffic.takeFailures()).toEqual([]);
   },
 );

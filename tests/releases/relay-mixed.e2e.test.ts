@@ -48,7 +48,13 @@ test(
     await untilWorkerHas(1, 0);
 
     await upgrade("first", { code: ROOT });
+    const token = await hosts.platform.token("--outbound-only", "--name=home");
+    const joinHome = () => hosts.platform.run("home", "join", token);
+    await expect
+      .poll(async () => (await joinHome()).stderr, { timeout: WAIT_MS })
+      .toMatch(/do not support outbound-only hosts.*: worker;/);
     await upgrade("worker", { code: ROOT });
+    await expect.poll(joinHome, { timeout: WAIT_MS }).toMatchObject({ code: 0 });
     await untilWorkerHas(1, 1);
     expect(await stopTraffic()).toEqual(["ok"]);
   },

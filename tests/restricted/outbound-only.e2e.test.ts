@@ -51,6 +51,14 @@ test("a request starts a stopped machine of an outbound-only host, whose health 
     .toContain("critical");
 });
 
+test("all of 40 hosts that share an address can join at the same time", async () => {
+  const token = await hosts.platform.token("--outbound-only", "--pool=office", "--reusable");
+  const joins = Array.from({ length: 40 }, (_, at) =>
+    hosts.platform.run(`office-${at}`, "join", token),
+  );
+  expect((await Promise.all(joins)).filter(({ code }) => code !== 0)).toEqual([]);
+});
+
 function machineAt(address: string): object {
   return { app: "outbound", state: "stopped", services: [{ name: "web", address }] };
 }

@@ -1,5 +1,6 @@
 /** A private network behind a router that shares one public address, and admits nothing inbound. */
 import { Namespace, run } from "../lab/namespace.ts";
+import { MTU } from "./internet.ts";
 
 export class HomeNetwork implements AsyncDisposable {
   readonly #router = new Namespace("router");
@@ -11,7 +12,7 @@ export class HomeNetwork implements AsyncDisposable {
     const link = "link add name home master internet up type veth peer name wan netns router";
     await run(["ip", "-batch", "-"], `netns add router\n${link}`);
     await home.#router.ip([
-      "link set dev wan up",
+      `link set dev wan mtu ${MTU} up`,
       "link add name lan up type bridge",
       `address add ${ROUTER_IP}/24 dev lan`,
     ]);

@@ -115,7 +115,7 @@ function rulesetOf(publicIp: string, allowed: readonly FirewallRule[]): string {
     ${accepted.join("\n")}`;
 }
 
-const MTU = 1280;
+export const MTU = 1280;
 /** Node has no packet sockets. The buffer holds all of a test's traffic, so the kernel drops none of it. */
 const CAPTURE_SCRIPT = `
 import socket

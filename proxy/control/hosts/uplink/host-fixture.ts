@@ -10,6 +10,8 @@ interface SimulatedHostOptions {
   readonly credentials: { readonly certificatePem: string; readonly keyPem: string };
   /** A loopback address to connect from. Members limit the handshakes of each address. */
   readonly localAddress?: string;
+  /** Additional fields of the hello. */
+  readonly hello?: object;
   readonly onMessage?: (message: MemberMessage) => void;
 }
 
@@ -20,7 +22,7 @@ export class SimulatedHost implements Disposable {
   readonly accepted: Promise<boolean>;
   readonly #frames: FrameSocket<unknown>;
 
-  constructor({ member, ca, credentials, localAddress, onMessage }: SimulatedHostOptions) {
+  constructor({ member, ca, credentials, localAddress, hello, onMessage }: SimulatedHostOptions) {
     const { promise, resolve } = Promise.withResolvers<boolean>();
     this.accepted = promise;
     const [cert, key] = [credentials.certificatePem, credentials.keyPem];
@@ -31,7 +33,7 @@ export class SimulatedHost implements Disposable {
       for (let frame = this.#frames.read(); frame !== null; frame = this.#frames.read()) {
         const message = frame.value as MemberMessage;
         if (message.kind === "offer")
-          this.send({ kind: "hello", nonce: message.nonce, instance: "1" });
+          this.send({ kind: "hello", nonce: message.nonce, instance: "1", ...hello });
         if (message.kind === "ping") this.send({ kind: "pong", nonce: message.nonce });
         if (message.kind === "welcome") resolve(true);
         if (message.kind === "rejected") this.socket.destroy();

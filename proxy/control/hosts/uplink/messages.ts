@@ -27,6 +27,7 @@ export type HostMessage =
       readonly hasRelay?: true;
       /** See `CopyDetector`. */
       readonly isCopy?: true;
+      readonly isResuming?: true;
     }
   /** `machine` is null for a delete. */
   | {
@@ -121,6 +122,7 @@ export function readHostMessage(value: unknown): HostMessage | null {
             instance,
             ...(value["hasRelay"] === true && { hasRelay: true }),
             ...(value["isCopy"] === true && { isCopy: true }),
+            ...(value["isResuming"] === true && { isResuming: true }),
           }
         : null;
     case "machine":

@@ -2,7 +2,7 @@
  * Drives `MemberChoice`: it opens TLS connections to members, and passes on the messages of the
  * chosen one.
  */
-import { randomInt, randomUUID } from "node:crypto";
+import { randomInt, randomUUIDv7 } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
 import { createPrng } from "#base/prng.ts";
@@ -62,7 +62,7 @@ export class MemberLinks {
   /** The links that have no socket yet. */
   readonly #dials = new Map<number, AbortController>();
   readonly #copy = new CopyDetector();
-  readonly instance = randomUUID();
+  readonly instance = randomUUIDv7();
   #welcomed: Link | null = null;
   #isStopped = false;
 
@@ -113,6 +113,7 @@ export class MemberLinks {
         nonce: link.offer?.nonce ?? "",
         instance: this.instance,
         ...(this.#copy.isCopy && { isCopy: true }),
+        ...(this.#copy.wasAccepted && { isResuming: true }),
         ...(this.#options.wantsRemovals() && { hasRelay: true }),
       });
       return;

@@ -5,6 +5,8 @@
 export class CopyDetector {
   /** Stays true after the copy has been accepted, so that it yields when the original returns. */
   isCopy = false;
+  /** Whether this run of the agent has held the lease. */
+  wasAccepted = false;
   #rejectedSinceMs: number | null = null;
 
   /** Records that a member has rejected this agent because another one has the lease. */
@@ -14,6 +16,7 @@ export class CopyDetector {
   }
 
   accepted(): void {
+    this.wasAccepted = true;
     this.#rejectedSinceMs = null;
   }
 }

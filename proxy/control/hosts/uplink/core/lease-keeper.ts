@@ -14,7 +14,10 @@ interface LeaseKeeperOptions {
   readonly isMemberUp: (member: string) => boolean;
 }
 
-export type Hello = Pick<Lease, "instance" | "isCertified" | "rttMs">;
+export type Hello = Pick<Lease, "instance" | "isCertified" | "rttMs"> & {
+  /** True for an outbound-only host's agent that has held the lease. Its instances sort by start time. */
+  readonly isResuming?: boolean;
+};
 
 export type Admission =
   | { readonly kind: "accepted" }
@@ -51,11 +54,16 @@ export class LeaseKeeper {
   }
 
   /** Returns the member through which another run of the agent keeps the lease from this one, or null. */
-  rivalOf({ instance, isCertified }: Omit<Hello, "rttMs">, nowMs: number): string | null {
+  rivalOf(
+    { instance, isCertified, isResuming }: Omit<Hello, "rttMs">,
+    nowMs: number,
+  ): string | null {
     const [{ book, host, self, isMemberUp }, holder] = [this.#options, this.#holder()];
     if (holder === undefined || holder.instance === instance) return null;
     // An agent at the certified address takes priority, so that a copy cannot use the gap of its restart.
     if (isCertified && !holder.isCertified) return null;
+    // The holder looked like a restart, but the earlier run still exists.
+    if (isCertified && isResuming && instance < holder.instance) return null;
     const isLive = holder.isUp && isMemberUp(holder.member);
     const isReserved = holder.isCertified && !isCertified;
     const isHeld = isReserved
@@ -65,9 +73,10 @@ export class LeaseKeeper {
   }
 
   /** Handles a host's hello. An accepted connection replaces the current one. */
-  open({ instance, isCertified, rttMs }: Hello, nowMs: number): Admission {
+  open(hello: Hello, nowMs: number): Admission {
+    const { instance, isCertified, rttMs } = hello;
     const [{ book, host, self }, holder] = [this.#options, this.#holder()];
-    const member = this.rivalOf({ instance, isCertified }, nowMs);
+    const member = this.rivalOf(hello, nowMs);
     if (member !== null) return { kind: "duplicate", member };
     if (holder?.member === self && holder.isUp && holder.instance === instance) {
       this.#lease = holder;

@@ -11,7 +11,7 @@ export interface Lease {
   readonly epoch: number;
   /** Identifies one run of the host's agent, to distinguish a reconnect from a copy of the host. */
   readonly instance: string;
-  /** Whether the host has connected from the IP address in its certificate, which a copy cannot. See `hasPriority`. */
+  /** Whether the host has connected from the IP address in its certificate, which a copy cannot. See `priorityOf`. */
   readonly isCertified: boolean;
   /** False once the member has declared the host down. */
   readonly isUp: boolean;

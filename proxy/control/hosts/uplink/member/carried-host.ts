@@ -24,9 +24,9 @@ import { findDifferences } from "./app-differences.ts";
 import { actorOfHost, type ClusterView, RESTRICTED_KIND } from "./cluster-view.ts";
 import {
   type Connection,
-  hasPriority,
   HostSession,
   isAtCertifiedAddress,
+  priorityOf,
   reject,
   type SessionOptions,
 } from "./host-session.ts";
@@ -89,7 +89,7 @@ export class CarriedHost {
 
   /** Rejects the connection and returns true if another agent of this host is in service. */
   rejectIfDuplicate(connection: Connection, instance: string): boolean {
-    const hello = { instance, isCertified: hasPriority(connection) };
+    const hello = { instance, ...priorityOf(connection) };
     const member = this.#keeper.rivalOf(hello, performance.now());
     if (member !== null) this.#rejectDuplicate(connection, member);
     return member !== null;
@@ -98,8 +98,8 @@ export class CarriedHost {
   /** Starts a session and returns it, or rejects the connection. */
   open(connection: Connection, instance: string, rttMs: number): HostSession | null {
     const { quotas, grants, drain, sendToEdge, isCutOff, log } = this.#parts;
-    const isCertified = hasPriority(connection);
-    const admission = this.#keeper.open({ instance, isCertified, rttMs }, performance.now());
+    const hello = { instance, rttMs, ...priorityOf(connection) };
+    const admission = this.#keeper.open(hello, performance.now());
     if (admission.kind !== "accepted") {
       if (admission.kind === "tooSoon") reject(connection, "the host has switched within a second");
       else this.#rejectDuplicate(connection, admission.member);

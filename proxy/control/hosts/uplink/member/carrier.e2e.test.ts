@@ -5,6 +5,7 @@ import { createServer } from "node:tls";
 import { expect, test } from "vitest";
 import { PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
+import { NO_ADDRESS } from "#model/rows/grants.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
@@ -40,11 +41,28 @@ test("a member rejects a second agent of a host before it publishes that agent's
   ]);
 });
 
+test.each([
+  ["admits the holder from any address", { instance: "5" }, {}],
+  ["rejects a copy, even if its clock is behind", { instance: "1" }, {}],
+  ["admits an original that returns", { instance: "1", isResuming: true }, {}],
+  ["rejects a copy that returns", { instance: "9", isResuming: true }, {}],
+  ["admits a restarted agent after an outage", { instance: "9" }, { isUp: false }],
+  ["rejects a known copy during an outage", { isCopy: true, isResuming: true }, { isUp: false }],
+])("for an outbound-only host, a member %s", async (title, hello, change) => {
+  const book = new LeaseBook();
+  const lease = { epoch: 1, instance: "5", isCertified: true, isUp: true, rttMs: 1 };
+  for (const one of [lease, { ...lease, ...change }])
+    book.set("r", "other-member", one, performance.now());
+  const [reason] = await rejectionsOf([authority], {}, book, { ip: NO_ADDRESS, hello });
+  expect(reason).toContain(title.startsWith("admits") ? "reached the grants" : "another agent");
+});
+
 /** Connects the host `r` with a certificate from each issuer, and returns why the member rejected it. */
 async function rejectionsOf(
   issuers: readonly (typeof authority)[],
   overrides: object,
   book = new LeaseBook(),
+  { ip = "127.0.0.1", hello = {} } = {},
 ): Promise<string[]> {
   const own = await issueServerCertificate(authority, { nowMs, addresses: ["127.0.0.1"] });
   const carrier = new Carrier({
@@ -79,9 +97,10 @@ async function rejectionsOf(
   const member = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   const reasons: string[] = [];
   for (const issuer of issuers) {
-    const identity = { name: "r", region: "ams", pool: null, ip: "127.0.0.1" };
+    const identity = { name: "r", region: "ams", pool: null, ip };
     using host = new SimulatedHost({
       member,
+      hello,
       ca: authority.certificatePem,
       credentials: await createRestrictedCredentials(issuer, identity),
       onMessage: (message) => void (message.kind === "rejected" && reasons.push(message.reason)),

@@ -78,18 +78,20 @@ export class Carrier {
       const hello = readHostMessage(frame.value);
       if (hello?.kind !== "hello" || hello.nonce !== nonce)
         return this.#reject(connection, "the first message is not a valid hello");
-      const { instance, isCopy } = hello;
-      void this.#open({ ...connection, isCopy }, instance, performance.now() - sentMs).then(
-        (session) => {
-          if (session === null) return;
-          keep();
-          onReadable = () => session.read();
-          this.#sendCluster(session);
-          if (hello.hasRelay) this.#removals.set(session, { unsent: [], queued: new WeakSet() });
-          this.#queueRemovals(session);
-          session.read();
-        },
-      );
+      const { instance, isCopy, isResuming } = hello;
+      void this.#open(
+        { ...connection, isCopy, isResuming },
+        instance,
+        performance.now() - sentMs,
+      ).then((session) => {
+        if (session === null) return;
+        keep();
+        onReadable = () => session.read();
+        this.#sendCluster(session);
+        if (hello.hasRelay) this.#removals.set(session, { unsent: [], queued: new WeakSet() });
+        this.#queueRemovals(session);
+        session.read();
+      });
     };
     const isNear = host.value.region === self.region.toLowerCase();
     frames.send({

@@ -14,7 +14,7 @@ import { clientAddress } from "../../../../sockets/core/client-address.ts";
 import type { CertifiedHost } from "../../../../tls/restricted-claim.ts";
 import type { DrainResult } from "../../../apps/objects/drain/machine-drains.ts";
 import type { AppDifferences, AppQuery } from "../app-comparison.ts";
-import type { LeaseKeeper } from "../core/lease-keeper.ts";
+import type { Hello, LeaseKeeper } from "../core/lease-keeper.ts";
 import type { MachineMirror, UpdateResult } from "../core/machine-mirror.ts";
 import type { FrameSocket } from "../frame-socket.ts";
 import {
@@ -34,6 +34,7 @@ export interface Connection {
   readonly identity: CertifiedHost;
   /** From the host's hello. */
   readonly isCopy?: boolean | undefined;
+  readonly isResuming?: boolean | undefined;
 }
 
 export interface SessionOptions extends Connection {
@@ -236,11 +237,11 @@ export function isAtCertifiedAddress({ socket, identity }: Connection): boolean 
   return addressValue(clientAddress(socket.remoteAddress ?? "")) === addressValue(identity.ip);
 }
 
-/** Returns the `isCertified` of a connection's lease. An outbound-only host may be at any address. */
-export function hasPriority(connection: Connection): boolean {
-  return isOutboundOnly(connection.identity)
-    ? connection.isCopy !== true
-    : isAtCertifiedAddress(connection);
+/** Returns the facts that rank a connection against a rival's. An outbound-only host may be at any address. */
+export function priorityOf(connection: Connection): Pick<Hello, "isCertified" | "isResuming"> {
+  const { identity, isCopy = false, isResuming = false } = connection;
+  if (isOutboundOnly(identity)) return { isCertified: !isCopy, isResuming };
+  return { isCertified: isAtCertifiedAddress(connection) };
 }
 
 /** Closes a connection after sending the reason, which the host logs and shows in its status. */

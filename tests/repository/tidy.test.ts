@@ -441,7 +441,6 @@ const BASE_WITH_IO: ReadonlySet<string> = new Set([
   "replica/base/file-watch.ts",
   "replica/base/state-file.ts",
   "replica/base/net/outbound.ts",
-  "replica/base/net/outbound-socket.ts",
   "replica/base/net/own-address.ts",
   "replica/base/net/tcp-probe.ts",
   "replica/base/net/pem.ts",

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { readStateFile } from "#base/state-file.ts";
-import { proxyOf } from "#base/net/outbound-socket.ts";
+import { proxyOf } from "../../../proxy/sockets/outbound-socket.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";

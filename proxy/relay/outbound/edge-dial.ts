@@ -1,6 +1,6 @@
 /** Opens an outbound-only host's TLS connection to an edge, directly or through the forward proxy. */
 import { splitHostPort } from "#base/net/host-port.ts";
-import { connectOutbound, proxyOf } from "#base/net/outbound-socket.ts";
+import { connectOutbound, proxyOf } from "../../sockets/outbound-socket.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import type { Sockets } from "../../sockets/types.ts";
 import type { Host } from "../../tls/host-verifier.ts";

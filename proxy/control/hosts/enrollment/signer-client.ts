@@ -10,7 +10,7 @@ import { connect, type DetailedPeerCertificate } from "node:tls";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { connectOutbound, proxyOf } from "#base/net/outbound-socket.ts";
+import { connectOutbound, proxyOf } from "../../../sockets/outbound-socket.ts";
 import type { CertificatePems } from "../../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";

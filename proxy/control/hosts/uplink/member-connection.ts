@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import { connect, createSecureContext, type TLSSocket } from "node:tls";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { connectOutbound } from "#base/net/outbound-socket.ts";
+import { connectOutbound } from "../../../sockets/outbound-socket.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";
 
 export type ClientFiles = Omit<UplinkConfig, "members">;

@@ -3,9 +3,9 @@ import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { connect, isIP, type Socket } from "node:net";
 import { unescape } from "node:querystring";
-import { errorText } from "../errors.ts";
-import { joinHostPort } from "./host-port.ts";
-import { loadDefaultTrust, proxyFor, transportFor } from "./outbound.ts";
+import { errorText } from "#base/errors.ts";
+import { joinHostPort } from "#base/net/host-port.ts";
+import { loadDefaultTrust, proxyFor, transportFor } from "#base/net/outbound.ts";
 
 interface Place {
   readonly host: string;

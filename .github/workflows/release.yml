@@ -98,7 +98,7 @@ jobs:
       - name: Publish the files with the changelog's first section
         run: |
           awk '/^## / { section++; next } section == 1' CHANGELOG.md |
-            sed -E "s,]\((docs|bench)/,]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/\1/,g" >notes.md
+            sed -E "s,]\((docs|bench|tests)/,]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/\1/,g" >notes.md
           gh release create "$GITHUB_REF_NAME" release/* --verify-tag --notes-file notes.md \
             --title "Patina ${GITHUB_REF_NAME#v}" --prerelease="$IS_PRERELEASE"
         env:

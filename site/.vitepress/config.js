@@ -10,6 +10,8 @@ const read = (path) => readFileSync(join(root, path), "utf8");
 const { description, version } = JSON.parse(read("package.json"));
 /** The files other than pages to which the manual can link. */
 const DOWNLOADS = ["LICENSE", "docs/examples/*", "docs/**/*.{yaml,svg,png}"];
+/** The directories outside `docs` whose README is a page of the site. */
+const WITH_README = ["bench", "tests"];
 
 export default {
   title: "Patina",
@@ -19,8 +21,8 @@ export default {
   head: [["link", { rel: "icon", href: "data:," }]],
   srcDir: "..",
   srcExclude: globSync("*/", { cwd: root })
-    .filter((name) => !["docs", "bench"].includes(name) && !name.endsWith(".md"))
-    .map((name) => `${name}/**`),
+    .filter((name) => name !== "docs" && !name.endsWith(".md"))
+    .map((name) => (WITH_README.includes(name) ? `${name}/*/**/*.md` : `${name}/**`)),
   cacheDir: "node_modules/.cache",
   rewrites: toSitePath,
   markdown: {
@@ -65,7 +67,7 @@ export default {
             fuzzy: (term) => (/\d/.test(term) || term.length < 5 ? false : 0.2),
             // Most readers are operators, so their pages come first.
             boostDocument: (id) => {
-              if (/\/(?:internals|bench)\/|CHANGELOG|upgrading-from/.test(id)) return 0.3;
+              if (/\/(?:internals|bench|tests)\/|CHANGELOG|older-releases/.test(id)) return 0.3;
               return id.includes("troubleshooting") ? 1.6 : 1;
             },
             // The filler words of a question would match almost every page.

@@ -53,7 +53,7 @@ const INSTALL_MS_MAX = 900_000;
 const TARBALL_NAME = `patina-${manifestOf(ROOT).version}.tgz`;
 const GIT_URL = "git+https://HOST/PATH.git";
 
-/** The commands of docs/getting-started/install.md. */
+/** The commands of docs/operations/installation.md. */
 const MANUAL = {
   pack: "npm pack",
   packFromGit: `npm pack ${GIT_URL}`,
@@ -127,8 +127,11 @@ test("the package has the generated files and the addons, has no tests, and is w
   expect(files).toContain("deploy/grafana/fleet.json");
   expect(files).toContain("deploy/Dockerfile");
   expect(files).toContain(`dist/carried/${process.platform}-${process.arch}/http3-addon`);
-  // The manual links to the benchmark methods.
-  expect(files.filter((path) => NOT_SHIPPED.test(path))).toEqual(["bench/README.md"]);
+  // The manual links to these pages.
+  expect(files.filter((path) => NOT_SHIPPED.test(path)).toSorted()).toEqual([
+    "bench/README.md",
+    "tests/README.md",
+  ]);
 });
 
 test("packing omits the prepare script, about which npm would warn, and restores package.json", () => {
@@ -151,7 +154,7 @@ test("the manual has exactly the install commands that the tests run", () => {
 });
 
 test("the package contains every file that its README and manual link to", () => {
-  const pages = globSync(["*.md", "docs/**/*.md"], { cwd: contents });
+  const pages = globSync(["*.md", "{bench,docs,tests}/**/*.md"], { cwd: contents });
   const missing = pages.flatMap((page) =>
     [...readFileSync(join(contents, page), "utf8").matchAll(/\]\(([\w./-]+)(?:#[^)]*)?\)/g)]
       .map(([, target = ""]) => join(dirname(page), target))

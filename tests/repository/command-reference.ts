@@ -14,7 +14,12 @@ export function commandReference(): string {
     const rows = commands.flatMap((command) => commandRows(command, "patina"));
     return section(heading.replace(/:$/, ""), "Command", rows);
   });
-  return [section("Global flags", "Flag", flags), ...groups].join("\n");
+  const shared = [...SHARED_FLAGS].map(([flag, text]) => row(`\`${flag}\``, text));
+  return [
+    section("Global flags", "Flag", flags),
+    section("Flags of several commands", "Flag", shared),
+    ...groups,
+  ].join("\n");
 }
 
 /** Returns a row for `command`, unless it only groups subcommands, and a row for each subcommand. */
@@ -29,6 +34,7 @@ function commandRows(command: Command, parentPath: string): string[] {
     ...command.options
       .filter((option) => !option.hidden)
       .map((option) => {
+        if (SHARED_FLAGS.get(option.flags) === option.description) return `\`${option.flags}\``;
         const required = option.mandatory ? " (required)" : "";
         return `\`${option.flags}\`${required}: ${escapeText(HELP.optionDescription(option))}`;
       }),
@@ -51,4 +57,10 @@ function escapeText(text: string): string {
   return text.replaceAll(/[*<]/g, "\\$&");
 }
 
+/** Flags that are described once. A command's row names them, and describes only a different meaning. */
+const SHARED_FLAGS: ReadonlyMap<string, string> = new Map([
+  ["--json", "print the result as JSON"],
+  ["--token <token>", "bearer token for the replica's API"],
+  ["--yes", "do not ask for confirmation"],
+]);
 const HELP = new Help();

@@ -96,22 +96,14 @@ const METRIC_SECTIONS: Readonly<Record<string, RegExp>> = {
 export const TABLES: Readonly<Record<string, () => string>> = {
   conditions: conditionsTable,
   ...configTables(),
+  "config gossip tuning": () => configTable(configKeys().filter(isGossipTuning)),
   commands: commandReference,
   metrics: metricSections,
   "app metrics": () => metricTable(APP_METRICS),
   "machine metrics": () => metricTable(MACHINE_METRICS),
-  "corrosion metrics": () => metricTable(CORROSION_DECLARATIONS),
-  "proxy errors": () =>
-    table(
-      ["Code", "Status", "Meaning", "Effect", "Retryable"],
-      Object.entries(REQUEST_ERRORS).map(([code, { status, meaning, effect, isRetryable }]) => [
-        `\`${code}\``,
-        status === 0 ? "none sent" : String(status),
-        `${meaning}${limitKeys(code as ProxyErrorCode)}`,
-        effect,
-        isRetryable ? "yes" : "no",
-      ]),
-    ),
+  "corrosion metrics": corrosionMetricList,
+  obsolete: obsoleteTable,
+  "proxy errors": proxyErrorTables,
   "command errors": () =>
     table(
       ["Code", "Meaning", "Effect", "Retryable"],
@@ -198,12 +190,45 @@ function isNoRepeat({ key, ...text }: ConfigKey): boolean {
 function configTables(): Record<string, () => string> {
   const { proxy: _, ...sections } = configFile.shape;
   const ofSections = Object.entries(sections).map(([name, section]) => {
-    return [`config ${name}`, () => configTable(keysOf(section, name).filter(isNoRepeat))] as const;
+    const keys = keysOf(section, name).filter(
+      (one) => isNoRepeat(one) && !isGossipTuning(one) && !isObsoleteKey(one),
+    );
+    return [`config ${name}`, () => configTable(keys)] as const;
   });
   const ofProxy = Object.entries(PROXY_GROUPS).map(([name, group]) => {
     return [`config proxy ${name}`, () => configTable(keysOfShape(group, "proxy"))] as const;
   });
   return Object.fromEntries([...ofSections, ...ofProxy]);
+}
+
+function isGossipTuning({ key }: ConfigKey): boolean {
+  return /^gossip\.(?:member_id|idle_timeout_secs|broadcast|uplink|snapshots|compression)\b/.test(
+    key,
+  );
+}
+
+export function isObsoleteKey({ description }: ConfigKey): boolean {
+  return description.startsWith("Has no effect.");
+}
+
+function isObsoleteMetric({ help }: MetricDeclaration): boolean {
+  return help.startsWith("Always 0.");
+}
+
+function obsoleteTable(): string {
+  const keys = configKeys().filter(isObsoleteKey);
+  const metrics = ALL_METRICS.filter(isObsoleteMetric);
+  return table(
+    ["Names", "Behavior"],
+    [
+      [codeList(keys.map(({ key }) => key)), "Accepted with a warning, and ignored"],
+      [codeList(metrics.map(({ name }) => name)), "Always 0"],
+    ],
+  );
+}
+
+function codeList(names: readonly string[]): string {
+  return names.map((name) => `\`${name}\``).join(", ");
 }
 
 function configTable(keys: readonly ConfigKey[]): string {
@@ -280,7 +305,7 @@ function tomlText(value: unknown): string {
 function metricSections(): string {
   const sections = Object.entries(METRIC_SECTIONS);
   const byTitle = Map.groupBy(
-    ALL_METRICS,
+    ALL_METRICS.filter((metric) => !isObsoleteMetric(metric)),
     ({ name }) => sections.find(([, names]) => names.test(name.replace(/^patina_/, "")))?.[0],
   );
   return sections
@@ -310,6 +335,32 @@ function labelText(metric: string, label: string, values: readonly string[]): st
   if (label === "code" && values.length > 10)
     return `\`${label}\`: an error code, see [errors.md](errors.md)`;
   return `\`${label}\`: ${values.join(", ")}`;
+}
+
+/** Lists only the names, with one item for each area, because `/metrics` has the help texts. */
+function corrosionMetricList(): string {
+  const names = CORROSION_DECLARATIONS.map(({ name }) => name);
+  const areas = Map.groupBy(names, (name) => name.split("_")[1]);
+  return [...areas.values()].map((area) => `- ${codeList(area)}\n`).join("");
+}
+
+/** Returns a table for each effect that many errors share, and one for the remaining errors. */
+function proxyErrorTables(): string {
+  const head = ["Code", "Status", "Meaning", "Retryable"];
+  const shared: string[] = [];
+  const others: string[][] = [];
+  const byEffect = Map.groupBy(Object.entries(REQUEST_ERRORS), ([, { effect }]) => effect);
+  for (const [effect, errors] of byEffect) {
+    const rows = errors.map(([code, { status, meaning, isRetryable }]) => [
+      `\`${code}\``,
+      status === 0 ? "none sent" : String(status),
+      `${meaning}${limitKeys(code as ProxyErrorCode)}`,
+      isRetryable ? "yes" : "no",
+    ]);
+    if (rows.length > 3) shared.push(`**Effect:** ${effect}\n\n${table(head, rows)}`);
+    else others.push(...rows.map((row) => [...row, effect]));
+  }
+  return [...shared, `**Other effects:**\n\n${table([...head, "Effect"], others)}`].join("\n");
 }
 
 function limitKeys(code: ProxyErrorCode): string {

@@ -25,6 +25,7 @@ import { APP_METRICS } from "../../proxy/usage/usage-counters.ts";
 import {
   ALL_METRICS,
   configKeys,
+  isObsoleteKey,
   tablesIn,
   TABLES,
   withTable,
@@ -75,7 +76,7 @@ test("every link to a heading points to an existing heading", () => {
 
 test("every file that a document names exists", () => {
   const found = documents
-    .filter(({ path }) => path.startsWith("docs/") || path === "README.md")
+    .filter(({ path }) => path.startsWith("docs/") || /^(?:bench\/|tests\/)?README\.md$/.test(path))
     .flatMap(({ path, text }) =>
       [...text.matchAll(/`((?:bin|proxy|replica|routing|watchdog|docs|tests)\/[\w./-]+)`/g)]
         .map((match) => (match[1] ?? "").replace(/\/$/, ""))
@@ -96,11 +97,16 @@ test("every generated table appears in a document and is up to date", () => {
   expect(held.toSorted()).toEqual(Object.keys(TABLES).toSorted());
 });
 
-test("the config reference lists every key once, with its default and description", () => {
+test("the config reference lists every current key once, with its default and description", () => {
   const page = document("docs/reference/config.md");
-  const rows = rowsOf(page).slice(rowsOf(page, "Common keys").length);
+  const rows = [
+    ...rowsOf(page).slice(rowsOf(page, "Common keys").length),
+    ...rowsOf(document("docs/reference/advanced-config.md")),
+  ];
   const written = rows.map(([key = "", preset = ""]) => `${bare(key)} = ${bare(preset)}`);
-  const declared = configKeys().map(({ key, preset }) => `${key} = ${preset}`);
+  const declared = configKeys()
+    .filter((key) => !isObsoleteKey(key))
+    .map(({ key, preset }) => `${key} = ${preset}`);
   expect(written.toSorted(byText)).toEqual(declared.toSorted(byText));
   expect(rows.filter((row) => !/^.{10,}[.]$/.test(row[2] ?? ""))).toEqual([]);
 });

@@ -18,6 +18,7 @@ const STANDALONE_PAGES = [
   "docs/getting-started/quick-start.md",
   "docs/getting-started/three-hosts.md",
   "docs/operations/joining.md",
+  "docs/guides/proxy-command.md",
   "docs/guides/restricted-hosts.md",
   "docs/guides/sites.md",
 ];

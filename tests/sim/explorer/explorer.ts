@@ -1,6 +1,6 @@
 /**
  * Runs every sequence of steps within a bound, and reports those after which the cluster is wrong. See
- * "The explorer" in docs/internals/testing.md. This takes over the process's clocks and timers.
+ * "The explorer" in tests/README.md. This takes over the process's clocks and timers.
  */
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -85,7 +85,7 @@ function describeJob(job: Job, { report, failure }: JobResult): Parts {
   const notes = report.notes.filter((note) => wanted?.test(note));
   const list = [...new Set(notes)].map((note) => `- ${note.replaceAll(/\s+/g, " ")}`).join("\n");
   // The documents show results. Only a benchmark's own output has its targets.
-  const figures = report.figures.map(({ target: _, ...figure }) => figure);
+  const figures = report.figures.map(({ target: _target, ...figure }) => figure);
   const published = { ...report, figures };
   return {
     overview: job.overview?.(published) ?? "",

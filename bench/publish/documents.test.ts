@@ -11,6 +11,7 @@ import { allFigures } from "../proxy/figures.ts";
 import { DOCUMENTS, writeDocuments } from "./documents.ts";
 import { JOBS } from "./jobs.ts";
 import type { JobResult } from "./run-job.ts";
+import { describeComparison } from "./summary.ts";
 
 const PROXY_FIGURES = allFigures(["patina", "nginx"]);
 
@@ -154,6 +155,11 @@ test("the README shows every stack of the fleet benchmark, and omits a scenario 
   expect(readme).toContain("| Slow machines: time to recover | 1.2 s | 1.2 s | over 15.0 s |");
   expect(readme).toContain("| No fault: memory of all hosts | 400 MiB | 400 MiB | 400 MiB |");
   expect(readme).not.toContain("Crashed machines");
+});
+
+test("the README repeats the warning of a disturbed fleet run", () => {
+  const warning = "**The result is disturbed: steal time exceeded 2% in 1 of 24 windows.**";
+  expect(describeComparison(new Map([["fleet", `A caption. ${warning}`]]))).toContain(warning);
 });
 
 function resultOf(

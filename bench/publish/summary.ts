@@ -35,7 +35,8 @@ export function describeComparison(overview: Blocks): string {
     const cells = figures.map((figure) => `${figure!.value}${unit}`);
     return [{ cells: [`${label}: ${name}`, ...cells], host: figures[0]!.host }];
   });
-  return tableWithHosts(["Scenario", ...stacks], rows);
+  const warning = /\*\*The result is disturbed.*?\*\*/.exec(overview.get("fleet") ?? "") ?? [];
+  return [tableWithHosts(["Scenario", ...stacks], rows), ...warning].join(" ");
 }
 
 /** Returns the operations per second that would use a whole core, rounded down to two digits. */

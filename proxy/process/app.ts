@@ -362,7 +362,7 @@ export class App {
     const hasSuccessor = this.#lifecycle.phase === "handedOver";
     const relayStopped = components.relayThread?.stop(deadlineMs, { hasSuccessor });
     const dnsStopped = components.dns?.stop();
-    // After a handover, the table thread relays the wake requests of the requests that are draining.
+    // After a handover, the table thread forwards the wake requests of the requests that are draining.
     const tableStopped = hasSuccessor ? undefined : components.table?.stop();
     this.#connectionsCut = (await components.plane?.drain(deadlineMs)) ?? 0;
     await dnsStopped;

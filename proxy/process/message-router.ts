@@ -82,7 +82,7 @@ export class MessageRouter {
 
   /**
    * Sets whether an upgrade has handed over to another process. If so, a drain keeps idle connections, and
-   * the table thread relays wake requests to that process.
+   * the table thread forwards wake requests to that process.
    */
   setHasSuccessor(hasSuccessor: boolean): void {
     this.#hasSuccessor = hasSuccessor;

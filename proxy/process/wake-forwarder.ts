@@ -64,13 +64,13 @@ export class WakeForwarder {
     while (this.#wakeByCell.size > 0) {
       const wakes = [...this.#wakeByCell.values().take(WAKES_MAX)];
       for (const { cell } of wakes) this.#wakeByCell.delete(cell);
-      await this.#relay(wakes);
+      await this.#forward(wakes);
       await sleep(PAUSE_MS, undefined, { ref: false });
     }
     this.#isRunning = false;
   }
 
-  async #relay(wakes: readonly WakeRequest[]): Promise<void> {
+  async #forward(wakes: readonly WakeRequest[]): Promise<void> {
     const { adminPath: path, tables, log, position, onEvent, onResult } = this.#options;
     const from = position();
     if (from === null) return;

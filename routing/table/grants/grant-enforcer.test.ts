@@ -89,6 +89,26 @@ test.each<[string, (edge: Edge, changes: RowChange[]) => unknown]>([
   expect(edge.picked()).toEqual([]);
 });
 
+test("the end of a reset does not rebuild the apps of restricted hosts again", () => {
+  const edge = new Edge(IDENTITY, OF_HOST, ...MACHINE);
+  edge.resend([IDENTITY, OF_HOST, ...MACHINE]);
+  const { rebuilds } = edge.table.stats;
+  edge.catchUp();
+  expect([edge.table.stats.rebuilds, edge.picked()]).toEqual([rebuilds, ["r~1"]]);
+});
+
+test.each([OF_HOST, OF_POOL])(
+  "the end of a reset discards an anticipated revocation of $key that was never applied",
+  (granted) => {
+    const edge = new Edge();
+    edge.resend([IDENTITY, granted, ...MACHINE]);
+    edge.table.applyRemovalEarly(deleted(granted));
+    expect(edge.picked()).toEqual([]);
+    edge.catchUp();
+    expect(edge.picked()).toEqual(["r~1"]);
+  },
+);
+
 test("without a table thread, a change to a grant keeps the machines that it still covers", () => {
   const edge = new Edge(IDENTITY, OF_HOST, ...MACHINE);
   expect(new UnattendedTable(edge.shared).applyRemoval(grant("host", "r", ["a", "b"]))).toBe(false);
@@ -260,8 +280,16 @@ class Edge {
   }
 
   reset(rows: readonly RowChange[]): void {
+    this.resend(rows);
+    this.catchUp();
+  }
+
+  resend(rows: readonly RowChange[]): void {
     this.table.apply({ kind: "reset", reason: "test" });
     this.apply(hostnameRow("a"), hostnameRow("b"), ...rows);
+  }
+
+  catchUp(): void {
     this.table.apply({ kind: "caughtUp", watermark: { databaseId: "d", dbVersion: 1 } });
   }
 

@@ -62,8 +62,7 @@ export class GrantEnforcer {
 
   /** Forgets the anticipated changes, which a reset may have replaced without delivering them. */
   resetEnded(): void {
-    this.grants.applied(null);
-    this.recheckAll();
+    for (const key of this.grants.forgetAnticipated()) this.#changed.push(key);
   }
 
   /** Marks the machines that the changes since the last rebuild affect indirectly. */

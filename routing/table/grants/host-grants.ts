@@ -96,11 +96,18 @@ export class HostGrants {
     });
   }
 
-  /** Records that the table has applied a change to a row, or to all rows if `key` is null. */
-  applied(key: GrantKey | null): void {
-    if (key === null) this.#aheadByRowId.clear();
-    else this.#aheadByRowId.delete(grantRowId(key));
+  /** Records that the table has applied a change to a row. */
+  applied(key: GrantKey): void {
+    this.#aheadByRowId.delete(grantRowId(key));
     this.#clearCaches();
+  }
+
+  /** Discards the anticipated changes that the table has not applied, and returns their keys. */
+  forgetAnticipated(): GrantKey[] {
+    const keys = [...this.#aheadByRowId.keys()].flatMap((id) => grantKeyOf(id) ?? []);
+    this.#aheadByRowId.clear();
+    this.#clearCaches();
+    return keys;
   }
 
   /**

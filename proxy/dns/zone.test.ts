@@ -338,6 +338,15 @@ test("an address that unrelated apps share resolves nothing until only one tenan
   expect(dns.resolve("shop", "A", "10.0.0.1")).toBe("NXDOMAIN");
 });
 
+test("an outbound-only host cannot lock a tenant out by publishing its address", () => {
+  const dns = shop();
+  for (let at = 0; at < 1_000; at += 1)
+    dns.apply(machineAt(`home~m${at}`, "10.0.0.1:81 via home", { app: `app${at}` }));
+  expect(dns.resolve("shop", "A", "10.0.0.1")).toHaveLength(2);
+  dns.apply(rowOf("services", ["home~m0", "web"], null));
+  expect(dns.resolve("shop", "A", "10.0.0.1")).toHaveLength(2);
+});
+
 test("an address identifies a starting machine, and nothing after the machine has left it", () => {
   const dns = shop();
   const before = dns.table.bytesUsed;

@@ -6,10 +6,12 @@
  * another slot. A full list is compacted into a new one, which then replaces it.
  */
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
-import { readPlace } from "../table/memory/addresses.ts";
-import { SERVICE } from "../table/memory/layout.ts";
+import { readPlace, viaAt } from "../table/memory/addresses.ts";
+import { MACHINE, SERVICE } from "../table/memory/layout.ts";
 import { ROOT, type TableMemory } from "../table/memory/table-memory.ts";
 import { TextIndex } from "../table/memory/text-index.ts";
+import { readText } from "../table/memory/texts.ts";
+import { isOutboundService } from "../table/service-place.ts";
 
 export class AddressIndex {
   readonly #memory: TableMemory;
@@ -36,7 +38,7 @@ export class AddressIndex {
 
   add(service: number): void {
     const address = this.#addressOf(service);
-    if (address === undefined) return;
+    if (address === undefined || this.#isOutbound(service)) return;
     const { words } = this.#memory;
     let record = this.#index.find(address);
     if (record === 0) {
@@ -76,6 +78,14 @@ export class AddressIndex {
 
   #addressOf(service: number): string | undefined {
     return readPlace(this.#memory, service + SERVICE.address)?.host;
+  }
+
+  /** An outbound-only host owns no address, and may publish one that another tenant has in the cluster's network. */
+  #isOutbound(service: number): boolean {
+    const memory = this.#memory;
+    const via = viaAt(memory, service + SERVICE.address);
+    const machine = memory.words[service + SERVICE.machine] as number;
+    return via !== undefined && isOutboundService(via, readText(memory, machine + MACHINE.text));
   }
 
   #servicesOf(list: number): number[] {

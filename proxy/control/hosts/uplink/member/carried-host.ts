@@ -242,7 +242,7 @@ export class CarriedHost {
   }
 
   #rejectDuplicate(connection: Connection, member: string): void {
-    const { view } = this.#parts;
+    const { view, replica } = this.#parts;
     const from = clientAddress(connection.socket.remoteAddress ?? "");
     const holder = view.members.values().find(({ actorId }) => actorId === member);
     const text =
@@ -252,10 +252,6 @@ export class CarriedHost {
       isOutboundOnly(connection.identity) ||
       isAtCertifiedAddress(connection) ||
       view.book.holders.get(this.#name)?.isCertified !== true;
-    this.#warn(
-      "uplink-duplicate",
-      `rejected ${from}: ${text}${mayBeOriginal ? `; ${MAY_BE_COPY}` : ""}`,
-    );
     const [before, atMs] = [this.#duplicate, performance.now()];
     this.#duplicate = {
       from,
@@ -263,6 +259,12 @@ export class CarriedHost {
       atMs,
       sinceMs: atMs - before.atMs < COPY_MS ? before.sinceMs : atMs,
     };
+    // Only the lease's holder can distinguish a copy from a restart, and the agent is redirected there.
+    if (member === replica.actorId || this.copyProblem !== null)
+      this.#warn(
+        "uplink-duplicate",
+        `rejected ${from}: ${text}${mayBeOriginal ? `; ${MAY_BE_COPY}` : ""}`,
+      );
     reject(connection, text, { redirect: holder?.address, isDuplicate: true });
   }
 

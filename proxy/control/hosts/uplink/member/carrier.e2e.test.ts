@@ -2,7 +2,7 @@ import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { createServer } from "node:tls";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
 import { NO_ADDRESS } from "#model/rows/grants.ts";
@@ -39,6 +39,18 @@ test("a member rejects a second agent of a host before it publishes that agent's
   expect(await rejectionsOf([authority], {}, book)).toEqual([
     expect.stringContaining("another agent with the name and key of r"),
   ]);
+});
+
+test.each([
+  ["only redirects a new agent if another member has the lease", "other-member", []],
+  ["logs a second agent if it has the lease itself", "self", ["uplink-duplicate"]],
+])("a member %s", async (_title, member, events) => {
+  const book = new LeaseBook();
+  book.set("r", member, { epoch: 1, instance: "5", isCertified: true, isUp: true, rttMs: 1 }, 0);
+  const warn = vi.fn<(event: string) => void>();
+  const host = { ip: NO_ADDRESS, hello: { isCopy: member === "self" } };
+  await rejectionsOf([authority], { log: { warn } }, book, host);
+  expect(warn.mock.calls.map(([event]) => event)).toEqual(events);
 });
 
 test.each([

@@ -26,6 +26,8 @@ export interface RelaySetup {
   /** Serves each connection to the service. The default echoes it. */
   readonly app?: (socket: Socket) => unknown;
   readonly connectionsMax?: number;
+  /** The name of the state directory. */
+  readonly stateName?: string;
   /** Whether the edge reaches the relay through the returned `path`, which can fail. */
   readonly hasFaultyPath?: boolean;
 }
@@ -41,7 +43,7 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
   const conditions = new ConditionsFixture();
   const { log } = conditions;
   const counts = { app: 0, openInApp: 0, relay: 0, edgeProgress: 0, hostProgress: 0 };
-  const stateFolder = platform.path(host, randomBytes(4).toString("hex"));
+  const stateFolder = platform.path(host, setup.stateName ?? randomBytes(4).toString("hex"));
   const place = await startApp(counts, setup.app);
   const service = { ...place, machineId: "m", appId: "shop", serviceName: "web" };
   const onProgress = () => (counts.hostProgress += 1);

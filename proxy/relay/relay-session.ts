@@ -103,9 +103,9 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     this.#willSettle = true;
     this.engine.receive(bytes, { start: 0, end: length }, performance.now());
     this.#settle();
-    // An outer session has few streams, and an untrusted host can open many such sessions.
+    // An untrusted host can cause many sessions, by dialling them or by sending GOAWAY on each.
     const isFlooded =
-      this.#options.layer === "outer" ? this.#output.isBacklogged : this.#output.isFlooded;
+      this.#options.peer.role === "restricted" ? this.#output.isBacklogged : this.#output.isFlooded;
     if (!this.engine.isClosed && !isFlooded) return;
     this.#output.writeLast();
     this.destroy();

@@ -1,9 +1,9 @@
 /** Sends requests to the hubs of this edge, from any thread or process. */
 import { connect, type Socket } from "node:net";
+import { hubPathsOf } from "./hub-socket.ts";
 import {
   type HostLease,
   type HostSessionReport,
-  hubPathsOf,
   type HubReply,
   type HubRequest,
   readMessage,

@@ -1,8 +1,14 @@
-/** Binds a hub's Unix socket, which only Patina's user can open. */
+/** Locates and binds a hub's Unix socket, which only Patina's user can open. */
 import { once } from "node:events";
+import { openSync } from "node:fs";
 import { chmod, rm } from "node:fs/promises";
 import { connect, type Server } from "node:net";
-import { hubPathsOf } from "./messages.ts";
+
+/** Returns the paths at which a hub may listen. An edge has several hubs during an upgrade. */
+export function hubPathsOf(stateFolder: string): string[] {
+  const directory = shortPathOf(stateFolder);
+  return [0, 1, 2, 3].map((slot) => `${directory}/hub${slot}.sock`);
+}
 
 /** Listens on the first path that no other hub uses. */
 export async function listenAsHub(server: Server, stateFolder: string): Promise<void> {
@@ -33,4 +39,19 @@ async function isStale(path: string): Promise<boolean> {
   }
 }
 
+/** Returns a path through `/proc` for a directory whose own path is too long for a socket. */
+function shortPathOf(directory: string): string {
+  if (Buffer.byteLength(directory) <= DIRECTORY_BYTES_MAX) return directory;
+  try {
+    return `/proc/self/fd/${FD_BY_DIRECTORY.getOrInsertComputed(directory, () => openSync(directory, "r"))}`;
+  } catch {
+    // The caller's listen or connect then fails, and the next call tries again.
+    return directory;
+  }
+}
+
+/** A thread uses one state directory, and keeps it open because closing a server unlinks its path. */
+const FD_BY_DIRECTORY = new Map<string, number>();
+/** Linux allows 107 bytes, including the socket's name. */
+const DIRECTORY_BYTES_MAX = 97;
 const BACKLOG = 4_096;

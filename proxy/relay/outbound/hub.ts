@@ -36,6 +36,8 @@ export class Hub {
   readonly #options: HubOptions;
   /** Each host's sessions, the oldest first. */
   readonly #sessionsByHost = new Map<string, HubSession[]>();
+  /** Each host's connections that wait for it to accept more bytes, the longest wait first. */
+  readonly #blockedByHost = new Map<string, Set<HandleSocket>>();
   readonly #server = createServer((socket) => void this.#serve(socket));
   readonly #timer = setInterval(() => this.#tick(), TICK_MS).unref();
   #instanceByHost = new Map<string, string>();
@@ -118,8 +120,9 @@ export class Hub {
 
   #forget(host: string, session: HubSession): void {
     const others = this.#sessionsOf(host).filter((one) => one !== session);
-    if (others.length > 0) this.#sessionsByHost.set(host, others);
-    else this.#sessionsByHost.delete(host);
+    if (others.length > 0) return void this.#sessionsByHost.set(host, others);
+    this.#sessionsByHost.delete(host);
+    this.#blockedByHost.delete(host);
   }
 
   /** Evicts a copy's sessions first, so that it cannot displace the holder of the lease. */
@@ -217,23 +220,31 @@ export class Hub {
     local.divertTo = (first) => {
       const stream = this.#choose(host)?.open("session");
       if (stream === undefined) return local.destroy();
-      join(local, stream);
+      join(local, stream, this.#blockedByHost.getOrInsert(host, new Set()));
       local.divertTo?.(first);
     };
   }
 }
 
 /** Copies bytes in both directions. The inner session's framing reveals a truncation, so no reset is needed. */
-function join(local: HandleSocket, stream: HandleSocket): void {
-  for (const [from, to] of [
-    [local, stream],
-    [stream, local],
-  ] as const) {
-    from.divertTo = (bytes) => {
-      if (!to.write(Buffer.from(bytes)) && to.writableLength > 0) from.pause();
-    };
-    to.on("drain", () => from.resume());
-  }
+function join(local: HandleSocket, stream: HandleSocket, blocked: Set<HandleSocket>): void {
+  stream.divertTo = (bytes) => {
+    if (!writeCopy(local, bytes)) stream.pause();
+  };
+  local.on("drain", () => stream.resume());
+  local.divertTo = (bytes) => {
+    if (writeCopy(stream, bytes)) return;
+    local.pause();
+    // A paused socket does not report that the thread has closed it, so a host could accumulate them.
+    const [oldest = local] = blocked.add(local);
+    if (blocked.size <= BLOCKED_PER_HOST_MAX) return;
+    blocked.delete(oldest);
+    oldest.destroy();
+  };
+  stream.on("drain", () => {
+    blocked.delete(local);
+    local.resume();
+  });
   const closeLocal = (): void => local.end(() => local.destroy());
   stream.on("end", closeLocal);
   stream.on("close", closeLocal);
@@ -243,7 +254,15 @@ function join(local: HandleSocket, stream: HandleSocket): void {
     const timer = setTimeout(() => local.destroy(), CLOSE_WAIT_MS).unref();
     local.on("close", () => clearTimeout(timer));
   });
-  local.on("close", () => stream.destroy());
+  local.on("close", () => {
+    blocked.delete(local);
+    stream.destroy();
+  });
+}
+
+/** Returns false if the caller must wait for `drain`. */
+function writeCopy(socket: HandleSocket, bytes: Buffer): boolean {
+  return socket.write(Buffer.from(bytes)) || socket.writableLength === 0;
 }
 
 async function waitUntil(isDone: () => boolean, limitMs: number): Promise<void> {
@@ -253,6 +272,8 @@ async function waitUntil(isDone: () => boolean, limitMs: number): Promise<void> 
 
 /** Allows for the draining sessions of a host's earlier relays, and for those that are left to downloads. */
 const SESSIONS_PER_HOST_MAX = 24;
+/** Each concurrent upload over a slow line can block one connection. */
+const BLOCKED_PER_HOST_MAX = 512;
 /** Time for which a retired hub still opens streams to the hosts that have not reached its successor. */
 const MOVE_MS = 20_000;
 const TICK_MS = 1_000;

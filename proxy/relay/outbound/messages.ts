@@ -43,11 +43,6 @@ export interface HostSessionReport {
   readonly sessions: number;
 }
 
-/** Returns the paths at which a hub may listen. An edge has several hubs during an upgrade. */
-export function hubPathsOf(stateFolder: string): string[] {
-  return [0, 1, 2, 3].map((slot) => `${stateFolder}/hub${slot}.sock`);
-}
-
 export function writeMessage(socket: Socket, message: HubRequest | HubReply): void {
   socket.write(`${JSON.stringify(message)}\n`);
 }

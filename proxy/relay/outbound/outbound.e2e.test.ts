@@ -7,14 +7,14 @@ import { connect as connectTls } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { Platform } from "../../../tests/support/enrollment-fixture.ts";
 import { until } from "../../../tests/support/request-fixture.ts";
-import { FRAME } from "../../http2/core/frames.ts";
+import { FRAME, PREFACE } from "../../http2/core/frames.ts";
 import { NODE_SOCKETS } from "../../sockets/node-sockets.ts";
 import { TEST_SOCKETS } from "../../testing/test-sockets.ts";
 import { ConnectionWatch, PathMonitor } from "../../upstream/path-monitor.ts";
 import { OUTBOUND_SERVER_NAME } from "../protocol.ts";
 import { listen } from "../relay-fixture.ts";
 import type { RelayPeers } from "../relay-peers.ts";
-import { listHostSessions, probeHost } from "./hub-client.ts";
+import { connectToHost, listHostSessions, probeHost } from "./hub-client.ts";
 import { setUpOutbound } from "./outbound-fixture.ts";
 import { probeOutbound } from "./outbound-probe.ts";
 
@@ -233,6 +233,32 @@ test("an edge bounds a host's sessions, and keeps that of the lease's holder", a
   for (let count = 0; count < 30; count += 1) await dialRaw(peers, port);
   expect(await link.exchange("hi")).toBe("hi");
   expect(edge.read("outbound_connections")).toBe(24);
+});
+
+test("a hub bounds the connections that wait for a host to read", async () => {
+  const { startHost, untilSessions, path, stateFolder } = await setUp();
+  startHost();
+  await untilSessions(1);
+  const sockets: Socket[] = [];
+  onTestFinished(() => sockets.forEach((one) => one.destroy()));
+  while (sockets.length < 515) {
+    const { socket } = (await connectToHost(stateFolder, "home"))!;
+    sockets.push(socket);
+    socket.write(PREFACE);
+    await once(socket, "data");
+  }
+  path.freeze();
+  for (const socket of sockets) socket.write(LARGE.subarray(0, 2 ** 19));
+  const countOpen = () => sockets.filter(({ destroyed }) => !destroyed).length;
+  await expect.poll(countOpen, { timeout: 20_000 }).toBe(512);
+});
+
+test("a hub works in a state directory whose path is too long for a socket", async () => {
+  const setup = { stateName: "x".repeat(120) };
+  const { open, startHost, untilSessions } = await setUpOutbound(platform, TEST_SOCKETS, setup);
+  startHost();
+  await untilSessions(1);
+  expect(await (await open()).exchange("hi")).toBe("hi");
 });
 
 /** Connects with a host's certificate, and waits for the edge's first frames. */

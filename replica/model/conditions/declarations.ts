@@ -80,7 +80,7 @@ const DECLARATIONS = {
     label: "RELAY",
     kind: "edge-fault",
     meaning: "The edge cannot use the Unix socket through which it reaches outbound-only hosts",
-    remedy: "Make the state directory writable, and keep its path shorter than 98 bytes",
+    remedy: "Make the state directory writable",
     lastsMs: 60_000,
   },
   "relay-not-listening": {

@@ -26,8 +26,8 @@ import {
   type UplinkEntrance,
 } from "./messages.ts";
 
-/** The shortest interval between the reports that counters cause. */
-const REPORT_GAP_MS = 50;
+/** Number of reports that counters can cause after a quiet period. Each one wakes the supervisor and the agent. */
+const PROMPT_REPORTS_MAX = 16;
 
 interface AgentLinkOptions {
   readonly config: PatinaConfig;
@@ -45,8 +45,7 @@ export class AgentLink {
   /** The value of each counter at the previous report, by the position of its series. */
   #reportedValues: readonly number[] = [];
   #reportedState = "";
-  #gapTimer: NodeJS.Timeout | null = null;
-  #isReportDue = false;
+  #promptReportsLeft = PROMPT_REPORTS_MAX;
 
   constructor(options: AgentLinkOptions) {
     const { config, send } = (this.#options = options);
@@ -88,15 +87,11 @@ export class AgentLink {
     }
   }
 
-  /** Reports immediately, or after `REPORT_GAP_MS` if a counter has just caused a report. */
+  /** Reports a changed counter immediately, unless the relay is busy. The periodic report then includes it. */
   reportSoon(): void {
-    this.#isReportDue = this.#gapTimer !== null;
-    if (this.#isReportDue) return;
+    if (this.#promptReportsLeft === 0) return;
+    this.#promptReportsLeft -= 1;
     this.report();
-    this.#gapTimer = setTimeout(() => {
-      this.#gapTimer = null;
-      if (this.#isReportDue) this.reportSoon();
-    }, REPORT_GAP_MS);
   }
 
   /** Sends the relay's state if it has changed. */
@@ -114,7 +109,10 @@ export class AgentLink {
       conditions: processConditions(),
     };
     const text = JSON.stringify([state, values]);
-    if (text === this.#reportedState) return;
+    if (text === this.#reportedState) {
+      this.#promptReportsLeft = Math.min(this.#promptReportsLeft + 1, PROMPT_REPORTS_MAX);
+      return;
+    }
     const changes = series.map(({ name, type, labels, value }, at) => {
       const before = type === "counter" ? (this.#reportedValues[at] ?? 0) : 0;
       return { name, labels, value: value - before };

@@ -2,7 +2,7 @@
  * Connects an edge to the services that are local to a host: directly on its own host, and otherwise through
  * that host's relay. It never falls back to a direct connection. There is one instance per data-plane thread.
  */
-import { setCondition } from "#model/conditions/conditions.ts";
+import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { placeText } from "#model/rows/service-via.ts";
@@ -17,7 +17,7 @@ import type { Upstream } from "../upstream/types.ts";
 import { HOST_FAILURES } from "./failures.ts";
 import { HandshakePacer } from "./handshake-pacer.ts";
 import { LocalTargets } from "./local-targets.ts";
-import { probeHost } from "./outbound/hub-client.ts";
+import { listHostSessions, probeHost } from "./outbound/hub-client.ts";
 import { RelayPeers } from "./relay-peers.ts";
 import { SessionShare } from "./relay-session.ts";
 import { laneOf } from "./service-dial.ts";
@@ -41,6 +41,8 @@ export class RelayDialer implements HostDialer {
   readonly #windows: WindowLimit;
   readonly #sessionsMin: number;
   readonly #hosts = new Map<string, SessionPool>();
+  /** The outbound-only hosts in `#hosts` that were last reported to have no session. */
+  readonly #disconnected = new Set<string>();
   /** The memory of this thread's sessions, which is allocated on first use. */
   #shared: { readonly share: SessionShare; readonly buffer: Buffer } | undefined;
   readonly #pacer = new HandshakePacer();
@@ -128,6 +130,8 @@ export class RelayDialer implements HostDialer {
         ? null
         : `the relay of ${name}${relay ? ` at ${placeText(relay)}` : ""} ${text}`;
     setCondition(this.#log, "relay-unreachable", message, { host: name });
+    if (code === "RELAY_NO_SESSION") this.#disconnected.add(name);
+    else this.#disconnected.delete(name);
   }
 
   #sweep(): void {
@@ -135,7 +139,15 @@ export class RelayDialer implements HostDialer {
       if (pool.sweep(performance.now())) continue;
       pool.close();
       this.#hosts.delete(key);
+      this.#disconnected.delete(key);
     }
+    if (this.#disconnected.size > 0) void this.#clearReconnected();
+  }
+
+  /** Clears the condition of each host that has reconnected, even if it has received no request since. */
+  async #clearReconnected(): Promise<void> {
+    for (const { host } of await listHostSessions(this.#stateFolder))
+      if (this.#disconnected.delete(host)) clearCondition(this.#log, "relay-unreachable", host);
   }
 }
 

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { connectOutbound, proxyOf } from "./outbound-socket.ts";
+import { connectOutbound, ignoredProxyWarning, proxyOf } from "./outbound-socket.ts";
 
 const PLACE = { host: "edge.invalid", port: 8787 };
 
@@ -21,6 +21,17 @@ test("proxyOf prefers the environment to the recorded proxy", () => {
 });
 
 test.each([
+  ["socks5://proxy.invalid:1080", true],
+  ["http://user:pass#word@proxy.invalid", true],
+  ["proxy.invalid:3128", false],
+  [undefined, false],
+])("ignoredProxyWarning returns a warning for HTTPS_PROXY=%s: %s", (value, isIgnored) => {
+  vi.stubEnv("HTTPS_PROXY", value);
+  expect(ignoredProxyWarning() !== null).toBe(isIgnored);
+});
+
+test.each([
+  ["HTTP/1.0 401 Unauthorized\r\n\r\n", "check the user name and password"],
   ["HTTP/1.1 403 Forbidden\r\n\r\n", "allow CONNECT to that port"],
   ["HTTP/1.1 407 No\r\n\r\n", "check the user name and password"],
   ["nonsense\r\n\r\n", "Parse Error"],

@@ -18,6 +18,13 @@ export function proxyOf({ host, port }: Place, fallback?: string): URL | null {
   return url && URL.parse(proxyFor(url, { HTTPS_PROXY: fallback, ...process.env }) ?? "");
 }
 
+/** Returns a warning if `HTTPS_PROXY` is set but unusable. It omits the value, which may contain a password. */
+export function ignoredProxyWarning(): string | null {
+  const text = (process.env["https_proxy"] || process.env["HTTPS_PROXY"] || "").trim();
+  if (text === "" || proxyFor(new URL("https://any.invalid"), { HTTPS_PROXY: text })) return null;
+  return "warning: HTTPS_PROXY is ignored, because it is not a valid http:// or https:// URL";
+}
+
 /**
  * Returns a connected socket for a protocol in which the client sends first. `signal` is the only timeout,
  * and has no effect once the socket is connected.
@@ -78,7 +85,10 @@ async function openTunnel(proxy: URL, target: string, signal: AbortSignal): Prom
   }
 }
 
+const LOGIN_HINT = "; check the user name and password in HTTPS_PROXY or uplink.proxy";
 const HINTS: Readonly<Record<number, string>> = {
+  // Tinyproxy responds to a wrong password with 401.
+  401: LOGIN_HINT,
   403: "; allow CONNECT to that port in the proxy",
-  407: "; check the user name and password in HTTPS_PROXY",
+  407: LOGIN_HINT,
 };

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { readStateFile } from "#base/state-file.ts";
-import { proxyOf } from "../../../proxy/sockets/outbound-socket.ts";
+import { ignoredProxyWarning, proxyOf } from "../../../proxy/sockets/outbound-socket.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
@@ -240,6 +240,7 @@ async function requestJoin(
   const pending = await readStateFile(pendingFileOf(paths), pendingJoin, { onDamage: "ignore" });
   const keys = pending?.tokenId === token.id ? pending.keys : await files.generateHostKeys();
   const route = token.isOutboundOnly ? { outbound_only: true, proxy } : undefined;
+  if (token.isOutboundOnly) remark(ignoredProxyWarning() ?? []);
   const joinAt = async (address: string, signal: AbortSignal) => {
     const connection = { address, localAddress: chosenIp, route, signal };
     const { authority, localAddress } = await fetchAuthority(connection, token.pin);

@@ -57,6 +57,18 @@ test("a request that can use another machine does not wait for a host without a 
   expect((await open({ hasAlternative: true })).result).toBe("RELAY_NO_SESSION");
 });
 
+test("an edge stops reporting a missing session when the host connects, without another request", async () => {
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { open, startHost, untilSessions, conditions } = await setUp();
+  await open({ hasAlternative: true });
+  expect(conditions.codes()).toEqual(["relay-unreachable"]);
+  startHost();
+  await untilSessions(1);
+  vi.advanceTimersByTime(10_000);
+  await until("the condition is cleared", () => conditions.codes().length === 0);
+});
+
 test("a paused download stops its service, but no other connection to the host", async () => {
   let source: Socket | undefined;
   const { open, startHost } = await setUpOutbound(platform, TEST_SOCKETS, {

@@ -285,7 +285,7 @@ const DECLARATIONS = {
     subject: "host",
     isShared: true,
     remedy:
-      "Start Patina there and allow UDP to its gossip address, or run `patina hosts remove` with `--objects` for a host that will not return",
+      "Start Patina there. Allow UDP to a member's gossip address, or run `patina status` on a restricted host. If the host will not return, run `patina hosts remove` with `--objects`",
   },
   "idle-host-down": {
     severity: "warning",

@@ -4,6 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
+import { restrictedHostOf } from "#model/rows/grants.ts";
 import { isSocketPlace, placeText } from "#model/rows/service-via.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../../../routing/regions/global-rows.ts";
 import { loadGatewayTls } from "../../../tls/reloading-tls.ts";
@@ -71,7 +72,9 @@ async function probeMachine(
     return failed(
       "machine",
       `${place}: its host ${node} is down`,
-      `Start Patina on ${node}, and allow UDP to its gossip address`,
+      restrictedHostOf(candidate.machine) === node
+        ? `Start Patina on ${node}, and run \`patina status\` there`
+        : `Start Patina on ${node}, and allow UDP to its gossip address`,
     );
   const tls = machineTls(edge, route, candidate);
   const tlsFor = (host: string) =>

@@ -269,6 +269,8 @@ test.each<[object | object[], string]>([
   [at("(?i)[a-\\x{10000}]"), "write a byte"],
   [at("\\pL"), "write a byte"],
   [at("(?>a+)b"), "no atomic groups"],
+  [at("(?P<n>a)(?P=n)"), "no backreferences"],
+  [at("(?|a|b)"), "no branch reset"],
   [at("a(?#note)"), "no comments"],
   [at("\\Q.\\E"), "no quoting"],
   [at("a)|(b"), "balanced parentheses"],

@@ -147,6 +147,7 @@ test("requests beyond 128 concurrent ones on a route get 503 until a slot is fre
     }),
   );
   expect(shed.text).toMatch(/^max concurrency limit reached: \d+ requests at a time on \w+$/);
+  expect(shed.headers["retry-after"]).toBe("1");
   // Each route has its own limit.
   expect((await api.call({ path: "/v1/status" })).status).toBe(200);
   release();

@@ -294,7 +294,7 @@ export class ApiServer {
     if (active >= activeMax) {
       this.stats.shed++;
       const limit = `${activeMax} requests at a time on ${pool}`;
-      throw new HttpProblem(503, `max concurrency limit reached: ${limit}`);
+      throw new HttpProblem(503, `max concurrency limit reached: ${limit}`, { "retry-after": "1" });
     }
     this.#activeByPool.set(pool, active + 1);
     return pool;

@@ -163,7 +163,7 @@ const WORD = /[a-z/0-9-]*/y;
 const CHARACTER = String.raw`\\x[\dA-Fa-f]{2}|\\[0-7]{1,3}|\\x\{|\\.`;
 const COUNT = String.raw`(?:0|[1-9]\d*)`;
 const TOKEN = new RegExp(
-  String.raw`${CHARACTER}|\(\?(?:[a-zU-]*[:)]|P?<\w+>|<?[=!]|[>#])|(?:[*+?]|\{${COUNT}(?:,${COUNT}?)?\})\??|.`,
+  String.raw`${CHARACTER}|\(\?(?:[a-zU-]*[:)]|P?<\w+>|<?[=!]|P=|[>#|])|(?:[*+?]|\{${COUNT}(?:,${COUNT}?)?\})\??|.`,
   "sy",
 );
 const CLASS_ITEM = new RegExp(
@@ -172,7 +172,8 @@ const CLASS_ITEM = new RegExp(
 );
 const UNSUPPORTED: readonly (readonly [token: RegExp, allowed: string])[] = [
   [/^\(\?<?[=!]/, "no lookahead or lookbehind; write a separate rule for the exception"],
-  [/^\\[1-9]$/, "no backreferences"],
+  [/^(?:\\[1-9]|\(\?P=)$/, "no backreferences"],
+  [/^\(\?\|/, "no branch reset groups; write (?:...) instead of (?|...)"],
   [/^\(\?>/, "no atomic groups; write (?:...) instead of (?>...)"],
   [/^\(\?#/, "no comments; remove (?#...)"],
   [/^(?:[^\\]|\\.)*?\\Q/, String.raw`no quoting with \Q...\E; escape each special character`],

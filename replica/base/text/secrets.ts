@@ -49,7 +49,7 @@ export function quotableValue(value: unknown, path: readonly PropertyKey[]): unk
 function quotableItem(value: unknown): unknown {
   if (typeof value === "string") {
     const start = value.slice(0, SEARCHED_LENGTH);
-    return CREDENTIAL.test(start) ? SECRET : start.replace(/\?.*=.*/s, `?${SECRET}`);
+    return CREDENTIAL.test(start) ? SECRET : start.replace(QUERY, `?${SECRET}`);
   }
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return SECRET;
@@ -72,6 +72,8 @@ const SECRET_KEY =
 /** Matches a password hash, a private key, an authorization value and the password in a URL. */
 const CREDENTIAL =
   /\$(?:\d\w?|apr1|argon2\w+|scrypt)\$|\{S?SHA\}|PRIVATE KEY|\b(?:Bearer|Basic) |:[^/@]*@/;
+/** Matches the query of a URL, but not `(?=`, `(?<=` or `(?P=` in a regular expression. */
+const QUERY = /\?(?!(?<=\(\?)[<P]?=).*=.*/s;
 /** Messages quote at most 80 characters. */
 const QUOTED_MAX = 40;
 const SEARCHED_LENGTH = 1_000;

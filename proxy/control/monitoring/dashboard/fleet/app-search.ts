@@ -44,7 +44,10 @@ export function findByPrefix(database: Database, query: SearchQuery): Promise<st
 export async function findContaining(database: Database, query: SearchQuery): Promise<string[]> {
   if (query.app !== null)
     return await findInAll(database, query, (one) => `${one.id} > :after AND ${containsText(one)}`);
-  const isOrdered = query.text === "" || query.after !== undefined;
+  // Every row contains the empty text, so the limit alone bounds the work.
+  if (query.text === "")
+    return await findInAll(database, query, ({ id }) => `${id} > :after ORDER BY ${id}`);
+  const isOrdered = query.after !== undefined;
   const found = new Set<string>();
   for (const table of TABLES[database.cluster]) {
     if (!isOrdered && found.size > query.limit) break;

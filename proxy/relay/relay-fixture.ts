@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
-import { expect, onTestFinished, vi } from "vitest";
+import { expect, type MockInstance, onTestFinished, vi } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
@@ -68,9 +68,12 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
   const address = await listen(server);
   const path = new FaultyPath(address);
   const via = { name, relay: setup.hasFaultyPath ? await listen(path.server) : address };
+  const closeSpies: MockInstance[] = [];
+  const countOpenSessions = () => closeSpies.filter(({ mock }) => mock.calls.length === 0).length;
   const stop = sockets.accept(server, {
     onConnection: (handle) => {
       counts.relay += 1;
+      closeSpies.push(vi.spyOn(handle, "close"));
       relay.accept(handle);
     },
     onAcceptError: (errno) => expect.fail(`accept failed with ${errno}`),
@@ -94,7 +97,7 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
   const open = (options: OpenOptions = {}) =>
     openLink(platform, { sockets, hosts }, { ...UPSTREAM, ...service, via, ...options });
   const parts = { relay, hosts, peers, counts, conditions, metrics, windows, path };
-  return { ...parts, open, publish, stop, service, address, stateFolder };
+  return { ...parts, open, publish, stop, service, address, stateFolder, countOpenSessions };
 }
 
 /** Forwards TCP connections, and applies faults to those that exist at the time. */

@@ -89,15 +89,19 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
   });
 
   test("aborted downloads and uploads leave no stream, connection or window behind", async () => {
-    const { open, counts, metrics, windows } = await setUp({
+    const { open, countOpenSessions, metrics, windows } = await setUp({
       host: "tenant",
       app: (socket) => socket.write(LARGE),
     });
     const links = await Promise.all(Array.from({ length: 4 }, () => open()));
     for (const { connection } of links) connection.write(LARGE.subarray(0, 16_000_000));
     await untilTrue(() => links.every(({ received }) => received.length > 20));
+    const survivor = await open();
     for (const { connection } of links) connection.destroy();
-    await untilTrue(() => metrics.value("patina_relay_connections") === counts.relay);
+    await untilTrue(() => survivor.received.length > 200);
+    survivor.connection.destroy();
+    // The gauge counts sessions and streams. On a busy computer, the edge may have replaced a slow session.
+    await untilTrue(() => metrics.value("patina_relay_connections") === countOpenSessions());
     expect(windows.total.count).toBe(0);
   });
 

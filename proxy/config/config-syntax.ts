@@ -74,4 +74,6 @@ export const CONFIG_SYNTAX = {
     resource_attributes: [unchecked, sentText],
     headers: sentText,
   },
+  // `patina join` has used this URL, and its password may contain any character.
+  uplink: { proxy: unchecked },
 } as const satisfies SyntaxTree;

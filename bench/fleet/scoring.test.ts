@@ -60,13 +60,13 @@ test("a deploy has not recovered if an old machine responds at the end of the wi
 
 test("each target compares Patina with the rival that is better in that figure", () => {
   const sample: Record<string, number> = {
-    "crash patina failed": 2,
+    "crash relay failed": 2,
     "crash traefik failed": 1,
     "crash haproxy failed": 5,
-    "crash patina recovery": 1,
+    "crash relay recovery": 1,
     "crash traefik recovery": 9,
     "crash haproxy recovery": 3,
-    "slow patina failed": 0,
+    "slow relay failed": 0,
   };
   addTargets(sample);
   expect(Object.entries(sample).filter(([name]) => name.includes("excess"))).toEqual([

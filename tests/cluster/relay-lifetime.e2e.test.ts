@@ -74,7 +74,7 @@ test("a reload and an upgrade lose nothing, and the old relays exit when their s
       () => hosts.pidsOf("worker", "edge-main").length === 1,
       WAIT_MS,
     );
-    expect(hosts.count("worker", "upgrade-done")).toBe(2);
+    await expectLogged("worker", "upgrade-done", 2);
     expect(hosts.pidsOf("worker", "relay-main").length).toBeGreaterThan(1);
   });
   await untilOneRelay("worker");
@@ -84,8 +84,8 @@ test("a stalled relay is replaced, and the agent exports the metrics of its repl
   await hosts.serve("worker");
   const [agent] = hosts.pidsOf("worker", "edge-main");
   process.kill(hosts.pidsOf("worker", "relay-main")[0]!, "SIGSTOP");
-  await until("the relay is killed", () => hosts.count("worker", "relay-thread-lost") > 0, WAIT_MS);
-  expect(hosts.count("worker", "loop-stalled")).toBe(1);
+  await expectLogged("worker", "relay-thread-lost", 1);
+  await expectLogged("worker", "loop-stalled", 1);
   const { port } = splitHostPort(metricsAddressOf(hosts.platform.config("worker")));
   const opened = async (): Promise<number> =>
     Number(/^patina_relay_opened_total (\d+)/m.exec((await send(port, "/metrics")).text)?.[1]);
@@ -180,6 +180,11 @@ test("removing an outbound-only host closes its session", async () => {
 async function countSessions(): Promise<number> {
   const [report] = await listHostSessions(stateFolderOf(hosts.platform.config("first")));
   return report?.sessions ?? 0;
+}
+
+/** The supervisor writes its log on another thread, so a line can arrive after the effect that it reports. */
+async function expectLogged(host: string, event: string, count: number): Promise<void> {
+  await expect.poll(() => hosts.count(host, event), { timeout: WAIT_MS }).toBe(count);
 }
 
 async function untilOneRelay(host: string): Promise<void> {

@@ -36,6 +36,8 @@ export class DirectoryWriter {
     if (before === 0) this.#addresses.clear();
     else services.addresses = this.#addresses;
     if (isEnabled === (before !== 0)) return;
+    // The rebuild adds the services that need a grant.
+    if (isEnabled) this.#needAddresses();
     for (const app of apps.all()) apps.touch(app);
     rebuild();
     if (!isEnabled) {
@@ -44,7 +46,6 @@ export class DirectoryWriter {
       services.addresses = null;
       return this.#addresses.clear();
     }
-    this.#needAddresses();
     const revisions = memory.allocate(REVISIONS);
     memory.words.fill(0, revisions, revisions + REVISIONS);
     // Readers treat the directory as complete from here on.

@@ -355,8 +355,9 @@ export class Candidates {
 
   /** Gives any service a slot that shows whether it is up, even if it is not a candidate. */
   #trackHealth(service: number, isUp: boolean): void {
-    const { memory, rows, cells } = this.#parts;
+    const { memory, rows, cells, grants } = this.#parts;
     const { words } = memory;
+    rows.services.addresses?.checkGrant(service, grants.isAddressGranted);
     if (portAt(memory, service + SERVICE.address) === 0 || this.isOutside(service)) return;
     if (this.hostAddresses.excludes(service, this.#own)) return;
     const machine = words[service + SERVICE.machine] as number;

@@ -138,6 +138,32 @@ test("a machine at the address of another app's machine is excluded, and does no
   expect(edge.picked()).toEqual(["r~1"]);
 });
 
+test("a restricted host's relayed address identifies a DNS client only while a granted network covers it", () => {
+  const relayed = (id: string, ip: string) => machine(id, "a", `${ip}:81 via r@192.0.2.7:8787`);
+  const edge = new Edge(IDENTITY, OF_HOST, ...machine("m", "b", "10.0.0.5:80"));
+  edge.apply(...relayed("r~1", "10.0.0.5"), ...relayed("r~2", "10.1.0.2"));
+  edge.apply(...relayed("r~3", "192.0.2.7"));
+  const tenants = (): string[] => {
+    const dns = new DirectoryReader({ ...edge.shared, reader: 1 }, { region: "ams", node: "e" });
+    dns.begin();
+    const found = ["10.0.0.5", "10.1.0.2", "192.0.2.7"].map((ip) => dns.tenantAt(ip));
+    const a = dns.findApp("a");
+    dns.end();
+    return found.map((one) => (typeof one === "string" ? one : one.app === a ? "a" : "b"));
+  };
+  edge.restart({ hasDirectory: true });
+  expect([edge.picked(), tenants()]).toEqual([
+    ["r~1", "r~2", "r~3"],
+    ["b", "unknown", "a"],
+  ]);
+  edge.apply(grant("pool", "blue", ["a"], ["10.1.0.0/16"]));
+  expect(tenants()).toEqual(["b", "a", "a"]);
+  for (const hasDirectory of [true, false, true]) edge.restart({ hasDirectory });
+  expect(tenants()).toEqual(["b", "a", "a"]);
+  edge.apply(deleted(OF_POOL));
+  expect(tenants()).toEqual(["b", "unknown", "a"]);
+});
+
 test("a restricted host keeps its own address when another restricted host publishes it", () => {
   const edge = new Edge(IDENTITY, OF_HOST, ...MACHINE, identity("s", "192.0.2.8", null));
   edge.apply(grant("host", "s", ["b"], ["192.0.2.0/24"]), ...machine("s~1", "b", "192.0.2.7:80"));

@@ -7,7 +7,12 @@
  * address, and so does a restricted host's machine at that host's own address. A restricted host
  * therefore cannot displace another machine, whichever was published first.
  */
-import { addressBasis, type GrantKey, type HostAccess } from "#model/rows/grants.ts";
+import {
+  addressBasis,
+  type GrantKey,
+  type HostAccess,
+  isOutboundOnly,
+} from "#model/rows/grants.ts";
 import type { OwnAddresses, Place, RowChange } from "../../types.ts";
 import { readPlace } from "../memory/addresses.ts";
 import { MACHINE, OF_SECOND, SERVICE } from "../memory/layout.ts";
@@ -46,6 +51,19 @@ export class GrantEnforcer {
     const access = this.grants.accessOf(host);
     return problem === null && access !== null ? this.#conflictOf(machine, access, own) : problem;
   }
+
+  /** Returns whether the networks in a restricted host's grants cover the address of its relayed service. */
+  readonly isAddressGranted = (service: number): boolean => {
+    const { memory, rows } = this.#parts;
+    const machine = memory.words[service + SERVICE.machine] as number;
+    const host = this.grants.hostOf(machine);
+    const access = host === null ? null : this.grants.accessOf(host);
+    const place = readPlace(memory, service + SERVICE.address);
+    // The networks of an outbound-only host are not reachable from the cluster.
+    if (access === null || place === null || isOutboundOnly(access.identity)) return false;
+    const appId = rows.apps.id(memory.words[machine + MACHINE.app] as number);
+    return addressBasis(access, { appId, ip: place.host }) !== null;
+  };
 
   /** Call it after applying a change to `apps`. */
   rowChanged(change: RowChange): void {

@@ -48,7 +48,7 @@ interface CandidateParts {
   readonly places: Pick<Places, "locate">;
   /** Called before the candidates of an app that has machines are rebuilt. */
   readonly onBuild: (app: number) => void;
-  readonly grants: Pick<GrantEnforcer, "problemOf">;
+  readonly grants: Pick<GrantEnforcer, "problemOf" | "isAddressGranted">;
   readonly autostart: Pick<TableAutostart, "dormancyOf">;
   /** Identifies the Patina build. See `CandidateInputs`. */
   readonly build: string;

@@ -232,14 +232,30 @@ test("a hostname conflict with another region is reported once, and again only i
   expect(region.watch(20_000)).toEqual([claimed]);
 });
 
-test("a region republishes its hostname after another region releases that hostname", () => {
+test("a region republishes its hostname as soon as another region releases that hostname", () => {
   const region = new Region({});
   region.publishAll();
   region.name("shop.test", "theirs", 1);
   region.name("shop.test", "ours");
   region.watch(20_000);
   region.name("shop.test", null, 1);
-  expect(region.watch(10_000)).toEqual([{ kind: "names", rows: [nameOf("shop.test", "ours")] }]);
+  expect(region.watch(0)).toEqual([{ kind: "names", rows: [nameOf("shop.test", "ours")] }]);
+});
+
+test("a hostname that another edge keeps deleting is republished with backoff", () => {
+  const region = new Region({});
+  region.name("shop.test", "ours");
+  region.name("shop.test", "ours", 1, "region/ams");
+  region.publishAll();
+  const publishedAtSeconds: number[] = [];
+  region.name("shop.test", null, 1);
+  for (let second = 0; second < 60; second += 1) {
+    if (region.watch(1_000).length === 0) continue;
+    publishedAtSeconds.push(second);
+    region.name("shop.test", "ours", 1, "region/ams");
+    region.name("shop.test", null, 1);
+  }
+  expect(publishedAtSeconds).toEqual([0, 11, 32]);
 });
 
 test("a hostname is not republished or reported as a conflict while its row may still be in transit", () => {

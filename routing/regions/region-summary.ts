@@ -15,9 +15,9 @@
  * republishes any that stay different from its own.
  *
  * A name belongs to the first region that publishes it, until that region deletes it. Another
- * region with the same name keeps routing by its own row and reports the conflict. If two regions
- * publish a name concurrently, the global cluster may merge the owner from one with the app from
- * the other.
+ * region with the same name keeps routing by its own row, reports any conflict, and publishes its row
+ * as soon as the name is free. If two regions publish a name concurrently, the global cluster may
+ * merge the owner from one with the app from the other.
  *
  * If the region is split in two, one edge on each side publishes, and neither has the other side's
  * new rows. During a split, an edge therefore publishes the changes that it observes and adds
@@ -175,15 +175,23 @@ export class RegionSummary {
     // means that the regional row was deleted.
     const isOfRegion = stream === 0 || (row !== null && owner === undefined);
     const isOurs = owner === undefined ? null : owner === ownerOf(this.#options.region);
+    const corrections = before?.corrections ?? 0;
+    // Other regions cannot route the name until it is back. Repeated deletions wait for the backoff.
+    const isVacated =
+      isName &&
+      !isOfRegion &&
+      row === null &&
+      corrections === 0 &&
+      this.#rows.rowsOfBoth(change)[0] !== null;
     this.#pendingChecks.set(id, {
       key: { table, key },
       room: readRoom(row),
       isOurs: isOfRegion ? (before?.isOurs ?? null) : isOurs,
       isRepublished: false,
       sinceMs: null,
-      corrections: before?.corrections ?? 0,
+      corrections: isVacated ? 1 : corrections,
     });
-    if (isName && isOfRegion) this.#names.set(id, { table, key });
+    if (isVacated || (isName && isOfRegion)) this.#names.set(id, { table, key });
     this.#reviewGuard(change, stream);
   }
 

@@ -34,6 +34,7 @@ interface RelayDialerOptions {
 
 export class RelayDialer implements HostDialer {
   readonly #ownName: string;
+  readonly #isRelayOff: boolean;
   readonly #stateFolder: string;
   readonly #log: Logger;
   readonly #targets: LocalTargets;
@@ -50,6 +51,7 @@ export class RelayDialer implements HostDialer {
 
   constructor({ config, stateFolder, log, windows, onProgress }: RelayDialerOptions) {
     this.#ownName = config.replica.node;
+    this.#isRelayOff = config.relay.mode === "off";
     this.#stateFolder = stateFolder;
     this.#log = log;
     this.#targets = new LocalTargets(config, stateFolder);
@@ -125,10 +127,11 @@ export class RelayDialer implements HostDialer {
 
   #report({ name, relay }: Via, code: string): void {
     const text = HOST_FAILURES[code]?.[0];
+    const cause = code === "RELAY_NO_SESSION" && this.#isRelayOff ? MODE_OFF_TEXT : "";
     const message =
       text === undefined
         ? null
-        : `the relay of ${name}${relay ? ` at ${placeText(relay)}` : ""} ${text}`;
+        : `the relay of ${name}${relay ? ` at ${placeText(relay)}` : ""} ${text}${cause}`;
     setCondition(this.#log, "relay-unreachable", message, { host: name });
     if (code === "RELAY_NO_SESSION") this.#disconnected.add(name);
     else this.#disconnected.delete(name);
@@ -154,4 +157,5 @@ export class RelayDialer implements HostDialer {
 /** Number of idle sessions from one edge to each host in use, for a burst. The edge's threads divide them. */
 const IDLE_SESSIONS = 4;
 const SWEEP_MS = 10_000;
+const MODE_OFF_TEXT = `, because this edge's relay.mode is "off"; set it to "listen" or "on"`;
 const REDIALS_MAX = 2;

@@ -19,6 +19,7 @@ import { RelayPeers } from "./relay-peers.ts";
 import { RelayServer } from "./relay-server.ts";
 
 export interface RelaySetup {
+  readonly edgeMode?: "on" | "off";
   readonly host?: string;
   /** The host that the edge expects. */
   readonly name?: string;
@@ -81,7 +82,11 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
   const config = platform.config(edge);
   const windows = FairLimit.own(4_096, 1 / 2);
   const hosts = new RelayDialer({
-    config: { ...config, proxy: { ...config.proxy, threads: 64 } },
+    config: {
+      ...config,
+      proxy: { ...config.proxy, threads: 64 },
+      relay: { ...config.relay, mode: setup.edgeMode ?? "on" },
+    },
     stateFolder,
     log,
     windows,

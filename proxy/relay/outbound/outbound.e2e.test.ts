@@ -57,6 +57,16 @@ test("a request that can use another machine does not wait for a host without a 
   expect((await open({ hasAlternative: true })).result).toBe("RELAY_NO_SESSION");
 });
 
+test.each(["on", "off"] as const)(
+  "an edge with relay.mode %s blames its mode for a missing session only if it is off",
+  async (edgeMode) => {
+    const { open, conditions } = await setUpOutbound(platform, TEST_SOCKETS, { edgeMode });
+    await open({ hasAlternative: true });
+    const blamed = conditions.messages().map((text) => text.includes("relay.mode"));
+    expect(blamed).toEqual([edgeMode === "off"]);
+  },
+);
+
 test("an edge stops reporting a missing session when the host connects, without another request", async () => {
   vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
   onTestFinished(() => void vi.useRealTimers());

@@ -44,8 +44,28 @@ test("a protected site on an outbound-only host opens after the command in its s
   await expect.poll(() => status("outbound"), POLL).not.toContain("files source");
 });
 
+test("join-token create --app warns about the name of a restricted host, and rejects that of a member", async () => {
+  const create = (name: string) =>
+    hosts.platform.run(
+      "first",
+      "join-token",
+      "create",
+      "--outbound-only",
+      "--name",
+      name,
+      "--app",
+      "wiki",
+    );
+  expect((await create("new")).stderr).not.toContain("warning");
+  expect((await create("outbound")).stderr).toContain("outbound has already joined");
+  expect((await create("first")).stderr).toContain("belongs to a member");
+  expect(await hosts.platform.succeed("first", "grants", "list")).not.toContain("first");
+});
+
 test("both hosts' status and the dashboard show an outbound-only host's session until it stops", async () => {
-  await expect.poll(() => status("outbound"), POLL).toMatch(/^sessions 1 open; edges: first$/m);
+  await expect
+    .poll(() => status("outbound"), POLL)
+    .toMatch(/^sessions 1 open; known edges: first$/m);
   await expect
     .poll(() => status("first"), POLL)
     .toMatch(/outbound +up +via first; 1 of 1 sessions: first [\d.]+ ms/);

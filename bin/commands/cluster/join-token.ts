@@ -5,7 +5,7 @@ import { NO_ADDRESS } from "#model/rows/grants.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
 import type { ClusterAuthorities } from "../../../proxy/control/hosts/enrollment/ca-directory.ts";
 import { decodeToken, termsOf } from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
-import type { Role } from "../../../proxy/control/hosts/enrollment/protocol.ts";
+import { isRestricted, type Role } from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/removal-issuer.ts";
 import { exchangeHosts } from "../../../proxy/control/hosts/enrollment/signer-peers.ts";
 import { advertisedAddressOf } from "../../../proxy/control/hosts/enrollment/signer.ts";
@@ -57,6 +57,7 @@ async function grantApps(host: SigningHost, options: GlobalOptions & TokenOption
   const { app, name, pool = "", region = host.region } = options;
   if (app === undefined) return;
   const key = { kind: name === undefined ? "pool" : "host", name: name ?? pool } as const;
+  if (name !== undefined) await checkGrantee(host, name);
   const isOwnRegion = region.toLowerCase() === host.region.toLowerCase();
   if (isOwnRegion || (await host.directory.global()) === null) {
     const apps = await extendGrant(key, app, options);
@@ -66,6 +67,18 @@ async function grantApps(host: SigningHost, options: GlobalOptions & TokenOption
     `warning: nothing was granted, because ${region} has its own cluster. Run this on a member there:`,
     `  patina grants add --${key.kind} ${key.name} --app ${app.join(" ")}`,
   ]);
+}
+
+/** A grant applies immediately, so a name that is in use by mistake gives another host the apps. */
+async function checkGrantee(host: SigningHost, name: string): Promise<void> {
+  const { hosts, removed } = await host.hosts.list();
+  const holder = hosts.findLast((one) => one.name === name && !removed.includes(one.id));
+  if (holder === undefined) return;
+  if (!isRestricted(holder))
+    throw usageError(`--name ${name} belongs to a member of the cluster; choose another name`);
+  remark(
+    `warning: a host named ${name} has already joined, and the grant applies to it now. If that is a mistake, correct it with patina grants set.`,
+  );
 }
 
 /** Stores a new token and returns it. Also deletes the tokens that expired long ago. */

@@ -13,7 +13,7 @@ export function uplinkText(uplink: Status["uplink"]): string[] {
   if (sessions === undefined) return [line];
   const { open, edges } = sessions;
   const known =
-    edges.length === 0 ? "no member has listed the edges" : `edges: ${firstItems(edges)}`;
+    edges.length === 0 ? "no member has listed the edges" : `known edges: ${firstItems(edges)}`;
   return [line, `sessions ${open} open; ${known}`];
 }
 

@@ -184,5 +184,5 @@ function itemsOf(values: readonly string[]): string[] {
 }
 
 function networksText(networks: readonly string[]): string {
-  return networks.join(",") || "the host's own address";
+  return networks.join(",") || "the host's local addresses";
 }

@@ -195,6 +195,14 @@ test("PUT warns when the service that receives requests is ambiguous or missing"
   expect(await put("/v1/machines/two-1", machine)).toEqual([missing]);
 });
 
+test("the backend of a site's path causes no warning about the app's default service", async () => {
+  const services = [{ name: "site-path:api", address: "10.0.0.1:3001" }];
+  await api.json("PUT", "/v1/machines/path-1", { ...MACHINE, app: "path", services });
+  const written = await api.json("PUT", "/v1/apps/path", { default_service: "web" });
+  expect(await api.json("GET", "/v1/machines/path-1")).toMatchObject({ body: { services } });
+  expect(written.body?.["warnings"]).toEqual([]);
+});
+
 test("a hostname's service no longer applies after the hostname moves to another app", async () => {
   await api.json("PUT", "/v1/hostnames/moved.test", { app: "before", service: "web" });
   const serviceNow = async (): Promise<unknown> =>

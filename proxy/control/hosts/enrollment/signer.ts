@@ -476,7 +476,11 @@ function nameOf(token: TokenRecord, request: JoinRequest, secret: string): strin
 }
 
 function removed({ name }: HostRecord): Rejection {
-  return new Rejection(STATUS_REMOVED, `the host ${name} has been removed from the cluster`);
+  const fix = "to join it again, move its config and data directory away, and use a new token";
+  return new Rejection(
+    STATUS_REMOVED,
+    `the host ${name} has been removed from the cluster; ${fix}`,
+  );
 }
 
 const NEW_TOKEN = "create one with patina join-token create";

@@ -13,6 +13,7 @@ import type {
   MachineDocument,
   ObjectKind,
 } from "../../../../../replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "../object-backend.ts";
 import { isHttpService } from "./document-warnings.ts";
 
@@ -64,7 +65,11 @@ async function warningsOf(
   const machines = reference.machines
     .map(({ id, services }) => ({
       id,
-      names: services.filter(isHttpService).map(({ name }) => name),
+      names: services
+        .filter(isHttpService)
+        .map(({ name }) => name)
+        // The backend of a site's path receives only the requests that name it.
+        .filter((name) => name === service || !name.startsWith(SITE_PATH_SERVICE)),
     }))
     // A machine without an HTTP service is not meant to receive requests.
     .filter(({ names }) => names.length > 0);

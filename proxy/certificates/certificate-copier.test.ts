@@ -2,8 +2,14 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { makeCustomCertificate as make } from "../testing/custom-certificates.ts";
+import {
+  readTlsMode,
+  releaseTlsMode,
+  writeTlsMode,
+} from "../../replica/store/write/hostname-tls.ts";
 import { CertificateCopier } from "./certificate-copier.ts";
 import { RecordReader } from "./record-reader.ts";
+import { isObsolete } from "./records.ts";
 import { memoryCertificateStore } from "./store-fixture.ts";
 
 const issuer = await make({ subject: "CN=Intermediate" });
@@ -78,6 +84,35 @@ test("a removal in another region is not undone by this region's older copy", as
   for (const { store } of [regional, global]) {
     expect((await store.get("x.a.test")).uploaded).toBeNull();
   }
+});
+
+test.each([
+  [
+    "stays after another region deletes a hostname that this region has",
+    releaseTlsMode,
+    true,
+    "internal",
+  ],
+  ["is removed after the last region deletes its hostname", releaseTlsMode, false, undefined],
+  ["is removed after another region removes only that field", writeTlsMode, true, undefined],
+])("a tls field %s", async (_, remove, isPublished, mode) => {
+  const { regional, global, copier, copies } = start();
+  const [here, there] = [
+    (sql: string) => regional.database.prepare(sql),
+    (sql: string) => global.database.prepare(sql),
+  ];
+  const hostname = { id: "x.a.test", appId: "shop" };
+  if (isPublished) here("INSERT INTO hostnames (hostname) VALUES (?)").run(hostname.id);
+  writeTlsMode(here, { ...hostname, tls: "internal" }, 1_000);
+  await copier.sweep();
+  remove(there, hostname, 2_000);
+  const marker = String(there("SELECT record FROM patina_certificates").pluck().get());
+  expect(isObsolete(marker, Date.now())).toBe(true);
+  await copier.sweep();
+  expect([here, there].map((one) => readTlsMode(one, hostname.id, "shop"))).toEqual([mode, mode]);
+  copies.length = 0;
+  await copier.sweep();
+  expect(copies).toEqual([]);
 });
 
 test.each([

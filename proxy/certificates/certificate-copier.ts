@@ -3,7 +3,8 @@
  *
  * Everything that the region stores goes to the global cluster, and thus to all edges. In the other
  * direction, a region receives only the records of its own hostnames, so that its worker hosts can
- * show their status. The newer record always wins, so copying is idempotent.
+ * show their status. The newer record always wins, so copying is idempotent. If another region deletes a
+ * hostname that this region still has, the copier writes the hostname's `tls` record again.
  *
  * Every edge of the region runs a copier. Each waits one second longer than the edge before it, and
  * usually finds that nothing is left to copy.
@@ -16,7 +17,16 @@ import { Repeats } from "#base/repeats.ts";
 import type { Statement } from "../../replica/types.ts";
 import type { Cluster } from "../config/host-role.ts";
 import type { RecordReader } from "./record-reader.ts";
-import { isNewer, isObsolete, parseRecord, swapStatement, upsertStatement } from "./records.ts";
+import {
+  isNewer,
+  isObsolete,
+  isReleased,
+  parseRecord,
+  printRecord,
+  writtenAtMs,
+  swapStatement,
+  upsertStatement,
+} from "./records.ts";
 
 interface CertificateCopierOptions {
   readonly node: string;
@@ -116,7 +126,11 @@ export class CertificateCopier {
     const present = target.recordsOf(name);
     if (to === "regional" && present.size === 0 && !regional.hasHostname(name)) return [];
     const statements: Statement[] = [];
-    for (const [kind, record] of source.recordsOf(name)) {
+    const records = source.recordsOf(name);
+    const [ours, theirs] = to === "global" ? [records, present] : [present, records];
+    const restored = restoredTls(ours.get("tls"), theirs.get("tls"));
+    if (restored !== null && regional.hasHostname(name)) records.set("tls", restored);
+    for (const [kind, record] of records) {
       if (kind === "account" || !isNewer(record, present.get(kind))) continue;
       if (!present.has(kind) && isObsolete(record, Date.now())) continue;
       statements.push(swapStatement({ name, kind, record }, present.get(kind)));
@@ -136,6 +150,13 @@ export class CertificateCopier {
     const text = "cannot copy certificates between the regional and the global cluster; retrying";
     this.#options.log.warn?.("certificates-not-copied", `${text}: ${errorText(error)}`, { times });
   }
+}
+
+/** Returns the region's `tls` record with a time that supersedes another region's release, or null if none is due. */
+function restoredTls(regional: string | undefined, global: string | undefined): string | null {
+  if (global === undefined || !isReleased(global) || !isNewer(global, regional)) return null;
+  const record = parseRecord("tls", regional);
+  return record && printRecord(writtenAtMs(global) + 1, record);
 }
 
 const CLUSTERS: readonly Cluster[] = ["global", "regional"];

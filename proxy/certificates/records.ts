@@ -126,6 +126,11 @@ export function isNewer(text: string, other: string | undefined): boolean {
   return atMs === otherMs ? atMs >= 0 && text > (other ?? "") : atMs > otherMs;
 }
 
+/** Returns true for the marker of a `tls` record that was removed only because its hostname left its app. */
+export function isReleased(text: string | undefined): boolean {
+  return text?.endsWith('"isReleased":true,"removed":true}') === true;
+}
+
 /**
  * Returns true for the marker of a removal that is no longer needed. A region that was cut off would copy its
  * record back after that, so a certificate's marker lasts until the certificate has expired.
@@ -182,7 +187,7 @@ const IS_VALID: Readonly<Record<RecordKind, (fields: Fields) => boolean>> = {
   chain: ({ certificates }) => Array.isArray(certificates) && certificates.every(isText),
 };
 
-const MARKER = /^\{"at":(\d+),(?:"notAfterMs":(-?\d+),)?"removed":true\}$/;
+const MARKER = /^\{"at":(\d+),(?:"notAfterMs":(-?\d+),|"isReleased":true,)?"removed":true\}$/;
 /** Gives all regions time to copy a removal. */
 const REMOVAL_RETENTION_MS = 7 * DAY_MS;
 /** Exceeds the lifetime of a public certificate. A self-signed one must not leave a marker for decades. */

@@ -33,10 +33,23 @@ export function writeTlsMode(
   nowMs: number,
 ): void {
   if (readTlsMode(prepare, id, appId) === mode) return;
-  const { at: before } = readRecord(prepare, id);
+  writeRecord(prepare, id, mode === undefined ? { removed: true } : { mode, app: appId }, nowMs);
+}
+
+/** Removes the field of a hostname that leaves its app. Another region that has the hostname restores it. */
+export function releaseTlsMode(
+  prepare: Prepare,
+  { id, appId }: { readonly id: string; readonly appId: unknown },
+  nowMs: number,
+): void {
+  if (readTlsMode(prepare, id, appId) === undefined) return;
+  writeRecord(prepare, id, { isReleased: true, removed: true }, nowMs);
+}
+
+function writeRecord(prepare: Prepare, hostname: string, content: object, nowMs: number): void {
+  const { at: before } = readRecord(prepare, hostname);
   const at = Math.max(Math.trunc(nowMs), typeof before === "number" ? before + 1 : 0);
-  const record = mode === undefined ? { at, removed: true } : { at, mode, app: appId };
-  prepare(UPSERT).run(id, JSON.stringify(record));
+  prepare(UPSERT).run(hostname, JSON.stringify({ at, ...content }));
 }
 
 function readRecord(prepare: Prepare, hostname: string): Readonly<Record<string, unknown>> {

@@ -49,7 +49,7 @@ import {
 } from "./write-conditions.ts";
 import { machinePartsProblem } from "./machine-quota.ts";
 import { assertCustomerMayCreate, customerError } from "./customer-writes.ts";
-import { readTlsMode, type TlsMode, writeTlsMode } from "./hostname-tls.ts";
+import { readTlsMode, releaseTlsMode, type TlsMode, writeTlsMode } from "./hostname-tls.ts";
 
 /** The kinds of object, named as in the API's paths. */
 export type ObjectKind = "nodes" | "apps" | "hostnames" | "machines";
@@ -471,7 +471,7 @@ export class ObjectStore {
   #putTls(id: string, next: HostnameDocument | null, { nowMs }: ObjectWriter): void {
     const prepare = (sql: string) => this.#rows.prepare(sql);
     const appId = prepare("SELECT app_id FROM patina_hostnames WHERE hostname = ?").pluck().get(id);
-    if (appId !== next?.appId) writeTlsMode(prepare, { id, appId }, nowMs);
+    if (appId !== next?.appId) releaseTlsMode(prepare, { id, appId }, nowMs);
     if (next !== null) writeTlsMode(prepare, next, nowMs);
   }
 

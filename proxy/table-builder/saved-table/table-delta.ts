@@ -118,8 +118,12 @@ function encodeRanges(
     written = records.writeUInt32LE(index, written);
     written = records.writeUInt32LE(offset + from, written);
     written = records.writeUInt32LE(to - from, written);
-    // Most ranges have a few bytes, for which a loop is faster than creating a view.
-    for (let byte = from; byte < to; byte += 1) records[written++] = chunk[byte] as number;
+    if (to - from > LOOPED_BYTES_MAX) {
+      records.set(chunk.subarray(from, to), written);
+      written += to - from;
+    } else {
+      for (let byte = from; byte < to; byte += 1) records[written++] = chunk[byte] as number;
+    }
   }
   return records;
 }
@@ -133,4 +137,6 @@ const CHUNK_BYTES = 2 ** 20;
 const PAGE_BYTES = 4_096;
 const WORD_BYTES = 4;
 const RECORD_HEAD_BYTES = 12;
+/** Most ranges are this short, and a loop copies them faster than a new view. */
+const LOOPED_BYTES_MAX = 64;
 const SUM_BYTES = 4;

@@ -11,9 +11,9 @@ import type { Steps } from "./step-counter.ts";
 /** A built-in function scans about this many characters in the time of one step. */
 const CHARACTERS_PER_STEP = 16;
 const ROOT = new URL("../../", import.meta.url).href;
-/** Test code, and the gossip and the watchdog, whose work follows the clock. */
+/** Test code, and the gossip, the watchdog and the routing table's periodic delta, whose work follows the clock. */
 const NOT_COUNTED =
-  /^(?:tests|bench|node_modules|watchdog|replica\/(?:core|driver))\/|\/testing\/|fixture\.ts$/;
+  /^(?:tests|bench|node_modules|watchdog|replica\/(?:core|driver))\/|\/testing\/|(?:fixture|\/table-delta)\.ts$/;
 /** The function that compiles an app's settings. Its first range counts its calls. */
 const COMPILER = "#compile in proxy/exchange/app-policy.ts";
 

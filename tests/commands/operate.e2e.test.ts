@@ -301,11 +301,15 @@ async function startSlowMachine(id: string) {
 function startLoad(edges: readonly TestHost[], host: string) {
   const outcomes: Promise<string>[] = [];
   const startMs = performance.now();
+  let pending = 0;
   const timer = setInterval(() => {
-    while (outcomes.length < ((performance.now() - startMs) * 200) / 1_000) {
+    // About 30 requests are pending at this rate. A slow computer must not build a backlog that overloads the edges.
+    while (pending < 100 && outcomes.length < ((performance.now() - startMs) * 200) / 1_000) {
       const { httpPort } = edges[outcomes.length % edges.length]!;
       const sending = send(httpPort, "/", { method: "POST", body: "{}", headers: { host } });
-      outcomes.push(sending.then(({ status, text }) => `${status} ${text}`, errorText));
+      const outcome = sending.then(({ status, text }) => `${status} ${text}`, errorText);
+      pending += 1;
+      outcomes.push(outcome.finally(() => (pending -= 1)));
     }
   }, 5);
   return {

@@ -99,12 +99,12 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   });
 }
 
-/** Runs the validation and the write of settings. A token with a write quota may have to wait first. */
+/** Runs the validation and the write of settings. An app token may have to wait first. */
 function paceSettings(
   { token, response }: ObjectRequest,
   write: () => Promise<void>,
 ): Promise<void> {
-  if (token?.scope !== "app" || token.writes_per_minute === undefined) return write();
+  if (token?.scope !== "app") return write();
   return SETTINGS_PACER.run(token.app, async () => {
     // The write of a client that has given up could overwrite a later change.
     if (!response.destroyed) await write();

@@ -242,21 +242,23 @@ test("a patch of large settings uses up the write quota even if it changes nothi
 });
 
 test.each([
-  ["PUT", "settings"],
-  ["PATCH", "set"],
+  ["PUT", "12000", "settings"],
+  ["PATCH", "12000", "set"],
+  ["PATCH", "none", "set"],
 ])(
-  "another app's write overtakes a token's burst of expensive expressions with %s",
-  async (method, field) => {
-    const token = await create(`${field} --app ${field}`);
-    const other = await create(`quiet-${field} --app quiet-${field}`);
+  "another app's write overtakes a token's burst of expensive expressions with %s and the quota %s",
+  async (method, quota, field) => {
+    const app = `${field}-${quota}`;
+    const token = await create(`${app} --app ${app} --writes-per-minute ${quota}`);
+    const other = await create(`quiet-${app} --app quiet-${app}`);
     let finished = 0;
     const burst = Array.from({ length: 8 }, async (_, at) => {
-      const routes = [{ match: { path_regex: `a.{30}(bc)+${field}${at}` } }];
-      expect(await call(token, `${method} /v1/apps/${field}`, { [field]: { routes } })).toBe(422);
+      const routes = [{ match: { path_regex: `a.{30}(bc)+${app}${at}` } }];
+      expect(await call(token, `${method} /v1/apps/${app}`, { [field]: { routes } })).toBe(422);
       finished += 1;
     });
     await Promise.race(burst);
-    expect(await call(other, `PUT /v1/apps/quiet-${field}`, { settings: { via: true } })).toBe(200);
+    expect(await call(other, `PUT /v1/apps/quiet-${app}`, { settings: { via: true } })).toBe(200);
     expect(finished).toBeLessThan(burst.length);
     await Promise.all(burst);
   },

@@ -21,7 +21,8 @@ const ENTRIES = ["bin/setup/launch.js", LIBRARY, "proxy/control/apps/openapi/ope
  * Matches the files that remain separate modules. Setup runs on older versions of Node and hashes its build
  * recipes, and the dashboard's modules are served to browsers.
  */
-const UNBUNDLED = /^(?:bin\/setup|proxy\/control\/monitoring\/dashboard\/web)\//;
+const UNBUNDLED =
+  /^(?:bin\/setup\/|proxy\/process\/library-paths\.js|proxy\/control\/monitoring\/dashboard\/web\/)/;
 /** Files that the code names, but uses only in a checkout. */
 const CHECKOUT_ONLY = ["bin/setup/warm.js"];
 /** The npm packages that are copied into the chunks, because most commands load their many modules. */

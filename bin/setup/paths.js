@@ -4,14 +4,34 @@
  * This module only reads small files and has no side effects, so any code can use it, including a
  * test's global setup.
  */
-import { createHash } from "node:crypto";
-import { existsSync, readFileSync, readdirSync } from "node:fs";
-import { homedir } from "node:os";
+import { existsSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import { fileURLToPath } from "node:url";
+import {
+  PINNED_NODE,
+  builtCrsqlitePath,
+  builtHttp3AddonPath,
+  builtSocketsAddonPath,
+  builtSqlDeadlinePath,
+  cacheFolder,
+  platformName,
+  rootFolder,
+} from "../../proxy/process/library-paths.js";
 
-/** The directory that contains package.json. */
-export const rootFolder = resolve(dirname(fileURLToPath(import.meta.url)), "..", "..");
+export {
+  ADDON_SOURCES,
+  PINNED_NODE,
+  SQL_DEADLINE_SOURCES,
+  builtCrsqlitePath,
+  builtHttp3AddonPath,
+  builtSocketsAddonPath,
+  builtSqlDeadlinePath,
+  cacheFolder,
+  homeDirectory,
+  http3AddonSources,
+  http3LibrariesFolder,
+  platformName,
+  rootFolder,
+} from "../../proxy/process/library-paths.js";
 
 /**
  * Directory in the npm package that contains the prebuilt libraries and cr-sqlite's sources (see
@@ -31,45 +51,6 @@ export const isPacked = existsSync(bundledFolder);
 export function bundledPath(name) {
   return join(bundledFolder, platformName(), name);
 }
-
-/** Returns the platform name used in npm package names, such as `linux-x64`. */
-export function platformName() {
-  return `${process.platform}-${process.arch}`;
-}
-
-/**
- * The minimum Node version for running Patina's TypeScript. The node-linux-* npm packages provide
- * it.
- */
-export const PINNED_NODE = "26.10.0";
-
-/**
- * Returns Patina's cache directory, which may not exist: $XDG_CACHE_HOME/patina if that is set,
- * otherwise ~/Library/Caches/patina on macOS and ~/.cache/patina elsewhere.
- * @param {NodeJS.ProcessEnv} [env]
- */
-export function cacheFolder(env = process.env) {
-  const base = env["XDG_CACHE_HOME"];
-  if (base) return join(resolve(base), "patina");
-  const home = env["HOME"] || homeDirectory();
-  return process.platform === "darwin"
-    ? join(home, "Library", "Caches", "patina")
-    : join(home, ".cache", "patina");
-}
-
-/**
- * Returns the user's home directory. A UID without a passwd entry has none, and gets the path that system
- * users have on Debian. A temporary directory would let other users plant libraries in the cache.
- */
-export function homeDirectory() {
-  try {
-    return homedir() || NO_HOME;
-  } catch {
-    return NO_HOME;
-  }
-}
-
-const NO_HOME = "/nonexistent";
 
 /**
  * Returns the directory of Node's compile cache (NODE_COMPILE_CACHE), which may not exist.
@@ -129,27 +110,6 @@ export function sqlDeadlinePath(env = process.env) {
 /** The value of PATINA_SOCKETS_ADDON or PATINA_HTTP3_ADDON that disables the addon. */
 export const ADDON_OFF = "off";
 
-/** Source files of the sockets addon, relative to the project root. */
-export const ADDON_SOURCES = [
-  "addon.h",
-  "addon.c",
-  "frame-cursor.h",
-  "mailbox.c",
-  "memory.c",
-  "poller.h",
-  "poller.c",
-  "bridge.c",
-  "scheduler.c",
-  "tcp-state.c",
-  "tls.h",
-  "tls.c",
-  "tls-context.h",
-  "tls-context.c",
-  "tls-credential.c",
-]
-  .map((file) => `proxy/sockets/native/${file}`)
-  .concat("replica/base/native/call.h");
-
 /**
  * Returns the path of the sockets addon: PATINA_SOCKETS_ADDON, the cached build or the bundled
  * library. Returns undefined if the addon is disabled or unavailable.
@@ -174,94 +134,10 @@ export function http3AddonPath(env = process.env) {
   return existsSync(path) ? path : undefined;
 }
 
-/**
- * Lists the source files of the HTTP/3 addon, relative to the project root. The list includes the
- * ngtcp2 backend for gossip, and the sockets addon's headers, which the two addons share.
- */
-export function http3AddonSources() {
-  const folders = ["proxy/http3/native", "replica/driver/quic/native"];
-  if (!folders.every((folder) => existsSync(join(rootFolder, folder)))) return [];
-  const own = folders.flatMap((folder) =>
-    readdirSync(join(rootFolder, folder))
-      .filter((name) => /\.[ch]$/.test(name))
-      .sort()
-      .map((name) => `${folder}/${name}`),
-  );
-  const sharedHeaders = ADDON_SOURCES.filter((path) => path.endsWith(".h"));
-  return [...own, ...sharedHeaders];
-}
-
 /** @param {string} built @param {ExtensionName} name */
 function builtOrBundled(built, name) {
   const carried = bundledPath(name);
   return !existsSync(built) && existsSync(carried) ? carried : built;
-}
-
-/**
- * Returns the path of the cached cr-sqlite build. The file name contains the cr-sqlite version, the
- * platform and a hash of the build recipe, so a changed recipe never reuses an old library.
- * @param {NodeJS.ProcessEnv} [env]
- */
-export function builtCrsqlitePath(env = process.env) {
-  const { devDependencies } = JSON.parse(readFileSync(join(rootFolder, "package.json"), "utf8"));
-  const version = devDependencies["@vlcn.io/crsqlite"];
-  return libraryPath({ name: `crsqlite-${version}`, recipe: ["crsqlite-recipe.js"], env });
-}
-
-/** Source files of the SQL deadline extension, in bin/setup/. */
-export const SQL_DEADLINE_SOURCES = ["sql-deadline.c", "statement-journal.c", "quoted-strings.c"];
-
-/**
- * Returns the path of the cached build of the SQL deadline extension.
- * @param {NodeJS.ProcessEnv} [env]
- */
-export function builtSqlDeadlinePath(env = process.env) {
-  return libraryPath({
-    name: "sql-deadline",
-    recipe: [...SQL_DEADLINE_SOURCES, "sql-deadline.js"],
-    env,
-  });
-}
-
-/**
- * Returns the path of the cached build of the sockets addon, which is specific to one Node version.
- * @param {NodeJS.ProcessEnv} [env]
- */
-export function builtSocketsAddonPath(env = process.env) {
-  const recipe = ["sockets-addon.js", ...ADDON_SOURCES.map((path) => join("..", "..", path))];
-  return libraryPath({ name: `sockets-addon-${PINNED_NODE}`, recipe, env });
-}
-
-/**
- * Returns the path of the cached build of the HTTP/3 addon, which is specific to one Node version.
- * @param {NodeJS.ProcessEnv} [env]
- */
-export function builtHttp3AddonPath(env = process.env) {
-  const sources = http3AddonSources().map((path) => join("..", "..", path));
-  const recipe = ["http3-addon.js", ...HTTP3_LIBRARIES_RECIPE, ...sources];
-  return libraryPath({ name: `http3/addon-${PINNED_NODE}`, recipe, env });
-}
-
-/** Returns the directory of the cached build of ngtcp2 and nghttp3, which may not exist. */
-export function http3LibrariesFolder() {
-  const name = `libraries-${platformName()}-${hashRecipe(HTTP3_LIBRARIES_RECIPE)}`;
-  return join(cacheFolder(), "http3", name);
-}
-
-const HTTP3_LIBRARIES_RECIPE = ["http3-sources.js", "http3-libraries.js"];
-
-/** @param {readonly string[]} recipe File names, relative to bin/setup/. */
-function hashRecipe(recipe) {
-  const hash = createHash("sha256");
-  for (const file of recipe) hash.update(readFileSync(join(rootFolder, "bin", "setup", file)));
-  return hash.digest("hex").slice(0, 12);
-}
-
-/** @param {{ name: string, recipe: readonly string[], env: NodeJS.ProcessEnv }} options */
-function libraryPath({ name, recipe, env }) {
-  const suffix = process.platform === "darwin" ? "dylib" : "so";
-  const file = `${name}-${platformName()}-${hashRecipe(recipe)}.${suffix}`;
-  return join(cacheFolder(env), file);
 }
 
 /**

@@ -11,7 +11,7 @@ import {
   builtHttp3AddonPath,
   builtSocketsAddonPath,
   builtSqlDeadlinePath,
-} from "../../bin/setup/paths.js";
+} from "./library-paths.js";
 
 /** The paths of the native libraries in an effective config. */
 export interface LibraryPaths {

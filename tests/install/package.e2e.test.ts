@@ -102,8 +102,8 @@ test("a release has the package, the component list, and checksums that sha256su
 
 test("a release fails and leaves no files if the changelog does not begin with its version", async () => {
   const cwd = join(folder, "unreleased");
-  cpSync(join(source, "bin"), join(cwd, "bin"), { recursive: true });
-  cpSync(join(source, "package.json"), join(cwd, "package.json"));
+  for (const path of ["bin", "proxy/process/library-paths.js", "package.json"])
+    cpSync(join(source, path), join(cwd, path), { recursive: true });
   writeFileSync(join(cwd, "CHANGELOG.md"), "# Changelog\n\n## Unreleased\n");
   await expect(run("npm", ["run", "release"], { cwd })).rejects.toThrow("CHANGELOG.md must have");
   expect(existsSync(join(cwd, "release"))).toBe(false);

@@ -509,8 +509,6 @@ const FILTER_FEATURES = /replay|sticky|(?<!"Permanent )redirect|header[-_ ]?rule
 /** Exceptions to `ALLOWED_IMPORTS`, each with its reason. */
 const IMPORT_EXCEPTIONS: Readonly<Record<string, string>> = {
   "replica/sim/sim-table.ts -> routing": "simulated edges build the production routing table",
-  "proxy/process/current-libraries.ts -> bin":
-    "only setup knows the names of the libraries it builds",
 };
 
 /** Files in a core, a driver or the store that other top-level directories may import. */

@@ -260,6 +260,9 @@ test.each([
     await Promise.race(burst);
     expect(await call(other, `PUT /v1/apps/quiet-${app}`, { settings: { via: true } })).toBe(200);
     expect(finished).toBeLessThan(burst.length);
+    // The app's own cheap write waits for its earlier ones.
+    expect(await call(token, `PUT /v1/apps/${app}`, { settings: { via: true } })).toBe(200);
+    expect(finished).toBe(burst.length);
     await Promise.all(burst);
   },
 );

@@ -118,6 +118,21 @@ test.each([
   expect(check(ingressOf("a/shop", "a.test"), secret).findings).toMatchObject([{ fails }]);
 });
 
+test.each(["server-snippet", "configuration-snippet"])(
+  "check-ingresses fails a host without paths that redirects with a %s",
+  (name) => {
+    const written = ingressOf("a/shop", "a.test", { [name]: "return 301 https://new.test/;" });
+    const ingress = { ...written, spec: { rules: [{ host: "a.test" }] } };
+    expect(check(ingress).findings).toMatchObject([{ fails: true }]);
+    expect(JSON.stringify(check(ingress).findings)).toContain(name);
+  },
+);
+
+test("check-ingresses accepts a TLS Secret that also has the CA for client certificates", () => {
+  const ingress = ingressOf("a/shop", "a.test", { "auth-tls-secret": "a/tls" });
+  expect(check(ingress).findings).toMatchObject([{ fails: false }]);
+});
+
 test("check-ingresses fails an Ingress whose visitors cannot be sent to the sign-in page", () => {
   const written = { "auth-url": "http://login.a.svc/", "auth-signin": "https://$sso_host/start" };
   expect(check(ingressOf("a/shop", "a.test", written)).findings).toMatchObject([{ fails: true }]);

@@ -13,7 +13,7 @@ import { Translator } from "../core/translator.ts";
 import { createTranslatorSettings } from "../translator-settings.ts";
 import type { ClusterObjects } from "./cluster-objects.ts";
 
-/** A stand-in for a TLS Secret has the names of its certificate as its keys. */
+/** A stand-in for a TLS Secret has the names of its certificate as keys with an empty value. */
 export function translateDry(objects: ClusterObjects, config: KubernetesConfig): Model {
   const host = {
     node: "",
@@ -24,7 +24,7 @@ export function translateDry(objects: ClusterObjects, config: KubernetesConfig):
   };
   const translator = new Translator({
     ...createTranslatorSettings(config, host),
-    readSecret: ({ data = {} }) => success(Object.keys(data)),
+    readSecret: ({ data = {} }) => success(Object.keys(data).filter((key) => data[key] === "")),
   });
   const put = (kind: Kind, key: string, fields: object): void =>
     translator.put(kind, { metadata: metadataOf(key), ...fields });
@@ -35,13 +35,15 @@ export function translateDry(objects: ClusterObjects, config: KubernetesConfig):
   }
   const { model } = translator;
   const ingresses = model.inputs.Ingress.all();
-  for (const [key, data] of opaqueSecretsOf(ingresses)) put("PasswordSecret", key, { data });
-  for (const [key, data] of hostsBySecret(ingresses)) put("Secret", key, { data });
+  const opaque = opaqueSecretsOf(ingresses);
+  // A TLS Secret can also contain the CA for client certificates.
+  const putTls = (key: string, names: object): void =>
+    put("Secret", key, { data: { ...opaque.get(key), ...names } });
+  for (const [key, data] of opaque) put("PasswordSecret", key, { data });
+  for (const [key, names] of hostsBySecret(ingresses)) putTls(key, names);
   if (config.default_certificate !== undefined) {
     const hosts = ingresses.flatMap((one) => [...pathsByHost(one).keys()]).filter(Boolean);
-    put("Secret", config.default_certificate, {
-      data: Object.fromEntries(hosts.map((one) => [one, ""])),
-    });
+    putTls(config.default_certificate, Object.fromEntries(hosts.map((one) => [one, ""])));
   }
   translator.replace("ReferenceGrant", objects.grants);
   translator.replace("Service", objects.services);

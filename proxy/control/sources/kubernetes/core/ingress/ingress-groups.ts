@@ -1,10 +1,11 @@
 /** Lists the paths of an Ingress by host, and names the groups of the table of Ingresses. */
-import { isCanary, nginxValue } from "./nginx-annotations.ts";
+import { hasProtection, isCanary, nginxValue } from "./nginx-annotations.ts";
 import type { Ingress, IngressPath } from "../resources.ts";
 
 /**
  * The default backend applies to the Ingress's own hosts, or to all hosts if it has no rules. Without one, a
- * redirect applies to all requests for a host that has no paths.
+ * redirect applies to all requests for a host that has no paths. So does an unsupported snippet, which may be a
+ * redirect and must be reported.
  */
 export function pathsByHost(ingress: Ingress): Map<string, IngressPath[]> {
   const { rules = [], defaultBackend } = ingress.spec;
@@ -13,7 +14,7 @@ export function pathsByHost(ingress: Ingress): Map<string, IngressPath[]> {
     byHost.getOrInsert(host, []).push(...(http?.paths ?? []));
   if (defaultBackend === undefined) {
     for (const paths of byHost.values())
-      if (paths.length === 0 && redirects(ingress)) paths.push(REDIRECTED_ROOT);
+      if (paths.length === 0 && mayRedirect(ingress)) paths.push(REDIRECTED_ROOT);
     return byHost;
   }
   if (byHost.size === 0) byHost.set("", []);
@@ -27,7 +28,9 @@ export function isImplicitPath({ spec }: Ingress, entry: IngressPath): boolean {
   return entry.path === undefined && entry.backend === spec.defaultBackend;
 }
 
-function redirects(ingress: Ingress): boolean {
+function mayRedirect(ingress: Ingress): boolean {
+  if (["server-snippet", "configuration-snippet"].some((name) => hasProtection(ingress, name)))
+    return true;
   if (/^https?:\/\//.test(nginxValue(ingress, "rewrite-target"))) return true;
   return ["permanent-redirect", "temporal-redirect"].some((name) => nginxValue(ingress, name));
 }

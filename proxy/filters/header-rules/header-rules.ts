@@ -11,7 +11,13 @@ import {
   changesOf,
   type HeaderChanges,
 } from "../../../routing/rules/header-changes.ts";
-import { CONTINUE, defineFilter, type ReplyView, type RequestView } from "../../exchange/filter.ts";
+import {
+  CONTINUE,
+  defineFilter,
+  type ReplyView,
+  type RequestView,
+  type ResponseView,
+} from "../../exchange/filter.ts";
 import { restrictionIn } from "../../http/response-parties.ts";
 import {
   affectsSharing,
@@ -52,25 +58,31 @@ export const headerRules = defineFilter({
     // The app is also a party by itself, so that the platform's lifetime cannot override its `private`.
     const partiesOf = (request: RequestView): Restriction[] =>
       merged === null ? [] : [merged, restrictionIn(thread.ownSettingsOf(request.app)) ?? merged];
+    const changeResponse = (
+      request: RequestView,
+      response: ResponseView,
+      changes: HeaderChanges,
+    ): void => {
+      if (response.upstream.isGateway) {
+        if (merged === null || response.headerValues("patina-error").length > 0) return;
+        const received = restrictionOf((name) => response.editedValues(name));
+        enforceRestrictions(response, [...partiesOf(request), received]);
+      } else if (isAboutSharing) {
+        const ofMachine = changeAnyResponse(response, () => applyChanges(response, changes));
+        enforceRestrictions(response, [ofMachine, ...partiesOf(request)]);
+      } else applyChanges(response, changes);
+    };
     return {
       onRequest(request) {
         if (ofRequest !== null) applyChanges(request, ofRequest);
         return CONTINUE;
       },
       onResponse(request, response) {
+        if (ofResponse !== null) changeResponse(request, response, ofResponse);
         if (ofSuccess !== null && response.status < 400 && !response.upstream.isGateway) {
           const ofMachine = changeAnyResponse(response, () => applyChanges(response, ofSuccess));
           enforceRestrictions(response, [ofMachine, ...partiesOf(request)]);
         }
-        if (ofResponse === null) return CONTINUE;
-        if (response.upstream.isGateway) {
-          if (merged === null || response.headerValues("patina-error").length > 0) return CONTINUE;
-          const received = restrictionOf((name) => response.editedValues(name));
-          enforceRestrictions(response, [...partiesOf(request), received]);
-        } else if (isAboutSharing) {
-          const ofMachine = changeAnyResponse(response, () => applyChanges(response, ofResponse));
-          enforceRestrictions(response, [ofMachine, ...partiesOf(request)]);
-        } else applyChanges(response, ofResponse);
         return CONTINUE;
       },
       onReply(request, reply) {

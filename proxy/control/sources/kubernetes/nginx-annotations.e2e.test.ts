@@ -177,6 +177,41 @@ test("without always, add_header gives a cache lifetime only to successes and re
   expect(cached).toEqual(["/200", "/301", "/always/404"]);
 });
 
+test("add_header replaces a cache lifetime that proxy_hide_header removes, except in errors", async () => {
+  const web = await stack.http(({ url = "" }, response) =>
+    response.writeHead(Number(url.slice(-3)), { "cache-control": "max-age=5" }).end(),
+  );
+  const cluster = createCluster().nginx("a/site", "a.test", ["/ web"], {
+    "configuration-snippet": `proxy_hide_header Cache-Control; add_header Cache-Control max-age=600;
+      add_header Edge-Control max-age=60;`,
+  });
+  const edge = await startEdge(cluster, { web });
+  const lifetimesOf = async (path: string) => {
+    const { headers } = await edge.ask(path);
+    return ["cache-control", "edge-control"].flatMap((name) => headers.get(name) ?? []);
+  };
+  expect(await lifetimesOf("/200")).toEqual(["max-age=600", "max-age=60"]);
+  expect(await lifetimesOf("/404")).toEqual([]);
+});
+
+test.each(["https://new.test/", "https://new.test$request_uri"])(
+  "a redirect to %s has the response headers of its Ingress's snippet",
+  async (url) => {
+    const cluster = createCluster().nginx("a/site", "a.test", ["/ web"], {
+      "permanent-redirect": url,
+      "configuration-snippet":
+        'add_header Cache-Control no-store always; more_set_headers "X-Frame-Options: DENY";',
+    });
+    const edge = await startEdge(cluster, { web: await startEcho() });
+    const { status, headers } = await edge.ask("/");
+    expect([status, headers.get("cache-control"), headers.get("x-frame-options")]).toEqual([
+      301,
+      "no-store",
+      "DENY",
+    ]);
+  },
+);
+
 test.each([
   ["on", { "content-length": "2" }],
   ["off", { "transfer-encoding": "chunked" }],

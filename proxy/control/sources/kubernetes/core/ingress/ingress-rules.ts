@@ -99,7 +99,8 @@ export class IngressRules {
           ? facts.isGuarded || isPattern
           : facts.isGuarded && entry.pathType === "Exact";
       return rules.map((rule) => {
-        if (!rule.backendRefs?.length) return { rules: [rule], label, kind, location };
+        if (!rule.backendRefs?.length)
+          return { rules: [withResponseHeaders(rule, fields)], label, kind, location };
         const complete = { ...rule, attached, fields: { ...fields, ...rule.fields } };
         const all = applyCanary(model, { main, host: source, entry }, complete);
         return { rules: all, label, kind, location, isStrict };
@@ -195,6 +196,12 @@ export class IngressRules {
     );
     return false;
   }
+}
+
+/** Adds the response headers of a path's snippets to its redirect, as nginx does. */
+function withResponseHeaders(rule: ExtendedRule, fields: ExtendedRule["fields"]): ExtendedRule {
+  const headers = Object.entries(fields ?? {}).filter(([key]) => key.endsWith("response_headers"));
+  return { ...rule, fields: { ...Object.fromEntries(headers), ...rule.fields } };
 }
 
 const NEEDS_SETTING = "regular expressions need sources.kubernetes.nginx_annotations";

@@ -49,7 +49,9 @@ export function translateHeaders(
       value.replaceAll(/\s+/g, (run) => (run.includes("\n") ? " " : run)),
       verified,
     );
-    if (template.includes("$")) return failure(`the header ${name} has an unsupported variable`);
+    const unsupported = /\$\{?\w{0,64}\}?/.exec(template)?.[0];
+    if (unsupported !== undefined)
+      return failure(`the header ${name} has an unsupported variable (${unsupported})`);
     const isComputed = value.includes("$");
     if (name === "host" && side === "request" && !isComputed) result.host = value;
     else if (isComputed || isProxyHeader(name)) {
@@ -74,6 +76,12 @@ export function translateHeaders(
       if (directive !== "proxy_hide_header" || !Object.hasOwn(set, name))
         set[name] = template || null;
     }
+  }
+  // A rule's changes follow those of the settings, so hiding the pod's header there would remove both.
+  for (const name of Object.keys(settings["success_response_headers"] ?? {})) {
+    if (fields["response_headers"]?.[name] !== null) continue;
+    delete fields["response_headers"][name];
+    (settings["response_headers"] ??= {})[name] = null;
   }
   return success(result);
 }
@@ -100,7 +108,8 @@ export function expandConstants(
 function grantsLifetime(name: string, value: string): boolean {
   if (/^(?:x-accel-)?expires$/.test(name)) return !/^(?:0|-1|off)$/.test(value);
   return (
-    /(?:cache|surrogate)-control$/.test(name) && /max-?age=0*[1-9]|public|immutable/i.test(value)
+    /(?:cache|surrogate|edge)-control$/.test(name) &&
+    /max-?age=0*[1-9]|public|immutable/i.test(value)
   );
 }
 

@@ -124,7 +124,9 @@ test.each(["server-snippet", "configuration-snippet"])(
     const written = ingressOf("a/shop", "a.test", { [name]: "return 301 https://new.test/;" });
     const ingress = { ...written, spec: { rules: [{ host: "a.test" }] } };
     expect(check(ingress).findings).toMatchObject([{ fails: true }]);
-    expect(JSON.stringify(check(ingress).findings)).toContain(name);
+    const text = JSON.stringify(check(ingress).findings);
+    expect(text).toContain(name);
+    expect(text).not.toContain("backends");
   },
 );
 

@@ -48,4 +48,5 @@ export function aliasGroup({ metadata }: Ingress, host: string): string {
   return `alias ${metadata.namespace} ${host}`;
 }
 
-const REDIRECTED_ROOT: IngressPath = { pathType: "Prefix", backend: {} };
+/** The path of a host that has none. It has no backend. */
+export const REDIRECTED_ROOT: IngressPath = { pathType: "Prefix", backend: {} };

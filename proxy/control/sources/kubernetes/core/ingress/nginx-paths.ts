@@ -1,4 +1,5 @@
 /** Translates an Ingress's paths to rules, with ingress-nginx's expressions, rewrites and redirects. */
+import { REDIRECTED_ROOT } from "./ingress-groups.ts";
 import { outlineOf } from "#base/text/regex-outline.ts";
 import type { Annotations } from "./nginx-annotations.ts";
 import { isAcmePath, locate, type PathFacts, regexMatch } from "./nginx-locations.ts";
@@ -50,7 +51,8 @@ export class PathTranslator {
       : target === undefined
         ? {}
         : this.#rewriteFields(path, target);
-    const backendRefs = redirects || "redirect" in fields ? [] : [referenceOf(entry)];
+    const hasBackend = !redirects && !("redirect" in fields) && entry !== REDIRECTED_ROOT;
+    const backendRefs = hasBackend ? [referenceOf(entry)] : [];
     const prefix = target !== undefined && backendRefs.length > 0 ? this.#readPrefix() : undefined;
     const stripped = /^(\/[\w/-]+)\(\/\|\$\)\(\.\*\)$/.exec(path)?.[1];
     // Edges that predate computed headers send X-Forwarded-Prefix only for a prefix that they remove.

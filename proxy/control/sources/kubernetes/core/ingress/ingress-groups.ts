@@ -48,5 +48,5 @@ export function aliasGroup({ metadata }: Ingress, host: string): string {
   return `alias ${metadata.namespace} ${host}`;
 }
 
-/** The path of a host that has none. It has no backend. */
+/** A root path without a backend. It lets a redirect apply to a host for which the Ingress lists no paths. */
 export const REDIRECTED_ROOT: IngressPath = { pathType: "Prefix", backend: {} };

@@ -53,7 +53,7 @@ export class PathTranslator {
         : this.#rewriteFields(path, target);
     const hasBackend = !redirects && !("redirect" in fields) && entry !== REDIRECTED_ROOT;
     const backendRefs = hasBackend ? [referenceOf(entry)] : [];
-    const prefix = target !== undefined && backendRefs.length > 0 ? this.#readPrefix() : undefined;
+    const prefix = target !== undefined && hasBackend ? this.#readPrefix() : undefined;
     const stripped = /^(\/[\w/-]+)\(\/\|\$\)\(\.\*\)$/.exec(path)?.[1];
     // Edges that predate computed headers send X-Forwarded-Prefix only for a prefix that they remove.
     if (

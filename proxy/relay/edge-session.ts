@@ -7,7 +7,7 @@ import { HubConnection, type HubRoute } from "./outbound/hub-connection.ts";
 import { rejectionOf, requestTextOf, sendRequest, STOPPING_CODE } from "./protocol.ts";
 import { RelayConnection, type RelayRoute, type SessionStart } from "./relay-connection.ts";
 import { RelaySession, type SessionPeer, type SessionShare } from "./relay-session.ts";
-import { handOver, patienceMsOf, type ServiceDial } from "./service-dial.ts";
+import { handOver, isTunnelLane, patienceMsOf, type ServiceDial } from "./service-dial.ts";
 import type { StreamHandle } from "./stream-handle.ts";
 
 export interface EdgeSessionOwner {
@@ -30,6 +30,7 @@ export class EdgeSession {
   readonly #pending = new Map<ServiceDial, StreamHandle | null>();
   readonly #open = new Map<ServiceDial, StreamHandle>();
   readonly #countByLane = new Map<string, number>();
+  #tunnels = 0;
   /** The streams that need frequent keepalive probes. */
   readonly #awaiting = new Set<ServiceDial>();
   /** The code with which the host has rejected the session. */
@@ -73,6 +74,11 @@ export class EdgeSession {
     return this.#pending.size + this.#open.size;
   }
 
+  /** The part of `load` that consists of WebSockets and TCP connections. */
+  get tunnels(): number {
+    return this.#tunnels;
+  }
+
   get lanes(): ReadonlyMap<string, number> {
     return this.#countByLane;
   }
@@ -90,6 +96,7 @@ export class EdgeSession {
   add(dial: ServiceDial): void {
     const addedAtMs = performance.now();
     this.#countByLane.set(dial.lane, (this.#countByLane.get(dial.lane) ?? 0) + 1);
+    if (isTunnelLane(dial.lane)) this.#tunnels += 1;
     this.#pending.set(dial, null);
     dial.events.cancel = () => {
       this.#remove(dial);
@@ -282,6 +289,7 @@ export class EdgeSession {
     const count = (this.#countByLane.get(dial.lane) ?? 0) - 1;
     if (count > 0) this.#countByLane.set(dial.lane, count);
     else this.#countByLane.delete(dial.lane);
+    if (isTunnelLane(dial.lane)) this.#tunnels -= 1;
     this.#setKeepAlive(dial, KEEPALIVE_SECONDS);
     this.#closeIfDone();
   }

@@ -23,8 +23,8 @@ export function laneOf(appId: string, isTunnel: boolean): string {
   return `${isTunnel ? "t" : "r"}${appId}`;
 }
 
-export function isSameKindOfLane(one: string, other: string): boolean {
-  return one[0] === other[0];
+export function isTunnelLane(lane: string): boolean {
+  return lane[0] === "t";
 }
 
 /** Returns the time after which a relay without a response is considered unresponsive. */

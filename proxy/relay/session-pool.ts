@@ -11,7 +11,7 @@ import { LegacyHost } from "./legacy-host.ts";
 import type { HubRoute } from "./outbound/hub-connection.ts";
 import type { RelayConnection, RelayRoute } from "./relay-connection.ts";
 import type { SessionShare } from "./relay-session.ts";
-import { isSameKindOfLane, type ServiceDial } from "./service-dial.ts";
+import { isTunnelLane, type ServiceDial } from "./service-dial.ts";
 
 interface SessionPoolOptions {
   readonly route: RelayRoute | HubRoute;
@@ -109,9 +109,9 @@ export class SessionPool implements EdgeSessionOwner {
 
   /** Keeps a lane on one session, so that its downloads delay as few other lanes as possible. */
   #chooseShared(lane: string): EdgeSession {
-    const costOf = ({ lanes }: EdgeSession): number => {
+    const costOf = ({ lanes, load, tunnels }: EdgeSession): number => {
       if (lanes.has(lane)) return 0;
-      const isMixed = lanes.keys().some((other) => !isSameKindOfLane(lane, other));
+      const isMixed = isTunnelLane(lane) ? tunnels < load : tunnels > 0;
       return lanes.size * (isMixed ? SESSIONS_MAX : 1);
     };
     return this.#sessions.values().reduce((best, one) => (costOf(one) < costOf(best) ? one : best));

@@ -152,6 +152,24 @@ test("apps and tunnels get separate sessions up to a limit, and share them beyon
   for (const link of links) expect(await link.exchange("hi")).toBe("hi");
 });
 
+test("a session that has lost its last tunnel is shared with requests, but not with other tunnels", async () => {
+  const { open, publish } = await setUp();
+  const openFor = (appId: string, isTunnel: boolean) => {
+    publish(`machine-${appId}`, appId);
+    return open({ appId, isTunnel });
+  };
+  const tunnels = [];
+  for (let app = 0; app < 16; app += 1) tunnels.push(await openFor(`tunnel${app}`, true));
+  // Every session has a tunnel, so this request must share one.
+  const { fd } = (await openFor("first", false)).connection;
+  tunnels.find(({ connection }) => connection.fd === fd)?.connection.destroy();
+  await new Promise(setImmediate);
+  for (const appId of ["second", "third"])
+    expect((await openFor(appId, false)).connection.fd).toBe(fd);
+  for (let app = 16; app < 48; app += 1)
+    expect((await openFor(`tunnel${app}`, true)).connection.fd).not.toBe(fd);
+});
+
 test("a session that downloads keep congested gets no more streams, and finishes them", async () => {
   const sources: Socket[] = [];
   const { open, path } = await setUp({ hasFaultyPath: true, app: (one) => sources.push(one) });

@@ -18,10 +18,15 @@ export interface ServingCluster {
   readonly machines: readonly [TestMachine, TestMachine];
 }
 
-/** Resolves when the edge routes to both machines. The caller must close the cluster. */
-export async function startServingCluster(): Promise<ServingCluster> {
+/**
+ * Resolves when the edge routes to both machines. `proxy` adds keys to that section of the edge's config. The
+ * caller must close the cluster.
+ */
+export async function startServingCluster(
+  proxy: Readonly<Record<string, number>> = {},
+): Promise<ServingCluster> {
   const ip = HAS_IPV6 ? "::1" : "127.0.0.1";
-  const config = { proxy: { threads: 2, drain_wait_ms: 500 } };
+  const config = { proxy: { threads: 2, drain_wait_ms: 500, ...proxy } };
   const cluster = await Cluster.create([
     { name: "one-worker", kind: "worker", ip },
     { name: "two-worker", kind: "worker", ip, bootstrap: ["one-worker"] },

@@ -21,7 +21,12 @@ let worker: TestHost;
 let machine: TestMachine;
 
 beforeAll(async () => {
-  const started = await startServingCluster();
+  // A replaced process keeps idle connections for two thirds of the drain timeout. By default, that is less
+  // time than a second upgrade can take on a busy computer.
+  const started = await startServingCluster({
+    drain_timeout_ms: 240_000,
+    idle_timeout_ms: 240_000,
+  });
   cluster = started.cluster;
   [worker, , edge] = started.hosts;
   [machine] = started.machines;

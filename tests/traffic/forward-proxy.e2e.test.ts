@@ -103,17 +103,24 @@ test("a role's credentials are requested through the proxy, although the S3 host
 });
 
 test("the connection to an HTTPS proxy uses SNI and the system's CAs", async () => {
-  const { certificatePem: cert, keyPem: key } = await certificates.issue(["localhost"]);
   const names: unknown[] = [];
-  const secureProxy = createSecureServer({ cert, key });
+  const secureProxy = await useSecureProxy(certificates);
   secureProxy.on("secureConnection", ({ servername }) => names.push(servername));
-  secureProxy.on("connect", (request, socket) => proxy.emit("connect", request, socket));
-  await once(secureProxy.listen(0, "localhost"), "listening");
-  const before = process.env["https_proxy"];
-  onTestFinished(() => void (vi.stubEnv("https_proxy", before), secureProxy.close()));
-  vi.stubEnv("https_proxy", `https://localhost:${(secureProxy.address() as AddressInfo).port}`);
   expect(await callCa(ORIGIN)).toMatchObject({ status: 200 });
   expect(names).toEqual(["localhost"]);
+});
+
+test("an error names an HTTPS proxy if its certificate is untrusted, but not if the service's is invalid", async () => {
+  await useSecureProxy(certificates);
+  await expect(callCa("https://other.test")).rejects.toThrow(/^(?!.*the proxy).*altnames/);
+  const other = await TestCertificates.create();
+  onTestFinished(() => other.remove());
+  await useSecureProxy(other);
+  const expected = /cannot connect to the proxy localhost:\d+: .*certificate/;
+  await expect(callCa(ORIGIN)).rejects.toThrow(expected);
+  const s3 = { endpoint: ORIGIN, access_key_id: "id", secret_access_key: "secret" };
+  const { target } = openS3("s3://bucket/", checkpointsSection.parse({ s3 }));
+  await expect(target.list()).rejects.toThrow(expected);
 });
 
 test("alerts use the proxy and the system's CAs", async () => {
@@ -125,6 +132,18 @@ test("alerts use the proxy and the system's CAs", async () => {
   await alerts.settle(60_000);
   expect(paths).toContain("/alert");
 });
+
+/** Starts an HTTPS proxy, and selects it until the test ends. */
+async function useSecureProxy(issuer: TestCertificates) {
+  const { certificatePem: cert, keyPem: key } = await issuer.issue(["localhost"]);
+  const secureProxy = createSecureServer({ cert, key });
+  secureProxy.on("connect", (request, socket) => proxy.emit("connect", request, socket));
+  await once(secureProxy.listen(0, "localhost"), "listening");
+  const before = process.env["https_proxy"];
+  onTestFinished(() => void (vi.stubEnv("https_proxy", before), secureProxy.close()));
+  vi.stubEnv("https_proxy", `https://localhost:${(secureProxy.address() as AddressInfo).port}`);
+  return secureProxy;
+}
 
 function callCa(directoryUrl: string, roots?: string, timeoutMs = 60_000) {
   const { signal } = new AbortController();

@@ -59,6 +59,21 @@ function secureProxyConnections(agent: Agent): void {
   };
   options.secureContext = loadDefaultTrust();
   if (isIP(options.host) === 0) options.servername = options.host;
+  nameProxyInErrors(agent, joinHostPort(options.host, Number(options.port)));
+}
+
+/** Without the proxy's name, an error in its certificate would seem to concern the service behind it. */
+function nameProxyInErrors(agent: Agent, proxy: string): void {
+  const createConnection = agent.createConnection.bind(agent);
+  const addName = (error: Error): void => {
+    error.message = `cannot connect to the proxy ${proxy}: ${error.message}`;
+  };
+  agent.createConnection = (options, callback) => {
+    const socket = createConnection(options, callback);
+    socket?.prependOnceListener("error", addName);
+    socket?.once("secureConnect", () => socket.off("error", addName));
+    return socket;
+  };
 }
 
 /** Returns a context with Node's and the system's CAs. A thread's first call reads files synchronously. */

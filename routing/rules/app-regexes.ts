@@ -156,9 +156,11 @@ export function regexCostOf(rules: readonly RegexFields[]): RegexCost {
 export function compilesQuickly(rules: readonly RegexFields[]): boolean {
   const key = JSON.stringify(regexesIn(rules));
   if (COSTS.has(key)) return true;
+  if (SLOW.has(key)) return false;
   const regexes = new AppRegexes(rules);
   for (let step = 0; step < QUICK_STEPS; step += 1) regexes.compiling?.next();
   if (regexes.compiling === null) cacheCost(key, regexes);
+  else if (SLOW.add(key).size > COSTS_MAX) SLOW.delete(SLOW.values().next().value as string);
   return regexes.compiling === null;
 }
 
@@ -220,4 +222,6 @@ const QUICK_STEPS = 16;
 const PAUSE_USES = 32;
 const PAUSE_LENGTH = 200;
 const COSTS = new Map<string, RegexCost>();
+/** The expressions that did not compile quickly. Each later change of any of the app's settings asks again. */
+const SLOW = new Set<string>();
 const COSTS_MAX = 16;

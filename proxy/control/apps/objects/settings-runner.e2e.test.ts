@@ -52,6 +52,18 @@ test("short but expensive expressions are rejected without being compiled on the
   expect(charge).toHaveBeenCalledWith("slow", expect.any(Number));
 });
 
+test("a patch does not start compiling the app's stored slow expressions on the API's thread again", async () => {
+  const compile = vi.spyOn(AppRegexes.prototype, "regexOf");
+  const routes = Array.from({ length: 40 }, (_, at) => ({
+    match: [{ path_regex: `^/${at}(?:[a-z]?){60}$` }],
+  }));
+  await api.json("PUT", "/v1/apps/patched", { settings: { routes } });
+  expect(compile).toHaveBeenCalled();
+  compile.mockClear();
+  expect(await api.backend.patchApp("patched", PATCH)).toMatchObject({ existed: true });
+  expect(compile).not.toHaveBeenCalled();
+});
+
 test("settings with a few ordinary expressions need no worker thread", async () => {
   const read = vi.spyOn(BodyThreads.prototype, "read");
   const routes = Array.from({ length: 10 }, (_, at) => ({

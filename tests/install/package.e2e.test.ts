@@ -87,9 +87,10 @@ afterEach(async () => {
   await Promise.all([...children].map(end));
 });
 
+// Removing the full suite's installs can take minutes on a busy computer.
 afterAll(() => {
   rmSync(folder, { recursive: true, force: true });
-});
+}, INSTALL_MS_MAX);
 
 test("a release has the package, the component list, and checksums that sha256sum accepts", async () => {
   const cwd = join(source, "release");

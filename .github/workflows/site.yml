@@ -25,13 +25,13 @@ jobs:
       - id: pages
         uses: actions/configure-pages@v6
       # `npm run docs:build` would first compile Patina's native components, which the site does not need.
-      - run: npm ci --prefix site --ignore-scripts
-      - run: site/node_modules/.bin/vitepress build site
+      - run: npm ci --prefix docs-website --ignore-scripts
+      - run: docs-website/node_modules/.bin/vitepress build docs-website
         env:
           PATINA_SITE_BASE: ${{ steps.pages.outputs.base_path }}/
       - uses: actions/upload-pages-artifact@v5
         with:
-          path: site/.vitepress/dist
+          path: docs-website/.vitepress/dist
 
   deploy:
     needs: build

@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { SCHEMAS } from "../../proxy/control/apps/objects/documents/documents.ts";
 import { EXPAND_KEY } from "../../proxy/control/sources/files/environment-values.ts";
-import type { SITE_FIELDS } from "../../proxy/control/sources/files/site-objects.ts";
+import type { SITE_FIELDS } from "../../proxy/control/sources/sites/site-objects.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
 import { otherNamesOf, type Schema, withAllSpellings } from "./accepted-spellings.ts";
 

@@ -15,7 +15,7 @@
  *     patina dev install:peers                    installs the programs that peer tests need
  *     patina dev bundle DIRECTORY                 builds the code for PATINA_TEST_BUNDLE
  *     patina dev coverage [vitest arguments]      the tests, with a coverage report
- *     patina dev docs [vitepress arguments]       previews the manual's site (site/)
+ *     patina dev docs [vitepress arguments]       previews the manual's site (docs-website/)
  *     patina dev docs:build                       builds the site, and checks its links
  *     patina dev format [paths]                   reformats all files, or the given ones
  *     patina dev lint                             formatter, linter and type checker
@@ -98,7 +98,7 @@ if (command === "test" || command === "test:e2e") {
 } else if (command === "coverage") {
   await runTests([...args, "--coverage.enabled=true"]);
 } else if (command === "docs" || command === "docs:build") {
-  const site = join(rootFolder, "site");
+  const site = join(rootFolder, "docs-website");
   await ensurePackages({ root: site, isDev: false });
   const script = join(site, "node_modules", ".bin", "vitepress");
   const action = command === "docs" ? "dev" : "build";

@@ -48,7 +48,7 @@ import { challengeLookup } from "./challenge-lookup.ts";
 import { Http3Service, type Http3Socket } from "./http3-service.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import { CertificateReports } from "./certificate-reports.ts";
-import { RelayDialer } from "../relay/relay-dialer.ts";
+import { RelayDialer } from "../relay/edge/relay-dialer.ts";
 
 interface DataPlaneOptions {
   /** Name of the event loop that the data plane runs on. */

@@ -10,7 +10,7 @@ import type { AttemptResult } from "../exchange/types.ts";
 import { DNS_METRICS } from "../dns/metrics.ts";
 import { TCP_METRICS } from "../tcp/tcp-metrics.ts";
 import { FILTER_METRICS, REQUEST_ERRORS } from "../filters/settings.ts";
-import { RELAY_METRICS } from "../relay/metrics.ts";
+import { RELAY_METRICS } from "../relay/host/metrics.ts";
 
 /**
  * Help text of obsolete metrics, which are still exported because alerting rules may refer to them.

@@ -12,9 +12,9 @@ import { askUdp, machineAt, outcomeOf, queryOf, TestDns } from "../testing/test-
 import { ServerThreadHandle } from "./server-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { freePortFlags, Platform } from "../../tests/support/enrollment-fixture.ts";
-import { RELAY_METRICS } from "../relay/metrics.ts";
+import { RELAY_METRICS } from "../relay/host/metrics.ts";
 import { RelayPeers } from "../relay/relay-peers.ts";
-import { probeRelay } from "../relay/relay-probe.ts";
+import { probeRelay } from "../relay/edge/relay-probe.ts";
 import { SERVICES_PUBLISHED, SERVICES_WANTED } from "../relay/topics.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 

@@ -13,10 +13,10 @@ import type { Sockets } from "../sockets/types.ts";
 import { upstreamTlsOfApp } from "../tls/upstream-tls.ts";
 import type { Upstream } from "../upstream/types.ts";
 import { UpstreamConnection } from "../upstream/upstream-connection.ts";
-import { RELAY_METRICS } from "./metrics.ts";
-import { RelayDialer } from "./relay-dialer.ts";
+import { RELAY_METRICS } from "./host/metrics.ts";
+import { RelayDialer } from "./edge/relay-dialer.ts";
 import { RelayPeers } from "./relay-peers.ts";
-import { RelayServer } from "./relay-server.ts";
+import { RelayServer } from "./host/relay-server.ts";
 
 export interface RelaySetup {
   readonly edgeMode?: "on" | "off";

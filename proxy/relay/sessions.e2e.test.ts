@@ -9,7 +9,7 @@ import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
-import { HostSession } from "./host-session.ts";
+import { HostSession } from "./host/host-session.ts";
 import { RELAY_SERVER_NAME, requestTextOf } from "./protocol.ts";
 import { type RelaySetup, setUpRelay } from "./relay-fixture.ts";
 

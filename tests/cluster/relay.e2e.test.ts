@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { RelayPeers } from "../../proxy/relay/relay-peers.ts";
-import { probeRelay } from "../../proxy/relay/relay-probe.ts";
+import { probeRelay } from "../../proxy/relay/edge/relay-probe.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { freePortFlags, Platform } from "../support/enrollment-fixture.ts";
 import { type PatinaProcess, startPatina } from "../support/process-fixture.ts";

@@ -32,7 +32,7 @@ import { NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
 import { readStall } from "../../watchdog/stall-files.ts";
 import { Alerts } from "../../watchdog/supervisor/driver/alerts.ts";
 import { readStartup } from "../../watchdog/supervisor/startup-file.ts";
-import { readRecordedBridges } from "../../proxy/relay/host-network.ts";
+import { readRecordedBridges } from "../../proxy/relay/host/host-network.ts";
 import { claimStateFolder, recordedBuild } from "../../watchdog/supervisor/state-folder.ts";
 import { installedBuild } from "../../watchdog/supervisor/supervisor-build.ts";
 import type { AlertRules } from "../../watchdog/supervisor/supervisor-config.ts";

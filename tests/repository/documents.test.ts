@@ -18,7 +18,7 @@ import { QUERY_ERRORS } from "../../replica/query/errors.ts";
 import { STORE_ERRORS } from "../../replica/store/errors.ts";
 import { SUBSCRIPTION_ERRORS } from "../../replica/subscriptions/errors.ts";
 import { GLOBAL_TABLES } from "../../routing/regions/global-rows.ts";
-import { toAnchor } from "../../site/manual.ts";
+import { toAnchor } from "../../docs-website/manual.ts";
 import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
 import { SERVICE_ERRORS, SERVICE_TABLES } from "../../proxy/control/services.ts";
 import { APP_METRICS } from "../../proxy/usage/usage-counters.ts";

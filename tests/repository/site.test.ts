@@ -2,9 +2,9 @@ import { mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { findBrokenLinks } from "../../site/built-links.ts";
-import { buildSidebar } from "../../site/manual.ts";
-import { addRowAnchors, rowsToSections } from "../../site/table-rows.ts";
+import { findBrokenLinks } from "../../docs-website/built-links.ts";
+import { buildSidebar } from "../../docs-website/manual.ts";
+import { addRowAnchors, rowsToSections } from "../../docs-website/table-rows.ts";
 
 test("the sidebar nests the lists of the manual's index under their headings", () => {
   const contents = "## A\n1. [B](b.md#c)\n## D\nSee [E](e.md).\n### F\n- [G](../README.md)";

@@ -257,11 +257,14 @@ test("no file mentions a package registry host, a local machine path or an issue
   expect(found).toEqual([]);
 });
 
-test.each(["package-lock.json", "site/package-lock.json"])("%s names no registry", (name) => {
-  const lock = tree.find(({ path }) => path === name);
-  expect(lock).toBeDefined();
-  expect(matches(lock!, lock!.text, /"resolved":|https?:\/\/(?:registry|npm)\b/g)).toEqual([]);
-});
+test.each(["package-lock.json", "docs-website/package-lock.json"])(
+  "%s names no registry",
+  (name) => {
+    const lock = tree.find(({ path }) => path === name);
+    expect(lock).toBeDefined();
+    expect(matches(lock!, lock!.text, /"resolved":|https?:\/\/(?:registry|npm)\b/g)).toEqual([]);
+  },
+);
 
 test("every file that setup loads into the compile cache exists", () => {
   const warm = tree.find(({ path }) => path === "bin/setup/warm.js");

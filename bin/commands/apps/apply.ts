@@ -5,7 +5,7 @@ import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/doc
 import {
   type SiteDefaults,
   withSiteDefaults,
-} from "../../../proxy/control/sources/files/site-defaults.ts";
+} from "../../../proxy/control/sources/sites/site-defaults.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import { print, remark } from "../../terminal/output.ts";

@@ -7,7 +7,7 @@ import { visibleText } from "#base/text/visible-text.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../proxy/relay/failures.ts";
 import { probeHost } from "../../../proxy/relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../proxy/relay/relay-peers.ts";
-import { probeRelay } from "../../../proxy/relay/relay-probe.ts";
+import { probeRelay } from "../../../proxy/relay/edge/relay-probe.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import { blockedNamesOf } from "../../../proxy/removals/removal.ts";
 import { parseServicePlace } from "../../../routing/table/service-place.ts";

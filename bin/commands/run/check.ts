@@ -12,7 +12,7 @@ import {
   type ListenerAccess,
 } from "../../../proxy/process/listener-access.ts";
 import { aboutGlobalReplica } from "../../../proxy/process/replicas/global-replica-config.ts";
-import { LocalTargets } from "../../../proxy/relay/local-targets.ts";
+import { LocalTargets } from "../../../proxy/relay/host/local-targets.ts";
 import { authenticationWarningsOf } from "../../../replica/gossip-options.ts";
 import type { HostnameDocument } from "../../../replica/store/write/objects.ts";
 import { certificateRemarks, dnsSecretWarnings } from "../../config/certificate-warnings.ts";

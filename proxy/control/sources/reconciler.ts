@@ -27,7 +27,7 @@ import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineHandover } from "./machine-handover.ts";
 import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
-import type { SharedSites } from "./sites/shared-sites.ts";
+import type { SharedSites } from "./sites/coordination/shared-sites.ts";
 import type {
   Admission,
   DeclarationsByUnit,

@@ -20,7 +20,7 @@ switch (settings.source) {
   case "docker": {
     const { DockerSource } = await import("./docker/docker-source.ts");
     const { RelayReach } = await import("./docker/relay-reach.ts");
-    const { LocalTargets } = await import("../../relay/local-targets.ts");
+    const { LocalTargets } = await import("../../relay/host/local-targets.ts");
     const { relayHost, ...options } = settings;
     await new DockerSource({
       ...options,

@@ -6,7 +6,7 @@ import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
 import { MemberApps } from "./restricted/member-apps.ts";
-import { SharedSites } from "./sites/shared-sites.ts";
+import { SharedSites } from "./sites/coordination/shared-sites.ts";
 import { createRestrictedPolicies, createSourcePolicies } from "./source-policies.ts";
 import { superviseSource } from "./source-supervision.ts";
 import type { SourcePolicies } from "./source-policy.ts";

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import type { PatinaConfig } from "../../config/config.ts";
-import { RELAY_METRICS } from "../../relay/metrics.ts";
+import { RELAY_METRICS } from "../../relay/host/metrics.ts";
 import { AgentLink } from "./agent-link.ts";
 
 test("a quiet relay reports each connection immediately, and a busy one only periodically", () => {

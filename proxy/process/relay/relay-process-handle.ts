@@ -10,7 +10,7 @@ import type { MetricLabels, MetricSlots, MetricWriter } from "#base/shared-memor
 import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
 import type { RelayNotice } from "../../../watchdog/relay-messages.ts";
 import type { PatinaConfig } from "../../config/config.ts";
-import { RELAY_METRICS } from "../../relay/metrics.ts";
+import { RELAY_METRICS } from "../../relay/host/metrics.ts";
 import {
   EDGES_LISTED,
   RELAY_LISTENING,

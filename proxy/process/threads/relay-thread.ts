@@ -3,7 +3,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
-import { RelayListener } from "../../relay/relay-listener.ts";
+import { RelayListener } from "../../relay/host/relay-listener.ts";
 import { openSockets } from "../../sockets/open-sockets.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";

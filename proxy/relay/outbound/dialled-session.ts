@@ -2,10 +2,10 @@
 import { errorText } from "#base/errors.ts";
 import type { Host } from "../../tls/host-verifier.ts";
 import type { UpstreamSocket } from "../../upstream/dial.ts";
-import { HostSession, type ServiceRequest } from "../host-session.ts";
+import { HostSession, type ServiceRequest } from "../host/host-session.ts";
 import { STOPPING_CODE } from "../protocol.ts";
 import type { RelayPeers } from "../relay-peers.ts";
-import type { RelayServer } from "../relay-server.ts";
+import type { RelayServer } from "../host/relay-server.ts";
 import type { StreamHandle } from "../stream-handle.ts";
 import type { EdgeAddress } from "../topics.ts";
 import { runEdgeConnection } from "./edge-dial.ts";

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { backoffMs } from "#base/backoff.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import { NodeHandle } from "../../sockets/node-handle.ts";
-import type { SessionStart } from "../relay-connection.ts";
+import type { SessionStart } from "../edge/relay-connection.ts";
 import { abortSilentSessions, connectToHost } from "./hub-client.ts";
 
 export interface HubRoute {

@@ -13,7 +13,7 @@ import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import { NodeHandle } from "../../sockets/node-handle.ts";
 import type { Host } from "../../tls/host-verifier.ts";
-import type { RelayServer } from "../relay-server.ts";
+import type { RelayServer } from "../host/relay-server.ts";
 import { HubSession } from "./hub-session.ts";
 import { listenAsHub } from "./hub-socket.ts";
 import {

@@ -27,7 +27,7 @@ import { MachineLoop } from "../../../../watchdog/machine-loop.ts";
 import type { OwnListeners } from "../../../listeners/own-listeners.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
-import type { LocalTargets } from "../../../relay/local-targets.ts";
+import type { LocalTargets } from "../../../relay/host/local-targets.ts";
 
 interface CheckRunnerOptions {
   readonly store: {

@@ -8,7 +8,7 @@ import type { ControlService } from "../../service.ts";
 import { AppUpstreams } from "./app-upstreams.ts";
 import { CheckClient } from "./check-client.ts";
 import { CheckRunner } from "./check-runner.ts";
-import { LocalTargets } from "../../../relay/local-targets.ts";
+import { LocalTargets } from "../../../relay/host/local-targets.ts";
 
 export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = {
   name: "checks",

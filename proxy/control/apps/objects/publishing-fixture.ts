@@ -7,7 +7,7 @@ import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../../sources/app-holds.ts";
 import { Reconciler } from "../../sources/reconciler.ts";
 import { MemberApps, type MemberAppsOptions } from "../../sources/restricted/member-apps.ts";
-import { SharedSites } from "../../sources/sites/shared-sites.ts";
+import { SharedSites } from "../../sources/sites/coordination/shared-sites.ts";
 import { createRestrictedPolicies, createSourcePolicies } from "../../sources/source-policies.ts";
 import { restrictToMachines } from "../../hosts/uplink/agent/restricted-backend.ts";
 import type { Uplink } from "../../hosts/uplink/agent/uplink.ts";

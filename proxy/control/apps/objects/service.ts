@@ -29,7 +29,7 @@ import { Publisher } from "./publisher.ts";
 import { closeSettingsThreads } from "./settings-runner.ts";
 import { withSuccession } from "./succession.ts";
 import { LocalServices } from "./local-services.ts";
-import { LocalTargets } from "../../../relay/local-targets.ts";
+import { LocalTargets } from "../../../relay/host/local-targets.ts";
 
 interface Objects {
   readonly publisher: Publisher;

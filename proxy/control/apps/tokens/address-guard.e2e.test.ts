@@ -4,7 +4,7 @@ import { createLogger } from "#base/logger.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { until } from "../../../../tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../../config/config.ts";
-import { LocalTargets } from "../../../relay/local-targets.ts";
+import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
 import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.ts";
 import { AddressGuard } from "./address-guard.ts";

@@ -15,7 +15,7 @@ import type { MachineDocument, ServiceDocument } from "../../../../replica/store
 import { parseAddress } from "../../../../routing/table/table-rows.ts";
 import type { Place } from "../../../../routing/types.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
-import type { LocalTargets } from "../../../relay/local-targets.ts";
+import type { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { type MachineListener, pacedScan, readOwnServices } from "../objects/own-services.ts";
 import { objectKey, type Publisher } from "../objects/publisher.ts";
 import { assertPortGranted } from "./app-limits.ts";

@@ -1,5 +1,5 @@
 /** Authenticates the API's scoped tokens, and serves the routes that manage them. */
-import { LocalTargets } from "../../../relay/local-targets.ts";
+import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import type { ControlService, ServiceHooks } from "../../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { containerWarningOf, portWarningOf } from "./port-warning.ts";

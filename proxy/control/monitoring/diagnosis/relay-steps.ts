@@ -5,7 +5,7 @@ import type { Via } from "../../../../routing/types.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../relay/failures.ts";
 import { listHostSessions } from "../../../relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../relay/relay-peers.ts";
-import { probeRelay } from "../../../relay/relay-probe.ts";
+import { probeRelay } from "../../../relay/edge/relay-probe.ts";
 import type { UpstreamTls } from "../../../tls/upstream-tls.ts";
 import { type DiagnosedEdge, type ExplainedCandidate, failed, ok, type Step } from "./steps.ts";
 import { testConnection, tlsRemedyOf } from "./test-connection.ts";

@@ -29,7 +29,7 @@ import {
 } from "./steps.ts";
 import { type ConnectionFailure, testConnection, tlsRemedyOf } from "./test-connection.ts";
 import { probeThroughRelay } from "./relay-steps.ts";
-import { LocalTargets } from "../../../relay/local-targets.ts";
+import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { SERVICE_FAILURES } from "../../../relay/failures.ts";
 
 export async function probeUpstreams(edge: DiagnosedEdge, route: ExplainedRoute): Promise<Step[]> {

@@ -4,7 +4,7 @@
  */
 import { LruCache } from "#base/lru-cache.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
-import type { LocalTargets } from "../../../relay/local-targets.ts";
+import type { LocalTargets } from "../../../relay/host/local-targets.ts";
 import type { DockerEngine } from "./docker-engine.ts";
 
 /** A container's IP addresses by network. */

@@ -4,7 +4,7 @@ import { errorText } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { certificatesIn } from "../../../tls/pem-files.ts";
-import type { Fields, Reject } from "./site-types.ts";
+import type { Fields, Reject } from "../sites/site-types.ts";
 
 /** `resolve` converts a path as it is written to an absolute one. `reject` receives paths within `settings`. */
 export function inlineCaFiles(

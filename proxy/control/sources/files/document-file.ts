@@ -21,8 +21,8 @@ import {
 import type { FileFormat } from "./file-extensions.ts";
 import { parseFile, type ParsedValue } from "./file-formats.ts";
 import { unquoteValues } from "./quoted-values.ts";
-import { expandSite, hasUnusedTls } from "./site-objects.ts";
-import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";
+import { expandSite, hasUnusedTls } from "../sites/site-objects.ts";
+import type { Fields, Path, Reject, SiteObject } from "../sites/site-types.ts";
 
 export interface FileObject {
   readonly declaration: Declaration;

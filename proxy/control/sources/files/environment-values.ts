@@ -3,7 +3,7 @@
  * text as it is. Expansion follows parsing, so a variable's value cannot change the structure of a file.
  */
 import { flag, isObject } from "#model/settings/setting-values.ts";
-import type { Path, Reject } from "./site-types.ts";
+import type { Path, Reject } from "../sites/site-types.ts";
 
 export interface Environment {
   /** The entries of `sources.files.env`, or null if there is no config to compare with. */

@@ -19,7 +19,7 @@ import {
 } from "./document-directory.ts";
 import type { FileObject } from "./document-file.ts";
 import type { Environment } from "./environment-values.ts";
-import { type SiteDefaults, withSiteDefaults } from "./site-defaults.ts";
+import { type SiteDefaults, withSiteDefaults } from "../sites/site-defaults.ts";
 
 interface LoadedFile {
   /** Covers the file and its `dependencies`. */

@@ -2,16 +2,16 @@
  * Finds the machines that this host no longer declares, but that a site's published definition still needs.
  * That definition can outlive its file, and the other hosts' copies may lack its paths or its auth server.
  */
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type {
   AppDocument,
   MachineDocument,
   StoredObject,
-} from "../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import { REPLICATION_MS } from "../machine-handover.ts";
-import type { Wanted } from "../source-update.ts";
+} from "../../../../../replica/store/write/objects.ts";
+import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { REPLICATION_MS } from "../../machine-handover.ts";
+import type { Wanted } from "../../source-update.ts";
 import { type ServiceUse, siteIdOf, useOf, usesAuthServer } from "./service-use.ts";
 import { isDeclaring } from "./site-role.ts";
 import { readSiteStates, settingsDigestOf } from "./site-states.ts";

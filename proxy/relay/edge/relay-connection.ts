@@ -2,20 +2,20 @@
  * An edge's connection to a host's relay, from the TCP connect until it carries a session. Without a session,
  * it requests one service in the protocol of 0.5, which every host accepts.
  */
-import type { Place } from "../../routing/types.ts";
-import { HandleSocket } from "../sockets/handle-socket.ts";
-import { KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";
-import type { Sockets } from "../sockets/types.ts";
+import type { Place } from "../../../routing/types.ts";
+import { HandleSocket } from "../../sockets/handle-socket.ts";
+import { KEEPALIVE_SECONDS } from "../../sockets/keepalive.ts";
+import type { Sockets } from "../../sockets/types.ts";
 import {
   certificateOf,
   descriptorOf,
   dial,
   type DialOptions,
   type UpstreamSocket,
-} from "../upstream/dial.ts";
-import { encodeRequest, type NamedService, REPLY_BYTES, STATUSES } from "./protocol.ts";
-import type { RelayPeers } from "./relay-peers.ts";
-import type { SessionPeer } from "./relay-session.ts";
+} from "../../upstream/dial.ts";
+import { encodeRequest, type NamedService, REPLY_BYTES, STATUSES } from "../protocol.ts";
+import type { RelayPeers } from "../relay-peers.ts";
+import type { SessionPeer } from "../relay-session.ts";
 
 export interface RelayRoute {
   readonly sockets: Sockets;

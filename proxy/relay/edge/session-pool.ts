@@ -6,11 +6,11 @@
  * service takes one round trip, like a TCP connect.
  */
 import { EdgeSession, type EdgeSessionOwner } from "./edge-session.ts";
-import type { HandshakePacer } from "./handshake-pacer.ts";
+import type { HandshakePacer } from "../handshake-pacer.ts";
 import { LegacyHost } from "./legacy-host.ts";
-import type { HubRoute } from "./outbound/hub-connection.ts";
+import type { HubRoute } from "../outbound/hub-connection.ts";
 import type { RelayConnection, RelayRoute } from "./relay-connection.ts";
-import type { SessionShare } from "./relay-session.ts";
+import type { SessionShare } from "../relay-session.ts";
 import { isTunnelLane, type ServiceDial } from "./service-dial.ts";
 
 interface SessionPoolOptions {

@@ -1,7 +1,7 @@
 /** An edge's attempt to connect to one service through its host's relay. */
-import { type DialOptions, secureInside, type UpstreamSocket } from "../upstream/dial.ts";
-import type { HostDial, SharedPath } from "../upstream/host-dialer.ts";
-import type { Upstream } from "../upstream/types.ts";
+import { type DialOptions, secureInside, type UpstreamSocket } from "../../upstream/dial.ts";
+import type { HostDial, SharedPath } from "../../upstream/host-dialer.ts";
+import type { Upstream } from "../../upstream/types.ts";
 
 export interface ServiceDial {
   readonly upstream: Upstream;

@@ -3,7 +3,7 @@ import { isObject } from "#model/settings/setting-values.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
-import type { FileObject } from "./document-file.ts";
+import type { FileObject } from "../files/document-file.ts";
 
 export type SiteDefaults = PatinaConfig["sites"];
 

@@ -1,6 +1,6 @@
 /** The relay's copy of the services that its host publishes, so that a connection never waits for the database. */
-import { type NamedService, requestTextOf } from "./protocol.ts";
-import type { ServiceList } from "./topics.ts";
+import { type NamedService, requestTextOf } from "../protocol.ts";
+import type { ServiceList } from "../topics.ts";
 
 export class PublishedServices {
   readonly #byRequest = new Map<string, NamedService>();

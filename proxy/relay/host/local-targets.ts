@@ -5,12 +5,12 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { DASHBOARD_PATH, dashboardSocketOf } from "#model/rows/dashboard-address.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
-import type { Place } from "../../routing/types.ts";
-import type { PatinaConfig } from "../config/config.ts";
-import { addressTest } from "../sockets/address-list.ts";
-import { clientAddress } from "../sockets/core/client-address.ts";
-import { certificatesIn } from "../tls/pem-files.ts";
-import { claimedIdentityOf } from "../tls/restricted-claim.ts";
+import type { Place } from "../../../routing/types.ts";
+import type { PatinaConfig } from "../../config/config.ts";
+import { addressTest } from "../../sockets/address-list.ts";
+import { clientAddress } from "../../sockets/core/client-address.ts";
+import { certificatesIn } from "../../tls/pem-files.ts";
+import { claimedIdentityOf } from "../../tls/restricted-claim.ts";
 import {
   type HostNetwork,
   isBridge,

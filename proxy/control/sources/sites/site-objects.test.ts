@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { readDocumentFile } from "./document-file.ts";
+import { readDocumentFile } from "../files/document-file.ts";
 
 const read = (site: string, node = "one") =>
   readDocumentFile("a.yaml", Buffer.from(`sites:\n- {${site}}`), "yaml", node);

@@ -4,8 +4,8 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { siteRecordId } from "#model/rows/site-records.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import type { Wanted } from "../source-update.ts";
+import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import type { Wanted } from "../../source-update.ts";
 import type { SiteState } from "./site-states.ts";
 
 export class MovedHostnames {

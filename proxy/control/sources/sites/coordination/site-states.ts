@@ -6,10 +6,10 @@ import {
   SITE_PREFIX,
   type SiteRecord,
 } from "#model/rows/site-records.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type { AppDocument } from "../../../../replica/store/write/objects.ts";
-import { objectKey } from "../../apps/objects/publisher.ts";
-import type { Wanted } from "../source-update.ts";
+import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
+import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
+import { objectKey } from "../../../apps/objects/publisher.ts";
+import type { Wanted } from "../../source-update.ts";
 
 /** A site as this host's files define it. */
 export interface SiteDefinition {

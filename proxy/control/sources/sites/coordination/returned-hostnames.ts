@@ -4,14 +4,14 @@
  * rules. Otherwise the deleted site stays, because deleting a file must not restore an old password.
  */
 import { encodeSiteRecord, siteRecordId } from "#model/rows/site-records.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type { HostnameDocument } from "../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import { readSettings, unmetRules } from "../docker/label-settings.ts";
-import { authAppOf } from "../files/auth-app.ts";
-import { REPLICATION_MS } from "../machine-handover.ts";
-import type { Wanted } from "../source-update.ts";
+import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
+import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
+import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { readSettings, unmetRules } from "../../docker/label-settings.ts";
+import { authAppOf } from "../auth-app.ts";
+import { REPLICATION_MS } from "../../machine-handover.ts";
+import type { Wanted } from "../../source-update.ts";
 import { findDeclaringSites, type SitesReview } from "./site-states.ts";
 
 export class ReturnedHostnames {

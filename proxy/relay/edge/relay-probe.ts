@@ -1,9 +1,9 @@
 /** Tests a host's relay for `patina explain` and `patina relay check`, without sending application data. */
 import { Duplex } from "node:stream";
-import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
-import { ReadBuffers } from "../sockets/read-buffers.ts";
-import type { UpstreamSocket } from "../upstream/dial.ts";
-import type { NamedService } from "./protocol.ts";
+import { NODE_SOCKETS } from "../../sockets/node-sockets.ts";
+import { ReadBuffers } from "../../sockets/read-buffers.ts";
+import type { UpstreamSocket } from "../../upstream/dial.ts";
+import type { NamedService } from "../protocol.ts";
 import { RelayConnection, type RelayRoute } from "./relay-connection.ts";
 
 /**

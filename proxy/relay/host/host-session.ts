@@ -1,10 +1,10 @@
 /** The host's end of a relay session. It turns each CONNECT request into a socket, and ends without losing one. */
-import { HTTP2_ERROR } from "../http2/core/frames.ts";
-import { HandleSocket } from "../sockets/handle-socket.ts";
-import type { ReadInto } from "../sockets/types.ts";
-import { requestOf, sendStatus, type Status, STOPPING_CODE } from "./protocol.ts";
-import { RelaySession, type RelaySessionOptions } from "./relay-session.ts";
-import type { StreamHandle } from "./stream-handle.ts";
+import { HTTP2_ERROR } from "../../http2/core/frames.ts";
+import { HandleSocket } from "../../sockets/handle-socket.ts";
+import type { ReadInto } from "../../sockets/types.ts";
+import { requestOf, sendStatus, type Status, STOPPING_CODE } from "../protocol.ts";
+import { RelaySession, type RelaySessionOptions } from "../relay-session.ts";
+import type { StreamHandle } from "../stream-handle.ts";
 
 /** An edge's request for a service. Its socket is paused. */
 export interface ServiceRequest {

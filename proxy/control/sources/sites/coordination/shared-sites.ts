@@ -15,11 +15,11 @@ import {
   siteRecordId,
   type SiteRecord,
 } from "#model/rows/site-records.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import type { Wanted } from "../source-update.ts";
+import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
+import type { AppDocument, StoredObject } from "../../../../../replica/store/write/objects.ts";
+import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import type { Wanted } from "../../source-update.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { DefaultServices } from "./default-services.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";

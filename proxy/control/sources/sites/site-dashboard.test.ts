@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { readDocumentFile } from "./document-file.ts";
-import { createFilesPolicy } from "./files-policy.ts";
+import { readDocumentFile } from "../files/document-file.ts";
+import { createFilesPolicy } from "../files/files-policy.ts";
 
 test.each([
   [{ backends: ["dashboard", 3000] }, "only backend"],

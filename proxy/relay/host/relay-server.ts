@@ -5,13 +5,13 @@ import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { Place } from "../../routing/types.ts";
-import { WINDOW_UNIT_BYTES } from "../http2/window-lease.ts";
-import { clientAddress } from "../sockets/core/client-address.ts";
-import { ConnectionGate } from "../sockets/core/connection-gate.ts";
-import { NO_BYTES, readFirstBytes } from "../sockets/first-bytes.ts";
-import { HandleSocket } from "../sockets/handle-socket.ts";
-import { ReadBuffers } from "../sockets/read-buffers.ts";
+import type { Place } from "../../../routing/types.ts";
+import { WINDOW_UNIT_BYTES } from "../../http2/window-lease.ts";
+import { clientAddress } from "../../sockets/core/client-address.ts";
+import { ConnectionGate } from "../../sockets/core/connection-gate.ts";
+import { NO_BYTES, readFirstBytes } from "../../sockets/first-bytes.ts";
+import { HandleSocket } from "../../sockets/handle-socket.ts";
+import { ReadBuffers } from "../../sockets/read-buffers.ts";
 import type {
   ReadInto,
   SocketHandle,
@@ -19,10 +19,10 @@ import type {
   TlsCertificate,
   TlsServer,
   TlsTrust,
-} from "../sockets/types.ts";
-import { readClientHello } from "../tls/core/client-hello.ts";
-import type { Host } from "../tls/host-verifier.ts";
-import { HandshakePacer } from "./handshake-pacer.ts";
+} from "../../sockets/types.ts";
+import { readClientHello } from "../../tls/core/client-hello.ts";
+import type { Host } from "../../tls/host-verifier.ts";
+import { HandshakePacer } from "../handshake-pacer.ts";
 import { HostSession, type ServiceRequest } from "./host-session.ts";
 import {
   encodeRejection,
@@ -33,10 +33,10 @@ import {
   REPLY_BYTES,
   type Status,
   STATUSES,
-} from "./protocol.ts";
+} from "../protocol.ts";
 import { PublishedServices } from "./published-services.ts";
-import type { RelayPeers } from "./relay-peers.ts";
-import { type SessionPeer, SessionShare } from "./relay-session.ts";
+import type { RelayPeers } from "../relay-peers.ts";
+import { type SessionPeer, SessionShare } from "../relay-session.ts";
 import { SocketPipe } from "./socket-pipe.ts";
 
 export interface RelayServerOptions {

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import type { StoredObject } from "../../../../replica/store/write/objects.ts";
-import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
-import { FileSource } from "../files/file-source.ts";
-import type { Reconciler } from "../reconciler.ts";
+import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
+import { PublishingFixture } from "../../../apps/objects/publishing-fixture.ts";
+import { FileSource } from "../../files/file-source.ts";
+import type { Reconciler } from "../../reconciler.ts";
 
 class Host {
   readonly directory = mkdtempSync(join(tmpdir(), "patina-sites-"));

@@ -5,17 +5,17 @@ import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
-import type { Place } from "../../routing/types.ts";
-import type { PatinaConfig } from "../config/config.ts";
-import { acceptsRestrictedHosts, type Mode } from "../config/host-role.ts";
-import { openFilesMax } from "../listeners/host-limits.ts";
-import { ownListenersOf } from "../listeners/own-listeners.ts";
-import type { HandleSocket } from "../sockets/handle-socket.ts";
-import { ThreadBus } from "../threads/thread-bus.ts";
+import type { Place } from "../../../routing/types.ts";
+import type { PatinaConfig } from "../../config/config.ts";
+import { acceptsRestrictedHosts, type Mode } from "../../config/host-role.ts";
+import { openFilesMax } from "../../listeners/host-limits.ts";
+import { ownListenersOf } from "../../listeners/own-listeners.ts";
+import type { HandleSocket } from "../../sockets/handle-socket.ts";
+import { ThreadBus } from "../../threads/thread-bus.ts";
 import { LocalTargets } from "./local-targets.ts";
-import type { EdgeLinks } from "./outbound/edge-links.ts";
-import { Hub } from "./outbound/hub.ts";
-import { RelayPeers } from "./relay-peers.ts";
+import type { EdgeLinks } from "../outbound/edge-links.ts";
+import { Hub } from "../outbound/hub.ts";
+import { RelayPeers } from "../relay-peers.ts";
 import { RelayServer, type RelayServerOptions } from "./relay-server.ts";
 import { SocketPipe } from "./socket-pipe.ts";
 import {
@@ -24,7 +24,7 @@ import {
   SERVICES_PUBLISHED,
   SERVICES_WANTED,
   UPLINK_ENTRANCE,
-} from "./topics.ts";
+} from "../topics.ts";
 
 interface RelayListenerOptions extends Pick<
   RelayServerOptions,
@@ -156,7 +156,7 @@ export class RelayListener {
   }
 
   async #dialEdges(): Promise<string[]> {
-    const { EdgeLinks } = await import("./outbound/edge-links.ts");
+    const { EdgeLinks } = await import("../outbound/edge-links.ts");
     if (this.#isStopped) return [];
     const { config, metrics, log } = this.#options;
     const links = new EdgeLinks({

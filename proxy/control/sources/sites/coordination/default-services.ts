@@ -3,11 +3,11 @@
  * one is gone. Without a default, that backend would receive requests for every path, so it could neither
  * precede nor outlast the rule that leads to it.
  */
-import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
-import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import { REPLICATION_MS } from "../machine-handover.ts";
-import type { Wanted } from "../source-update.ts";
+import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
+import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { REPLICATION_MS } from "../../machine-handover.ts";
+import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine, MACHINES_SAMPLED } from "./needed-machines.ts";
 import type { SitesReview } from "./site-states.ts";
 

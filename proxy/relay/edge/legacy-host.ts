@@ -4,8 +4,8 @@
  * One further connection, the sentinel, is never used. The relay closes it when it starts to drain, because
  * it cannot know which of the others are between two requests. The edge then offers a session again.
  */
-import type { HostDial } from "../upstream/host-dialer.ts";
-import type { HandshakePacer } from "./handshake-pacer.ts";
+import type { HostDial } from "../../upstream/host-dialer.ts";
+import type { HandshakePacer } from "../handshake-pacer.ts";
 import { RelayConnection, type RelayRoute } from "./relay-connection.ts";
 import { handOver, patienceMsOf, type ServiceDial } from "./service-dial.ts";
 

@@ -1,14 +1,14 @@
 /** The edge's end of a relay session, from the TCP connect until its last stream has closed. */
-import { HandleSocket } from "../sockets/handle-socket.ts";
-import { KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";
-import { descriptorOf, type DialOptions, type UpstreamSocket } from "../upstream/dial.ts";
-import type { SharedPath } from "../upstream/host-dialer.ts";
-import { HubConnection, type HubRoute } from "./outbound/hub-connection.ts";
-import { rejectionOf, requestTextOf, sendRequest, STOPPING_CODE } from "./protocol.ts";
+import { HandleSocket } from "../../sockets/handle-socket.ts";
+import { KEEPALIVE_SECONDS } from "../../sockets/keepalive.ts";
+import { descriptorOf, type DialOptions, type UpstreamSocket } from "../../upstream/dial.ts";
+import type { SharedPath } from "../../upstream/host-dialer.ts";
+import { HubConnection, type HubRoute } from "../outbound/hub-connection.ts";
+import { rejectionOf, requestTextOf, sendRequest, STOPPING_CODE } from "../protocol.ts";
 import { RelayConnection, type RelayRoute, type SessionStart } from "./relay-connection.ts";
-import { RelaySession, type SessionPeer, type SessionShare } from "./relay-session.ts";
+import { RelaySession, type SessionPeer, type SessionShare } from "../relay-session.ts";
 import { handOver, isTunnelLane, patienceMsOf, type ServiceDial } from "./service-dial.ts";
-import type { StreamHandle } from "./stream-handle.ts";
+import type { StreamHandle } from "../stream-handle.ts";
 
 export interface EdgeSessionOwner {
   /** Called for each dial with `OK` or the code of its failure, unless it has been cancelled. */

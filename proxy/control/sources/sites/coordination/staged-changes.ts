@@ -2,12 +2,12 @@
  * Delays a change to a live site until the machines that it adds can serve and have reached the edges. Those
  * machines are published first, which is safe because the published definition sends no requests to them.
  */
-import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import { authAppOf } from "../files/auth-app.ts";
-import { isServing, REPLICATION_MS } from "../machine-handover.ts";
-import type { Wanted } from "../source-update.ts";
+import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
+import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { authAppOf } from "../auth-app.ts";
+import { isServing, REPLICATION_MS } from "../../machine-handover.ts";
+import type { Wanted } from "../../source-update.ts";
 import { MACHINES_SAMPLED } from "./needed-machines.ts";
 import { useOf, usesAuthServer } from "./service-use.ts";
 import type { SiteDefinition } from "./site-states.ts";

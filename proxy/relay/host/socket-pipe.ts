@@ -1,9 +1,9 @@
 /** Copies bytes between an accepted connection and a local service, with backpressure and half-close. */
-import type { Place } from "../../routing/types.ts";
-import { HandleSocket } from "../sockets/handle-socket.ts";
-import { SocketBridge } from "../sockets/socket-bridge.ts";
-import type { Sockets } from "../sockets/types.ts";
-import { dial, type UpstreamSocket } from "../upstream/dial.ts";
+import type { Place } from "../../../routing/types.ts";
+import { HandleSocket } from "../../sockets/handle-socket.ts";
+import { SocketBridge } from "../../sockets/socket-bridge.ts";
+import type { Sockets } from "../../sockets/types.ts";
+import { dial, type UpstreamSocket } from "../../upstream/dial.ts";
 
 interface PipeOptions {
   readonly sockets: Sockets;

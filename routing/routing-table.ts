@@ -331,10 +331,12 @@ export class RoutingTable {
   }
 
   /**
-   * Counts the requests in flight to a machine that is cordoned (closed to new requests). Returns
-   * null if the count is unknown.
+   * Counts the requests in flight to a machine that is cordoned (closed to new requests), or with
+   * `isRemoved` to one that was deleted. Returns null if the count is unknown.
    */
-  requestsInFlight(machineId: string): number | null {
+  requestsInFlight(machineId: string, { isRemoved = false } = {}): number | null {
+    const machine = this.#rows.machines.find(machineId);
+    if (isRemoved ? machine !== 0 : !this.#rows.checks.hasCordon(machine)) return null;
     const parts = { memory: this.#memory, rows: this.#rows, cells: this.#services };
     return this.isInUse ? requestsInFlight(parts, machineId, this.#cells) : null;
   }
@@ -529,9 +531,9 @@ function requestsInFlight(
 ): number | null {
   const { words } = parts.memory;
   const { cells } = parts.cells;
-  const { machines, services, checks } = parts.rows;
+  const { machines, services } = parts.rows;
   const machine = machines.find(machineId);
-  if (!checks.hasCordon(machine) || words[ROOT.uncounted] !== 0) return null;
+  if (words[ROOT.uncounted] !== 0) return null;
   const slots = new Set(allocator.releasedBy(machineId));
   for (let service = services.first(machine); service !== 0; service = services.next(service))
     slots.add(words[service + SERVICE.cell] as number);

@@ -68,7 +68,9 @@ export interface ControlContext {
   /** Queries the routing table or the quarantine. Resolves with null if there is no routing table. */
   readonly queryEdge: (query: EdgeQuery) => Promise<unknown>;
   /** See `MachineDrainsOptions.countInFlight`. */
-  readonly countInFlight: ((machineId: string) => Promise<number | null>) | undefined;
+  readonly countInFlight:
+    | ((machineId: string, isRemoved: boolean) => Promise<number | null>)
+    | undefined;
   /** Reports that the database is current, on a host whose data source is not the replica's peers. */
   readonly reportCurrent: () => void;
   /** Reports whether this host has been removed from the cluster, in which case it is not ready. */

@@ -62,6 +62,7 @@ export function answerAdmin(
         | "explain"
         | "usage"
         | "inFlight"
+        | "obstacle"
         | "globalClaims"
         | "absentApps"
         | "downHosts"
@@ -72,7 +73,9 @@ export function answerAdmin(
   nowMs: number,
   defaults: AppSettings = {},
 ): unknown {
-  if (question.kind === "inFlight") return table.requestsInFlight(question.machineId);
+  if (question.kind === "inFlight") return table.requestsInFlight(question.machineId, question);
+  if (question.kind === "obstacle")
+    return table.isInUse ? table.inspector.obstacleOf(question.machineId) : null;
   if (question.kind === "globalClaims") return table.isInUse ? claimsOf(table, question) : null;
   if (question.kind === "downHosts")
     return table.inspector.hosts().filter(({ isUp, cluster }) => !isUp && cluster === "regional");

@@ -30,10 +30,12 @@ export type EdgeQuery =
   /** Requests machine usage, for hosts that stop idle machines. */
   | { readonly kind: "usage"; readonly machineIds: readonly string[] }
   /**
-   * Counts the requests in flight to a cordoned machine (one that is closed to new requests).
-   * Returns null if the count is unknown.
+   * Counts the requests in flight to a cordoned machine (one that is closed to new requests), or with
+   * `isRemoved` to a deleted machine. Returns null if the count is unknown.
    */
-  | { readonly kind: "inFlight"; readonly machineId: string }
+  | { readonly kind: "inFlight"; readonly machineId: string; readonly isRemoved: boolean }
+  /** Returns a `RoutingObstacle`, or null while the routing table is being built. */
+  | { readonly kind: "obstacle"; readonly machineId: string }
   /** Returns `GlobalClaims`, or null while the routing table is being built. */
   | { readonly kind: "globalClaims"; readonly app: string; readonly hostname: string }
   /** Returns those of the apps that no row refers to, or null while the routing table is being built. */

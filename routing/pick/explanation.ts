@@ -88,6 +88,32 @@ export function hasServingService(
   );
 }
 
+export interface RoutingObstacle {
+  /** Why the edge cannot route to a machine. Absent if it can. */
+  readonly reason?: string;
+  /** True if the edge can use no address of the app on that host, so a deploy there takes nothing from it. */
+  readonly isUnaffected?: boolean;
+}
+
+export function findObstacle(parts: ExplainedTable, machineId: string): RoutingObstacle {
+  if (hasServingService(parts, machineId)) return {};
+  const { rows, candidates } = parts;
+  const record = rows.machines.find(machineId);
+  const machine = rows.machines.row(record);
+  const [service] = rows.servicesOf(machineId);
+  if (!machine || !service) return { reason: "the machine has not arrived" };
+  const reason =
+    candidates.hostProblemOf(record) ??
+    exclusionReason(rows, machine, service, isTcpProtocol(service.protocol));
+  if (reason !== null) return { reason };
+  const usesHost = [...rows.machinesOf(machine.appId)].some(
+    (id) =>
+      rows.machines.row(rows.machines.find(id))?.nodeId === machine.nodeId &&
+      hasServingService(parts, id),
+  );
+  return { reason: addressProblem(rows, candidates, service) ?? "", isUnaffected: !usesHost };
+}
+
 /** `inspected` receives the name of the selected service, or null if the route selects none. */
 function exclusionsOf(
   { rows, candidates }: ExplainedTable,

@@ -2,7 +2,13 @@
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { decodeTcpService, encodeTcpService, TCP_MODES } from "#model/rows/tcp-claims.ts";
 import type { ActorId } from "../../replica/types.ts";
-import { explainMachines, hasServingService, isUsable } from "../pick/explanation.ts";
+import {
+  explainMachines,
+  findObstacle,
+  hasServingService,
+  isUsable,
+  type RoutingObstacle,
+} from "../pick/explanation.ts";
 import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";
 import { findRegionConflicts, type RegionConflicts } from "../regions/region-conflicts.ts";
 import type { Candidate, Explanation } from "../types.ts";
@@ -80,6 +86,10 @@ export class TableInspector {
 
   machinesOf(appId: string): Iterable<string> {
     return this.#parts.rows.machinesOf(appId);
+  }
+
+  obstacleOf(machineId: string): RoutingObstacle {
+    return findObstacle(this.#parts, machineId);
   }
 
   /** Counts the machines among `machineIds` that can serve, which excludes those that the edge avoids. */

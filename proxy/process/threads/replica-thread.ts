@@ -247,9 +247,9 @@ async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<u
 }
 
 /** See `MachineDrainsOptions.countInFlight`. */
-async function countInFlight(machineId: string): Promise<number | null> {
+async function countInFlight(machineId: string, isRemoved: boolean): Promise<number | null> {
   if ((await questions.awaitTable()) === null) return null;
-  const count = (await questions.ask({ kind: "inFlight", machineId })) as number | null;
+  const count = (await questions.ask({ kind: "inFlight", machineId, isRemoved })) as number | null;
   // This check is last, because the standby may have served while the table thread was stalled.
   return (await hasRetiredProcess()) ? null : count;
 }

@@ -14,6 +14,7 @@ test("requestsInFlight reports a machine's requests only once it is cordoned (cl
   table.apply(rowsEvent([CORDON]));
   expect(table.started(candidate)).toBe(false);
   expect(table.requestsInFlight("m")).toBe(1);
+  expect(table.requestsInFlight("m", { isRemoved: true })).toBeNull();
   table.finished(candidate);
   expect(table.requestsInFlight("m")).toBe(0);
 });

@@ -10,8 +10,12 @@ import { connect } from "node:net";
 import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { connectOptionsOf, isSocketPlace, joinVia } from "#model/rows/service-via.ts";
-import { PORT_CHECK } from "../../../../replica/store/write/check-definition.ts";
+import {
+  type CheckDefinition,
+  PORT_CHECK,
+} from "../../../../replica/store/write/check-definition.ts";
 import {
   CheckSchedule,
   type Probe,
@@ -22,7 +26,7 @@ import {
 } from "./core/check-schedule.ts";
 import type { Statement } from "../../../../replica/types.ts";
 import type { DefinedCheck } from "../../../../replica/store/write/check-definitions.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
 import { MachineLoop } from "../../../../watchdog/machine-loop.ts";
 import type { OwnListeners } from "../../../listeners/own-listeners.ts";
 import { probeServer } from "./probe-server.ts";
@@ -125,6 +129,25 @@ export class CheckRunner {
     const address = service.address && joinVia({ ...service, address: service.address });
     const asking: ProbeFunction = (question, signal) => probeServer(question, signal, connectMs);
     return this.#answerTo(probeOf({ definition: PORT_CHECK, address, protocol }), asking);
+  }
+
+  /**
+   * Runs a check that need not be published, and returns null or the reason for its failure. Unlike a
+   * scheduled `tcp` check, it requires a response from an HTTP service, whose workers may still be starting.
+   */
+  tryCheck(
+    appId: string,
+    service: ServiceDocument,
+    definition: CheckDefinition,
+  ): Promise<string | null> {
+    const question = probeOf({ ...service, address: joinVia(service), appId, definition });
+    if (definition.type !== "tcp") return this.#answerTo(question, this.#options.probeHttp);
+    if (definition.port !== null || !HTTP_PROTOCOLS.has(service.protocol))
+      return this.#answerTo(question, probeTcp);
+    const neverMs = 2 * definition.timeoutMs;
+    return this.#answerTo(question, (probe, signal) =>
+      probeServer(probe, signal, neverMs, neverMs),
+    );
   }
 
   /** The current health check metrics. O(checks). */

@@ -15,14 +15,15 @@ import { authorityOf, type CheckProbe } from "./check-probe.ts";
 
 /**
  * Returns null if a server is running, and otherwise the reason for the failure. `connectMs` is the
- * connect timeout. Resolves no later than when `signal` aborts.
+ * connect timeout, and a connection without a response passes after `openMs`. Resolves no later than when `signal` aborts.
  */
 export async function probeServer(
   question: CheckProbe,
   signal: AbortSignal,
   connectMs: number,
+  openMs = OPEN_MS,
 ): Promise<string | null> {
-  const send = (request: string | null) => probe(question, signal, { request, connectMs });
+  const send = (request: string | null) => probe(question, signal, { request, connectMs, openMs });
   if (question.isTls) return await send(null);
   if (question.isHttp2) return await send(HTTP2_PREFACE);
   // Most HTTP servers reject a request without Host themselves, so the app's code never sees it.
@@ -38,7 +39,11 @@ export async function probeServer(
 async function probe(
   { host, port, isHttp2 }: CheckProbe,
   signal: AbortSignal,
-  { request, connectMs }: { readonly request: string | null; readonly connectMs: number },
+  {
+    request,
+    connectMs,
+    openMs,
+  }: { readonly request: string | null; readonly connectMs: number; readonly openMs: number },
 ): Promise<string | null> {
   const { promise, resolve } = Promise.withResolvers<string | null>();
   const ALPNProtocols = [isHttp2 ? "h2" : "http/1.1"];
@@ -57,7 +62,7 @@ async function probe(
   socket.on("connect", () => {
     isConnected = true;
     clearTimeout(timer);
-    timer = setTimeout(resolve, OPEN_MS, null);
+    timer = setTimeout(resolve, openMs, null);
     if (request !== null) socket.write(request);
   });
   socket.on(request === null ? "secureConnect" : "data", () => resolve(null));

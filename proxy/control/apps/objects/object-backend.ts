@@ -24,6 +24,7 @@ import type {
 import type { ActorId, LocalCommit } from "../../../../replica/types.ts";
 import { listInRanges } from "./owned-objects.ts";
 import { runSettingsTask } from "./settings-runner.ts";
+import type { EdgeGoal } from "./drain/drain-message.ts";
 import type { DrainResult } from "./drain/machine-drains.ts";
 
 /** Result of a put or delete. `version` is the version it created, or null if nothing changed. */
@@ -61,7 +62,7 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
    * Waits for the requests to a cordoned machine (one that is closed to new requests) to finish.
    * See `MachineDrains.wait`.
    */
-  drain(machineId: string, signal: AbortSignal): Promise<DrainResult>;
+  drain(machineId: string, signal: AbortSignal, goal?: EdgeGoal): Promise<DrainResult>;
   get<Kind extends ObjectKind>(kind: Kind, id: string): Promise<StoredObject<Kind> | null>;
   list<Kind extends ObjectKind>(
     kind: Kind,

@@ -2,6 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import type { RoutingObstacle } from "../../../../routing/pick/explanation.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { machineHostTest } from "../../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
@@ -47,19 +48,18 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
   routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
   describe: () => import("./operations.ts"),
   async start(context) {
-    const { config, replica, countInFlight, log, find } = context;
+    const { config, replica, log, find } = context;
     const { store, direct, versions } = replica;
     const [routing, dns] = [config.routing, config.sources.dns];
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
-    const listUnlistedEdges = () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [];
-    const drains = new MachineDrains({ listUnlistedEdges, store, direct, log, countInFlight });
+    const drains = openDrains(context);
     const uplink = find(UPLINK_SERVICE);
     const machineListeners = new Set<MachineListener>();
     const local = createObjectBackend({
       settings: APP_SETTINGS,
       store,
       versions,
-      drain: (machineId, signal) => drains.wait(machineId, signal),
+      drain: (...args) => drains.wait(...args),
       isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
       onCommit: (commit) => replica.committed(commit),
       onMachine: (machine) => {
@@ -117,6 +117,24 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     };
   },
 };
+
+function openDrains({
+  replica,
+  countInFlight,
+  queryEdge,
+  log,
+  find,
+}: ControlContext): MachineDrains {
+  return new MachineDrains({
+    store: replica.store,
+    direct: replica.direct,
+    listUnlistedEdges: () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [],
+    countInFlight,
+    findObstacle: async (machineId) =>
+      (await queryEdge({ kind: "obstacle", machineId })) as RoutingObstacle | null,
+    log,
+  });
+}
 
 function openOtherRegions(context: ControlContext): OtherRegions {
   const { config, mode, cluster, replica, synced, queryEdge, log } = context;

@@ -11,6 +11,7 @@ import { joinVia } from "#model/rows/service-via.ts";
 import type { StoredMachine } from "../../../../replica/replica.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../routing/autostart/autostart-message.ts";
+import { type EdgeGoal, readGoal } from "../../apps/objects/drain/drain-message.ts";
 import type { DrainResult } from "../../apps/objects/drain/machine-drains.ts";
 import { type AppDifferences, type AppQuery, readAppQuery } from "./app-comparison.ts";
 import type { UpdateResult } from "./core/machine-mirror.ts";
@@ -38,7 +39,8 @@ export type HostMessage =
     }
   | { readonly kind: "listed" }
   | { readonly kind: "pong"; readonly nonce: string }
-  | { readonly kind: "drain"; readonly id: string }
+  /** Members of 0.6 ignore `goal`, so their result is null. */
+  | { readonly kind: "drain"; readonly id: string; readonly goal?: EdgeGoal | undefined }
   | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage }
   /** Requests a `reached`. Members of 0.3 ignore it. */
   | { readonly kind: "reach" }
@@ -134,7 +136,7 @@ export function readHostMessage(value: unknown): HostMessage | null {
     case "pong":
       return isToken(nonce) ? { kind, nonce } : null;
     case "drain":
-      return isId(id) ? { kind, id } : null;
+      return isId(id) ? { kind, id, goal: readGoal(value["goal"]) } : null;
     case "problems":
       return { kind, problems: readProblems(value["problems"]) };
     case "compare": {

@@ -14,12 +14,28 @@ export interface Cordon {
   readonly cordonedAtMs: number;
 }
 
-export type DrainMessage = Cordon &
-  (
-    | { readonly kind: "poll" }
-    /** `inFlight` is null until the edge has applied the cordon and can count the requests. */
-    | { readonly kind: "report"; readonly inFlight: number | null }
-  );
+/**
+ * The state that a deploy awaits for a machine without a cordon. `routed` means that the edge can send it
+ * requests, and `removed` that the edge has deleted it and has no request in flight to it.
+ */
+export type EdgeGoal = "routed" | "removed";
+
+/** With a `goal`, `cordonedAtMs` is 0. An edge of 0.6 ignores the goal, and omits it from its report. */
+export interface Poll extends Cordon {
+  readonly goal?: EdgeGoal | undefined;
+}
+
+export interface Report extends Poll {
+  /** Null until the edge has applied the change and can count the requests. */
+  readonly inFlight: number | null;
+  /** See `RoutingObstacle`. */
+  readonly reason?: string | undefined;
+  readonly isUnaffected?: boolean | undefined;
+}
+
+export type DrainMessage =
+  | (Poll & { readonly kind: "poll" })
+  | (Report & { readonly kind: "report" });
 
 export const DRAIN_TOPIC = "drain";
 
@@ -37,11 +53,17 @@ export function decodeDrainMessage(payload: Uint8Array): DrainMessage | null {
     throw error;
   }
   if (!isObject(item)) return null;
-  const { kind, machineId, cordonedAtMs, inFlight } = item;
+  const { kind, machineId, cordonedAtMs, inFlight, reason } = item;
   if (typeof machineId !== "string" || !isCount(cordonedAtMs)) return null;
-  if (kind === "poll") return { kind, machineId, cordonedAtMs };
-  const isReport = kind === "report" && (inFlight === null || isCount(inFlight));
-  return isReport ? { kind, machineId, cordonedAtMs, inFlight } : null;
+  const poll = { machineId, cordonedAtMs, goal: readGoal(item["goal"]) };
+  if (kind === "poll") return { kind, ...poll };
+  if (kind !== "report" || (inFlight !== null && !isCount(inFlight))) return null;
+  const isUnaffected = item["isUnaffected"] === true;
+  return { kind, ...poll, inFlight, ...(typeof reason === "string" && { reason, isUnaffected }) };
+}
+
+export function readGoal(value: unknown): EdgeGoal | undefined {
+  return value === "routed" || value === "removed" ? value : undefined;
 }
 
 function isCount(value: unknown): value is number {

@@ -1,7 +1,8 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import type { DirectMessages } from "../../../../../replica/types.ts";
-import { decodeDrainMessage } from "./drain-message.ts";
+import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
+import { decodeDrainMessage, encodeDrainMessage } from "./drain-message.ts";
 import { type DrainResult, MachineDrains, type MachineDrainsOptions } from "./machine-drains.ts";
 
 test("lost drain polls are repeated until every edge has reported zero requests in flight", async () => {
@@ -54,6 +55,30 @@ test("an edge counts its own requests when it drains one of its machines", async
   expect(statesOf(await hosts.get("a")!.drains.wait("m", NEVER))).toBe("drained: a drained");
 });
 
+test("a machine is routed once every affected edge can use it, and at least one can", async () => {
+  const { worker, hosts } = createCluster(["a", "b"]);
+  const wait = async () => statesOf(await worker.wait("m", AbortSignal.timeout(1), "routed"));
+  hosts.get("a")!.obstacle = { reason: "a check is not passing" };
+  expect(await wait()).toBe("waiting: a unsure, b drained");
+  hosts.get("a")!.obstacle = { reason: "the address is loopback", isUnaffected: true };
+  expect(await wait()).toBe("drained: a down, b drained");
+  hosts.get("b")!.obstacle = hosts.get("a")!.obstacle;
+  expect(await wait()).toBe("waiting: a down, b down");
+});
+
+test("an edge of 0.6, whose report omits the goal, is marked as outdated and does not block the wait", async () => {
+  const { worker, hosts } = createCluster(["a"]);
+  const report = encodeDrainMessage({
+    kind: "report",
+    machineId: "m",
+    cordonedAtMs: 0,
+    inFlight: null,
+  });
+  hosts.get("a")!.receive = () => hosts.get("worker")!.receive("a", report);
+  const result = await worker.wait("m", NEVER, "routed");
+  expect(result).toMatchObject({ isDrained: true, edges: [{ node: "a", isOutdated: true }] });
+});
+
 test.each([
   ["DRAIN_CANCELLED", (host: Host) => (host.cordonedAtMs = undefined)],
   ["DRAIN_CLOSED", (host: Host) => host.drains.close()],
@@ -80,6 +105,7 @@ interface Host {
   drains: MachineDrains;
   cordonedAtMs: number | undefined;
   count: () => number;
+  obstacle: RoutingObstacle;
   receive: Parameters<DirectMessages["listen"]>[1];
 }
 
@@ -88,7 +114,7 @@ function createCluster(edges: readonly string[], unlisted: readonly string[] = [
   const network = { drops: 0 };
   const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
   for (const id of new Set(["worker", ...edges, ...unlisted])) {
-    const host = { cordonedAtMs: 2, count: () => 0 } as Host;
+    const host = { cordonedAtMs: 2, count: () => 0, obstacle: {} } as Host;
     const store = {
       actorId: id,
       getObject: () => Promise.resolve({ cordonedAtMs: host.cordonedAtMs }),
@@ -107,7 +133,15 @@ function createCluster(edges: readonly string[], unlisted: readonly string[] = [
     };
     const countInFlight = () => Promise.resolve(host.count());
     const listUnlistedEdges = () => unlisted.map((id) => [id, id] as const);
-    host.drains = new MachineDrains({ listUnlistedEdges, store, direct, log, countInFlight });
+    const findObstacle = () => Promise.resolve(host.obstacle);
+    host.drains = new MachineDrains({
+      listUnlistedEdges,
+      store,
+      direct,
+      log,
+      countInFlight,
+      findObstacle,
+    });
     hosts.set(id, host);
   }
   return { worker: hosts.get("worker")!.drains, hosts, network };

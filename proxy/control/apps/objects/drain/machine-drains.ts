@@ -5,6 +5,7 @@
  *
  * An edge reports a count only after its routing table has applied the cordon. From then on the
  * count cannot grow, so a report of zero is final, and lost or reordered messages do no harm.
+ * A deploy uses the same polls to wait for an `EdgeGoal`.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -15,23 +16,31 @@ import {
 } from "../../../../../replica/types.ts";
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
+import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
 import { pollUntil } from "../../../edge-queries.ts";
 import {
   type Cordon,
   decodeDrainMessage,
   DRAIN_TOPIC,
   type DrainMessage,
+  type EdgeGoal,
   encodeDrainMessage,
+  type Poll,
+  type Report,
 } from "./drain-message.ts";
 
 export interface MachineDrainsOptions {
   readonly store: Pick<StoreClient, "actorId" | "getObject" | "listObjects">;
   readonly direct: DirectMessages;
   /**
-   * Returns this edge's requests in flight to a cordoned machine, after the routing table has
+   * Returns this edge's requests in flight to a cordoned or removed machine, after the routing table has
    * caught up with the database. Null if the count is unknown. Undefined on a worker host.
    */
-  readonly countInFlight?: ((machineId: string) => Promise<number | null>) | undefined;
+  readonly countInFlight?:
+    | ((machineId: string, isRemoved: boolean) => Promise<number | null>)
+    | undefined;
+  /** Checks whether this edge can route to a machine. Null if the routing table is unavailable. */
+  readonly findObstacle: (machineId: string) => Promise<RoutingObstacle | null>;
   /** Returns the edges that have announced themselves without a row in `nodes`. */
   readonly listUnlistedEdges: () => readonly (readonly [name: string, actorId: ActorId])[];
   readonly log: Logger;
@@ -47,14 +56,18 @@ export interface EdgeProgress {
   readonly node: string;
   /**
    * `busy` has requests in flight, `unsure` has responded without a count, `silent` has not
-   * responded, and `down` is not a live member of the cluster.
+   * responded, and `down` is not a live member of the cluster or is unaffected by the machine.
    */
   readonly state: "drained" | "busy" | "unsure" | "silent" | "down";
   readonly inFlight: number | null;
+  /** Why the edge cannot route to the machine. */
+  readonly reason?: string | undefined;
+  /** True if the edge's version cannot report on a goal. Its state is then `drained`. */
+  readonly isOutdated?: boolean;
 }
 
-interface Drain extends Cordon {
-  readonly reports: Map<ActorId, number | null>;
+interface Drain extends Poll {
+  readonly reports: Map<ActorId, Report>;
   /** The live edges that have been polled and have not reported zero. */
   readonly awaited: Set<ActorId>;
   /** Ends the pause between polls. */
@@ -82,14 +95,15 @@ export class MachineDrains {
   }
 
   /**
-   * Polls the edges until the machine is drained or `signal` aborts. Rejects with `DRAIN_CANCELLED`
-   * if the cordon ends first, and with `DRAIN_CLOSED` if the replica stops.
+   * Polls the edges until the machine is drained or has reached `goal`, or until `signal` aborts. Rejects
+   * with `DRAIN_CANCELLED` if the cordon ends first, and with `DRAIN_CLOSED` if the replica stops.
    */
-  async wait(machineId: string, signal: AbortSignal): Promise<DrainResult> {
-    const machine = await this.#options.store.getObject("machines", machineId);
-    if (machine?.cordonedAtMs === undefined) throw cancelledError(machineId);
-    const cordon = { machineId, cordonedAtMs: machine.cordonedAtMs };
-    const drain: Drain = { ...cordon, reports: new Map(), awaited: new Set() };
+  async wait(machineId: string, signal: AbortSignal, goal?: EdgeGoal): Promise<DrainResult> {
+    const { store } = this.#options;
+    const cordonedAtMs = goal ? 0 : (await store.getObject("machines", machineId))?.cordonedAtMs;
+    if (cordonedAtMs === undefined) throw cancelledError(machineId);
+    const cordon = { machineId, cordonedAtMs };
+    const drain: Drain = { ...cordon, goal, reports: new Map(), awaited: new Set() };
     this.#drains.add(drain);
     try {
       return await pollUntil(POLL_BACKOFF, async (wake) => {
@@ -99,7 +113,7 @@ export class MachineDrains {
           throw new PatinaError("DRAIN_CLOSED", text);
         }
         const edges = await this.#listEdges();
-        if (!(await this.#isCurrent(cordon))) throw cancelledError(machineId);
+        if (!goal && !(await this.#isCurrent(cordon))) throw cancelledError(machineId);
         const result = this.#poll(drain, edges);
         drain.wake = wake;
         return result.isDrained || signal.aborted ? result : undefined;
@@ -115,16 +129,20 @@ export class MachineDrains {
   }
 
   /** Sends a poll to each edge that has not finished, and returns the progress so far. */
-  #poll({ machineId, cordonedAtMs, reports, awaited }: Drain, all: readonly Edge[]): DrainResult {
+  #poll(drain: Drain, all: readonly Edge[]): DrainResult {
+    const { machineId, cordonedAtMs, goal, reports, awaited } = drain;
     awaited.clear();
     const edges = all.map(({ id: node, actorId }): EdgeProgress => {
-      const inFlight = reports.get(actorId);
+      const report = reports.get(actorId);
+      const { inFlight, reason, isUnaffected } = report ?? {};
+      if (report !== undefined && report.goal !== goal)
+        return { node, state: "drained", inFlight: null, isOutdated: true };
       if (inFlight === 0) return { node, state: "drained", inFlight };
-      const isMember = this.#send(actorId, { kind: "poll", machineId, cordonedAtMs });
-      if (!isMember) return { node, state: "down", inFlight: null };
+      const isMember = this.#send(actorId, { kind: "poll", machineId, cordonedAtMs, goal });
+      if (!isMember || isUnaffected) return { node, state: "down", inFlight: null, reason };
       awaited.add(actorId);
       if (inFlight === undefined) return { node, state: "silent", inFlight: null };
-      return { node, state: inFlight === null ? "unsure" : "busy", inFlight };
+      return { node, state: inFlight === null ? "unsure" : "busy", inFlight, reason };
     });
     const drained = edges.filter(({ state }) => state === "drained").length;
     const down = edges.filter(({ state }) => state === "down").length;
@@ -134,23 +152,31 @@ export class MachineDrains {
 
   #receive(sender: ActorId, message: DrainMessage): void {
     if (message.kind === "poll") return void this.#report(sender, message);
-    for (const { machineId, cordonedAtMs, reports, awaited, wake } of this.#drains) {
+    for (const { machineId, cordonedAtMs, goal, reports, awaited, wake } of this.#drains) {
       if (machineId !== message.machineId || cordonedAtMs !== message.cordonedAtMs) continue;
-      if (reports.get(sender) !== 0) reports.set(sender, message.inFlight);
+      if (message.goal !== undefined && message.goal !== goal) continue;
+      if (reports.get(sender)?.inFlight !== 0) reports.set(sender, message);
       if (message.inFlight === 0 && awaited.delete(sender) && awaited.size === 0) wake?.();
     }
   }
 
   /** Responds to a poll. A poll that is dropped here is repeated by its sender. */
-  async #report(host: ActorId, { machineId, cordonedAtMs }: Cordon): Promise<void> {
-    const { countInFlight, log } = this.#options;
+  async #report(host: ActorId, poll: Poll): Promise<void> {
+    const { machineId, goal } = poll;
+    const { countInFlight, findObstacle, log } = this.#options;
     const key = `${host} ${machineId}`;
     if (!countInFlight || this.#openPolls.has(key) || this.#openPolls.size >= POLLS_MAX) return;
     this.#openPolls.add(key);
     try {
-      const hasCordon = await this.#isCurrent({ machineId, cordonedAtMs });
-      const inFlight = hasCordon ? await countInFlight(machineId) : null;
-      if (!this.#isClosed) this.#send(host, { kind: "report", machineId, cordonedAtMs, inFlight });
+      let obstacle: RoutingObstacle | null = null;
+      let inFlight: number | null = null;
+      if (goal === "routed") {
+        obstacle = await findObstacle(machineId);
+        if (obstacle !== null && obstacle.reason === undefined) inFlight = 0;
+      } else if (goal === "removed" || (await this.#isCurrent(poll))) {
+        inFlight = await countInFlight(machineId, goal === "removed");
+      }
+      if (!this.#isClosed) this.#send(host, { ...poll, ...obstacle, kind: "report", inFlight });
     } catch (error) {
       if (!(error instanceof PatinaError)) throw error;
       log.debug?.("poll-unanswered", errorText(error));

@@ -32,7 +32,7 @@ export function restrictToMachines(backend: ObjectBackend, uplink: Uplink): Obje
       action.kind === "cordon" || action.kind === "sweepGuards"
         ? backend.act(action, ...rest)
         : deny(),
-    drain: (machineId, signal) => uplink.drain(machineId, signal),
+    drain: (...args) => uplink.drain(...args),
   };
 }
 

@@ -13,6 +13,7 @@ import { certificatesIn } from "../../../../tls/pem-files.ts";
 import { readFormerIps, REPUBLISH_MS, saveFormerIps } from "../../addresses/former-addresses.ts";
 import { signerList } from "../../enrollment/protocol.ts";
 import { claimedIdentityOf } from "../../../../tls/restricted-claim.ts";
+import type { EdgeGoal } from "../../../apps/objects/drain/drain-message.ts";
 import { cancelledError, type DrainResult } from "../../../apps/objects/drain/machine-drains.ts";
 import {
   criticalFirst,
@@ -52,7 +53,10 @@ export class Uplink {
   readonly #removalUpkeep: PeriodicTask;
   /** The callers that wait for the result of each machine. */
   readonly #waiters = new Map<string, Set<() => void>>();
-  readonly #drains = new Map<string, PromiseWithResolvers<DrainResult | null>>();
+  readonly #drains = new Map<
+    string,
+    PromiseWithResolvers<DrainResult | null> & { readonly goal: EdgeGoal | undefined }
+  >();
   /** Sends one `reach` at a time, and stores the response in `#isCutOff`. */
   readonly #reach = serialTask(async () => {
     if (this.#link?.canReach !== true) return void (this.#isCutOff = this.#link === null);
@@ -194,7 +198,7 @@ export class Uplink {
   }
 
   /** Like `MachineDrains.wait`, but the member polls the edges. */
-  async drain(id: string, signal: AbortSignal): Promise<DrainResult> {
+  async drain(id: string, signal: AbortSignal, goal?: EdgeGoal): Promise<DrainResult> {
     const { replica } = this.#context;
     const cordonedAtMs = (await replica.readMachine(id))?.cordonedAtMs;
     let last: DrainResult = { isDrained: false, edges: [] };
@@ -210,9 +214,15 @@ export class Uplink {
           "UPLINK_REJECTED",
           `the machine ${id} is not published: ${this.rejectionOf(id)}`,
         );
-      last = (isCurrent ? await this.#requestDrain(id) : null) ?? last;
+      const link = this.#link;
+      const request = isCurrent ? this.#requestDrain(id, goal) : null;
+      const result = await request;
+      // A member of 0.6 cannot poll the edges for a goal.
+      if (goal && request !== null && result === null && link === this.#link)
+        return { isDrained: true, edges: [OUTDATED_MEMBER] };
+      last = result ?? last;
       const machine = await replica.readMachine(id);
-      if (cordonedAtMs === undefined || machine?.cordonedAtMs !== cordonedAtMs)
+      if (!goal && (cordonedAtMs === undefined || machine?.cordonedAtMs !== cordonedAtMs))
         throw cancelledError(id);
       if (last.isDrained || signal.aborted) return last;
       await sleep(DRAIN_PAUSE_MS);
@@ -260,12 +270,13 @@ export class Uplink {
     }
   }
 
-  #requestDrain(id: string): Promise<DrainResult | null> | null {
+  #requestDrain(id: string, goal: EdgeGoal | undefined): Promise<DrainResult | null> | null {
     if (!this.#drains.has(id) && this.#link !== null && this.#drains.size < DRAINS_MAX) {
-      this.#drains.set(id, Promise.withResolvers());
-      this.#link.frames.send({ kind: "drain", id });
+      this.#drains.set(id, { ...Promise.withResolvers(), goal });
+      this.#link.frames.send({ kind: "drain", id, goal });
     }
-    return this.#drains.get(id)?.promise ?? null;
+    const open = this.#drains.get(id);
+    return open !== undefined && open.goal === goal ? open.promise : null;
   }
 
   #leaveEdges(): void {
@@ -350,5 +361,11 @@ async function assertOwnDatabase({ replica, config }: ControlContext): Promise<v
 const CONFIRM_MS = 2_000;
 const NO_RESPONSE = "the member has not responded";
 const CUT_OFF = "the member has stored it, but reaches no other member of the cluster";
+const OUTDATED_MEMBER = {
+  node: "the member",
+  state: "drained",
+  inFlight: null,
+  isOutdated: true,
+} as const;
 const DRAIN_PAUSE_MS = 50;
 const REMOVAL_UPKEEP_MS = 10_000;

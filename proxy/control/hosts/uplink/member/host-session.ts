@@ -12,6 +12,7 @@ import type { ActorId } from "../../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../../routing/autostart/autostart-message.ts";
 import { clientAddress } from "../../../../sockets/core/client-address.ts";
 import type { CertifiedHost } from "../../../../tls/restricted-claim.ts";
+import type { EdgeGoal } from "../../../apps/objects/drain/drain-message.ts";
 import type { DrainResult } from "../../../apps/objects/drain/machine-drains.ts";
 import type { AppDifferences, AppQuery } from "../app-comparison.ts";
 import type { Hello, LeaseKeeper } from "../core/lease-keeper.ts";
@@ -44,7 +45,7 @@ export interface SessionOptions extends Connection {
   readonly allowance: { left: number };
   readonly check: (machine: HostedMachine) => string | null;
   readonly compare: (query: AppQuery) => Promise<AppDifferences>;
-  readonly drain: (machineId: string, signal: AbortSignal) => Promise<DrainResult>;
+  readonly drain: (machineId: string, signal: AbortSignal, goal?: EdgeGoal) => Promise<DrainResult>;
   readonly sendToEdge: (edge: ActorId, message: AutostartMessage) => void;
   /** Pings other members. Resolves with true if the cluster has some, and none responds. */
   readonly isCutOff: () => Promise<boolean>;
@@ -159,7 +160,7 @@ export class HostSession {
         this.pongs += 1;
         return mirror.pongReceived();
       case "drain":
-        return void this.#drain(message.id);
+        return void this.#drain(message.id, message.goal);
       case "autostart": {
         const machineId = restrictedMachineId(identity.name, message.message.machineId);
         if (mirror.machines.has(machineId))
@@ -210,15 +211,16 @@ export class HostSession {
   }
 
   /** Polls the edges for a short time. The host repeats the request until its own timeout. */
-  async #drain(localId: string): Promise<void> {
+  async #drain(localId: string, goal: EdgeGoal | undefined): Promise<void> {
     const { identity, mirror, frames, drain, allowance } = this.options;
     if (this.#draining.has(localId) || this.#draining.size >= DRAINS_MAX) return;
     const id = restrictedMachineId(identity.name, localId);
     allowance.left -= DRAIN_UNITS;
     this.#draining.add(localId);
-    let result: DrainResult | null = null;
+    let result: DrainResult | null = goal ? { isDrained: false, edges: [] } : null;
     try {
-      if (mirror.machines.has(id)) result = await drain(id, AbortSignal.timeout(DRAIN_MS));
+      if (mirror.machines.has(id) || goal === "removed")
+        result = await drain(id, AbortSignal.timeout(DRAIN_MS), goal);
     } catch (error) {
       // The host receives null, and knows whether its cordon has ended or has yet to be written.
       if (!(error instanceof PatinaError)) throw error;

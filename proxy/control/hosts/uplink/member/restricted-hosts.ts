@@ -243,7 +243,7 @@ export class RestrictedHosts {
         listSigners: () => this.listSigners(),
         onNewHost: ({ name, ip }) => void this.onArrival({ name, ip, gossipPort: null }),
         onWriteFailure: () => (this.#writeFailedMs = performance.now()),
-        drain: (machineId, signal) => this.#parts.backend.drain(machineId, signal),
+        drain: (...args) => this.#parts.backend.drain(...args),
         sendToEdge: (edge, message) => {
           const isUnlisted = this.#parts.expiry?.unlistedEdges.some(([, id]) => id === edge);
           if (this.view.edgeActors.has(edge) || isUnlisted) this.#sendToEdge(edge, message);

@@ -39,8 +39,18 @@ const TLS = [
   "proxy/tcp/server-names.e2e.test.ts",
   "tests/traffic/https.e2e.test.ts",
 ];
+/** Tests that call `vi.mock`, which needs Vite's module runner. */
+const MOCKING = [
+  "bin/commands/apps/check-ingresses.test.ts",
+  "bin/commands/definitions/ignored-arguments.test.ts",
+  "proxy/filters/auth/password-match.test.ts",
+  "proxy/process/warm-up/warm-start.test.ts",
+  "tests/repository/service-declarations.e2e.test.ts",
+  "watchdog/log/write-lines.test.ts",
+];
 /** These need outside programs, so only `npm run test:interop` runs them. */
 const INTEROP = "tests/interop/**/*.test.ts";
+const NETWORK = "**/*.network.test.ts";
 const SETUP = ["./tests/support/seeded-properties.ts", "./tests/support/default-umask.ts"];
 const PARTS_SETUP = [...SETUP, "./tests/support/running-engines.ts"];
 const CLUSTER_SETUP = ["./tests/support/print-host-logs.ts"];
@@ -68,6 +78,9 @@ process.env["PATH"] = pathWithPeers(process.env["PATH"]);
 export default defineConfig({
   test: {
     pool: "forks",
+    // Node imports the code itself, as in production. That uses its compile cache, and avoids the
+    // accessor that Vite puts in front of every imported name.
+    experimental: { viteModuleRunner: false, nodeLoader: false },
     maxWorkers: countWorkers(),
     // A test runs ten or more times as many rounds in `npm run test:full`.
     testTimeout: IS_FULL ? 900_000 : 180_000,
@@ -93,9 +106,13 @@ export default defineConfig({
           name: "cores",
           setupFiles: SETUP,
           include: ["{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts"],
-          exclude: [...configDefaults.exclude, SYSTEM, INTEROP, "**/*.network.test.ts"],
+          exclude: [...configDefaults.exclude, SYSTEM, INTEROP, NETWORK, ...MOCKING],
           isolate: false,
         },
+      },
+      {
+        extends: true,
+        test: { name: "mocking", include: MOCKING, experimental: { viteModuleRunner: true } },
       },
       {
         extends: true,
@@ -137,7 +154,7 @@ export default defineConfig({
           name: "system",
           include: [SYSTEM],
           setupFiles: CLUSTER_SETUP,
-          exclude: [...configDefaults.exclude, ...MAIN, ...PARTS, ...CLUSTERS],
+          exclude: [...configDefaults.exclude, ...MAIN, ...PARTS, ...CLUSTERS, ...MOCKING],
         },
       },
       ...(process.env["PATINA_TEST_INTEROP"] === "1" ? [INTEROP_PROJECT] : []),

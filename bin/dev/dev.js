@@ -40,7 +40,9 @@ const LINTS = [
   ["browser types", "typescript", ["--project", "proxy/control/monitoring/dashboard/web"]],
 ];
 /** The Vitest projects of `npm test`. `npm run test:e2e` runs all others. */
-const QUICK_PROJECTS = ["cores", "main"];
+const QUICK_PROJECTS = ["cores", "mocking", "main"];
+/** Selects the unit tests and simulations. */
+const UNIT_PROJECTS = ["--project=cores", "--project=mocking"];
 /** The third-party programs of `npm run test:qemu`. */
 const QEMU_PEERS = [
   "curl",
@@ -64,7 +66,7 @@ const SIM_HEAP = ["--max-old-space-size=7000", "--max-semi-space-size=128"];
 /** @type {typeof LINTS} */
 const CHECKS = [
   ...LINTS,
-  ["tidiness, unit tests and simulation", "vitest", ["run", ...VITEST_LOADER, "--project=cores"]],
+  ["tidiness, unit tests and simulation", "vitest", ["run", ...VITEST_LOADER, ...UNIT_PROJECTS]],
 ];
 
 process.chdir(rootFolder);
@@ -161,7 +163,7 @@ function projectOf(vitestArgs) {
   if (names.length === 0 || vitestArgs.some((arg) => arg.startsWith("--project"))) return [];
   if (names.every((name) => name.endsWith(".e2e.test.ts"))) return ["--project=!cores"];
   const isCores = names.every((name) => /(?<!\.e2e)\.test\.ts$/.test(name));
-  return isCores ? ["--project=cores"] : [];
+  return isCores ? UNIT_PROJECTS : [];
 }
 
 /**

@@ -6,6 +6,7 @@ export default defineConfig({
   test: {
     include: ["tests/network/**/*.network.test.ts"],
     pool: "forks",
+    experimental: { viteModuleRunner: false, nodeLoader: false },
     maxWorkers: 1,
     testTimeout: 20 * 60_000,
     reporters: ["verbose"],

@@ -171,3 +171,11 @@ export function appSettings<Readers extends SettingReaders>(schema: SettingsSche
     return settings;
   });
 }
+
+/** A domain, which stands for itself and all names below it. */
+export const domain = z
+  .string()
+  .regex(
+    /^(?:[a-z\d_][a-z\d_-]{0,62}\.)*[a-z][a-z\d-]{0,62}$/,
+    "a domain in lower case, without a wildcard or a final dot, such as example.com",
+  );

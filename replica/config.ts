@@ -7,6 +7,7 @@
 import { z } from "zod";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
 import {
+  domain,
   hostPattern,
   hostPort,
   milliseconds,
@@ -80,6 +81,13 @@ export const openApiSection = z.strictObject({
       "Additional hosts that the API accepts in `Host` and `Origin` headers when no token" +
         " is set. Each entry is `name`, `*.name`, or `*` for any host. See" +
         " docs/operations/security.md#without-a-token.",
+    ),
+  reserved_domains: z
+    .array(domain)
+    .optional()
+    .describe(
+      "Domains that this host's tokens with `--custom-domains` cannot publish, including all names" +
+        " below them. See docs/guides/custom-domains.md.",
     ),
   endpoint_name: z
     .string()

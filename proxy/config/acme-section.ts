@@ -1,6 +1,7 @@
 /** Schema of the `[acme]` section, which lets edges order certificates from a CA. */
 import { z } from "zod";
 import {
+  domain,
   hostPort,
   isDnsServer,
   milliseconds,
@@ -9,7 +10,6 @@ import {
   secret,
 } from "../../replica/config-fields.ts";
 import { isNetwork } from "../sockets/address-list.ts";
-import { domain } from "./certificates-section.ts";
 
 export const LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory";
 
@@ -115,6 +115,12 @@ export const acmeSection = z
       .describe(
         "The platform's public IP addresses or networks, in all regions. A certificate is ordered" +
           " only when all A and AAAA records of its hostname are in this list.",
+      ),
+    cname_target: domain
+      .optional()
+      .describe(
+        "A name that resolves to the edges. The API lists it as the target for the CNAME records of" +
+          " customers' domains; see docs/guides/custom-domains.md.",
       ),
     check_dns: z
       .boolean()

@@ -1,14 +1,6 @@
 /** Schema of the `[certificates]` section, which enables certificates in the replicated database. */
 import { z } from "zod";
-import { path, wholeNumber } from "../../replica/config-fields.ts";
-
-/** A domain, which stands for itself and all names below it. */
-export const domain = z
-  .string()
-  .regex(
-    /^(?:[a-z\d_][a-z\d_-]{0,62}\.)*[a-z][a-z\d-]{0,62}$/,
-    "a domain in lower case, without a wildcard or a final dot, such as example.com",
-  );
+import { domain, path, wholeNumber } from "../../replica/config-fields.ts";
 
 export const certificatesSection = z.strictObject({
   edge_key_file: path

@@ -19,6 +19,7 @@ const SERVICES = await loadServices();
 export interface ServiceParts {
   readonly bearerToken?: string | null;
   readonly tokens?: ApiTokens;
+  readonly reservedDomains?: readonly string[];
   readonly dashboardData?: DashboardOptions;
   readonly requests?: RequestStore;
   readonly usage?: () => Promise<UsageBackend>;
@@ -27,11 +28,12 @@ export interface ServiceParts {
 /** Returns the handlers of all services. The routes of services that are not set up here return 404. */
 export function serviceHandlers(backend: ObjectBackend, parts: ServiceParts): ApiHandlers {
   const { bearerToken = null, tokens = null, dashboardData: data = null } = parts;
+  const { reservedDomains = [] } = parts;
   const publisher = { expiredHosts: { hasExpired: () => false } };
   return apiHandlersOf(
     new Map<ControlService, object | null>([
       ...SERVICES.map((service) => [service, null] as const),
-      [OBJECTS_SERVICE, { backend, publisher, findTokens: () => tokens }],
+      [OBJECTS_SERVICE, { backend, publisher, reservedDomains, findTokens: () => tokens }],
       [TOKENS_SERVICE, acceptTokens(tokens)],
       [DASHBOARD_SERVICE, { data, hasAuth: bearerToken !== null, findPage }],
       [REQUESTS_SERVICE, { store: parts.requests ?? null }],

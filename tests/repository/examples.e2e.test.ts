@@ -26,6 +26,8 @@ const PAGES = [
   ...readdirSync(join(ROOT, "docs/guides"))
     // docker.e2e.test.ts runs the page that needs a Docker engine.
     .filter((name) => name !== "from-traefik-and-caddy.md")
+    // custom-domains.e2e.test.ts runs the page that needs a CA and a DNS server.
+    .filter((name) => name !== "custom-domains.md")
     // This page has no examples.
     .filter((name) => name !== "relay.md")
     .map((name) => `docs/guides/${name}`)

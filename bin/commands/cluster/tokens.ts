@@ -13,6 +13,7 @@ interface Token {
   readonly scope: string;
   readonly app?: string;
   readonly hostnames?: readonly string[];
+  readonly custom_domains?: boolean;
   readonly networks?: readonly string[];
   readonly expires_at: number | null;
 }
@@ -22,6 +23,7 @@ interface CreateOptions extends ObjectOptions {
   readonly readOnly?: boolean;
   readonly app?: string;
   readonly hostname?: readonly string[];
+  readonly customDomains?: boolean;
   readonly network?: readonly string[];
   readonly loopbackPort?: readonly string[];
   readonly machinePrefix?: string;
@@ -39,6 +41,8 @@ export async function create(name: string, options: CreateOptions): Promise<void
   if (app === undefined && (hostnames ?? networks ?? machinePrefix) !== undefined) {
     throw new PatinaError("USAGE", "--hostname, --network and --machine-prefix need --app");
   }
+  if (app === undefined && options.customDomains !== undefined)
+    throw new PatinaError("USAGE", "--custom-domains needs --app");
   if (networks === undefined && options.loopbackPort !== undefined)
     throw new PatinaError(
       "USAGE",
@@ -54,6 +58,7 @@ export async function create(name: string, options: CreateOptions): Promise<void
   const grant = {
     app,
     hostnames,
+    custom_domains: options.customDomains,
     networks,
     loopback_ports: options.loopbackPort,
     machine_prefix: machinePrefix,
@@ -83,12 +88,16 @@ export async function list(options: ObjectOptions): Promise<void> {
   const { tokens } = await callJson<{ tokens: Token[] }>(apiTarget(options), call);
   if (options.json === true) return printJson({ tokens });
   if (tokens.length === 0) return remark('this host has no tokens; see "patina tokens create"');
-  const rows = tokens.map(({ name, scope, app, hostnames = [], networks = [], expires_at }) => [
-    name,
-    app === undefined ? scope : `${scope} ${app}`,
-    [...hostnames, ...networks].join(" ") || "-",
-    expiryText(expires_at),
-  ]);
+  const rows = tokens.map(
+    ({ name, scope, app, hostnames = [], custom_domains, networks = [], expires_at }) => [
+      name,
+      app === undefined ? scope : `${scope} ${app}`,
+      [...(custom_domains === true ? ["custom-domains"] : []), ...hostnames, ...networks].join(
+        " ",
+      ) || "-",
+      expiryText(expires_at),
+    ],
+  );
   printFirst(rows, (shown) =>
     print(fitColumns([["token", "scope", "grants", "expires (UTC)"], ...shown])),
   );

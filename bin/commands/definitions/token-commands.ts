@@ -13,6 +13,7 @@ export function addTokenCommands(patina: Command): void {
     .option("--app <app>", "allow managing one app")
     .option("--admin", "allow everything")
     .option("--hostname <name>", "let the app use this hostname or *.domain (repeatable)", append)
+    .option("--custom-domains", "let the app add any public hostname that is free")
     .option("--network <cidr>", "let the app run services in this network (repeatable)", append)
     .option("--loopback-port <range>", "let the app use these ports of the host itself", append)
     .option("--machine-prefix <text>", 'required start of new machine IDs (default: "APP-")')

@@ -39,6 +39,7 @@ interface Objects {
   readonly regions: OtherRegions;
   readonly machineListeners: Set<MachineListener>;
   readonly addresses: AddressGuard;
+  readonly reservedDomains: readonly string[];
   /** Returns the scoped tokens, whose service starts after this one but before the API. */
   readonly findTokens: () => ApiTokens | null;
 }
@@ -105,6 +106,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       regions,
       machineListeners,
       addresses,
+      reservedDomains: config.api.reserved_domains ?? [],
       findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
       stop() {
         lookups.stop();
@@ -162,13 +164,14 @@ function followNames(publisher: Publisher, periodMs: number, log: Logger): Perio
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
-    handle(request, { backend, publisher, regions, addresses, findTokens }) {
+    handle(request, { backend, publisher, regions, addresses, reservedDomains, findTokens }) {
       const { token } = request;
+      const reserved = { domains: reservedDomains, tokens: findTokens()?.appTokens ?? [] };
       return route.handle({
         ...request,
         backend:
           token?.scope === "app"
-            ? confineToApp(chargeForSettings(backend, token), token, regions, addresses)
+            ? confineToApp(chargeForSettings(backend, token), token, regions, addresses, reserved)
             : warnAboutTokens(withSuccession(backend, publisher.expiredHosts), findTokens()),
       });
     },

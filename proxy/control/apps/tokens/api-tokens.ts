@@ -51,7 +51,10 @@ export class ApiTokens {
     try {
       const content = await readStateFile(path, asListOrObject, { onDamage: "throw" });
       if (content === null) return tokens;
-      const read = (await loadTokenDocuments()).readTokenFile(content);
+      current = path + FIELDS_SUFFIX;
+      const fields = await readStateFile(current, asListOrObject, { onDamage: "throw" });
+      current = fields === null ? path : `${path} or ${current}`;
+      const read = (await loadTokenDocuments()).readTokenFiles(content, fields ?? {});
       if (!read.ok) throw new Error(read.error[0]);
       current = path + PROTECTED_SUFFIX;
       tokens.#protectedKeys = new Set(await readStateFile(current, asKeys, { onDamage: "throw" }));
@@ -174,10 +177,17 @@ export class ApiTokens {
   }
 
   async #save(tokens: readonly StoredToken[]): Promise<void> {
-    const { toTokenFile } = await loadTokenDocuments();
+    const { toFieldsFile, toTokenFile } = await loadTokenDocuments();
+    const write = (path: string, content: unknown) =>
+      writeAtomically(path, `${JSON.stringify(content, null, 2)}\n`, {
+        durable: true,
+        mode: 0o600,
+      });
+    // These fields cover the old and the new list, so that a crash between the writes loses none.
+    const fields = toFieldsFile([...this.#stored, ...tokens]);
     try {
-      const text = `${JSON.stringify(toTokenFile(tokens), null, 2)}\n`;
-      await writeAtomically(this.#path, text, { durable: true, mode: 0o600 });
+      if (Object.keys(fields).length > 0) await write(this.#path + FIELDS_SUFFIX, fields);
+      await write(this.#path, toTokenFile(tokens));
     } catch (cause) {
       const text = `cannot write ${this.#path}; fix that and try again: ${errorText(cause)}`;
       throw new PatinaError("TOKEN_FILE", text, { cause });
@@ -207,7 +217,7 @@ function keyOf({ name, created_at: createdAt }: TokenInfo): string {
   return `${name} ${createdAt}`;
 }
 
-/** `readTokenFile` validates the rest, and is loaded only if the file exists. */
+/** `readTokenFiles` validates the rest, and is loaded only if the file exists. */
 function asListOrObject(content: unknown): object | null {
   return typeof content === "object" ? content : null;
 }
@@ -216,6 +226,7 @@ function asKeys(content: unknown): string[] | null {
   return Array.isArray(content) && content.every((key) => typeof key === "string") ? content : null;
 }
 
+const FIELDS_SUFFIX = "-fields";
 const PROTECTED_SUFFIX = "-protected";
 const TOKENS_MAX = 10_000;
 /** The longest delay that `setTimeout` supports, about 25 days. */

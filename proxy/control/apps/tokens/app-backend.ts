@@ -29,6 +29,7 @@ import {
   assertKnownFields,
   assertServicesGranted,
   assertSettingAllowed,
+  type Reservations,
 } from "./app-limits.ts";
 import { scopeError } from "../../../../replica/api/server/route-access.ts";
 import { DETACHED } from "./container-binding.ts";
@@ -44,8 +45,9 @@ export function confineToApp(
   grant: AppGrant,
   regions?: Regions,
   addresses?: Pick<AddressGuard, "admit">,
+  reserved: Reservations = { domains: [], tokens: [] },
 ): ObjectBackend {
-  const scope = new AppScope(backend, grant, regions);
+  const scope = new AppScope(backend, grant, regions, reserved);
   // Removals and cordons are not counted, so that a quota never keeps a machine in service.
   const count = (): void => countWrite(grant, performance.now());
   // Every operation that is not listed below is denied.
@@ -101,8 +103,15 @@ class AppScope {
   readonly #backend: ObjectBackend;
   readonly #grant: AppGrant;
   readonly #regions: Regions | undefined;
+  readonly #reserved: Reservations;
 
-  constructor(backend: ObjectBackend, grant: AppGrant, regions: Regions | undefined) {
+  constructor(
+    backend: ObjectBackend,
+    grant: AppGrant,
+    regions: Regions | undefined,
+    reserved: Reservations,
+  ) {
+    this.#reserved = reserved;
     this.#regions = regions;
     this.#backend = backend;
     this.#grant = grant;
@@ -177,8 +186,9 @@ class AppScope {
   ): Promise<WriteConditions> {
     if (kind !== "machines" && kind !== "hostnames") return deny();
     const { app, machine_prefix: prefix } = this.#grant;
-    if (kind === "hostnames") assertHostnameGranted(this.#grant, id);
     const stored = await this.#backend.get(kind, id);
+    if (kind === "hostnames")
+      assertHostnameGranted(this.#grant, id, { ...this.#reserved, isNew: stored?.appId !== app });
     if (stored !== null && stored.appId !== app) throw scopeError(`${id} belongs to another app`);
     assertKnownFields(kind, stored);
     // Machine IDs are unique across apps, and are passed to the operator's autostart commands.

@@ -6,6 +6,7 @@
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
+import { isPublicName, isWithin } from "#base/net/public-names.ts";
 import { UNGUARDED } from "#model/rows/route-guards.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
@@ -39,21 +40,42 @@ export function assertKnownFields(kind: keyof typeof FIELDS, document: object | 
   }
 }
 
+/** The names that `custom_domains` does not grant. */
+export interface Reservations {
+  /** The value of `api.reserved_domains`. */
+  readonly domains: readonly string[];
+  /** This host's app tokens. A name that is granted to an app stays free for that app. */
+  readonly tokens: readonly AppGrant[];
+}
+
+/** Throws `TOKEN_SCOPE` unless a token may write a hostname. `isNew` is false if its app already has it. */
+export function assertHostnameGranted(
+  grant: AppGrant,
+  hostname: string,
+  { domains, tokens, isNew }: Reservations & { readonly isNew: boolean },
+): void {
+  if (listsHostname(grant, hostname)) return;
+  const denial = `the token does not grant the hostname ${hostname}`;
+  if (grant.custom_domains !== true)
+    throw scopeError(`${denial}; it has ${listed(grant.hostnames)}`);
+  if (!EXACT_NAME.test(hostname) || !isPublicName(hostname))
+    throw scopeError(`${denial}; a custom domain must be a public DNS name without a wildcard`);
+  const isOthers = (other: AppGrant) => other.app !== grant.app && listsHostname(other, hostname);
+  if (domains.some((domain) => isWithin(hostname, domain)) || (isNew && tokens.some(isOthers)))
+    throw scopeError(`${denial}, because the platform has reserved it`);
+}
+
 /**
  * Both kinds of wildcard grant the names at any depth below their domain, but only `**.name` grants deep
  * wildcards. `*` grants nothing but the catch-all.
  */
-export function assertHostnameGranted({ hostnames }: AppGrant, hostname: string): void {
-  const covers = (granted: string): boolean => {
+function listsHostname({ hostnames }: AppGrant, hostname: string): boolean {
+  return hostnames.some((granted) => {
     if (granted === hostname) return true;
     if (granted.startsWith(DEEP_PREFIX)) return hostname.endsWith(granted.slice(2));
     const isBelow = granted.startsWith("*.") && hostname.endsWith(granted.slice(1));
     return isBelow && !isBroadPattern(hostname);
-  };
-  if (hostnames.some(covers)) return;
-  throw scopeError(
-    `the token does not grant the hostname ${hostname}; it has ${listed(hostnames)}`,
-  );
+  });
 }
 
 /**
@@ -127,6 +149,8 @@ function listed(items: readonly string[]): string {
   return items.join(", ") || "none";
 }
 
+/** A name that a CA can certify. A published hostname may also have other characters, and empty labels. */
+const EXACT_NAME = /^(?:[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?(?:\.(?!$)|$))+$/;
 const FIELDS = {
   apps: ["name", "defaultService", "settings"],
   hostnames: ["appId", "service", "tls"],

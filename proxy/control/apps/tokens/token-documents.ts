@@ -14,6 +14,8 @@ export interface AppGrant {
   readonly app: string;
   /** Hostnames and port claims that the token may publish. `*.name` also grants every name below `name`. */
   readonly hostnames: readonly string[];
+  /** Whether the token may also publish any exact, public hostname that is not reserved. */
+  readonly custom_domains?: boolean | undefined;
   /** Networks in which the token may publish services. */
   readonly networks: readonly string[];
   /** Ports and ranges that the token may use on loopback and on the host's own addresses, if the host has a relay. */
@@ -54,10 +56,21 @@ export function readTokenRequest(
 }
 
 /**
- * Validates the content of the token file. An unknown field is an error, because it may be a
- * restriction that a later version added.
+ * Validates the content of the token file and of the file with the newer fields, and combines them. An
+ * unknown field is an error, because it may be a restriction that a later version added.
  */
-export function readTokenFile(content: unknown): Result<readonly StoredToken[], readonly string[]> {
+export function readTokenFiles(
+  content: unknown,
+  fieldsContent: unknown,
+): Result<readonly StoredToken[], readonly string[]> {
+  const tokens = readTokenFile(content);
+  if (!tokens.ok) return tokens;
+  const fields = parse(FIELDS_FILE, fieldsContent);
+  if (!fields.ok) return fields;
+  return success(tokens.value.map((token) => ({ ...token, ...fields.value[token.sha256] })));
+}
+
+function readTokenFile(content: unknown): Result<readonly StoredToken[], readonly string[]> {
   if (Array.isArray(content)) return parse(TOKENS, content);
   const version = isObject(content) ? content["version"] : undefined;
   if (typeof version === "number" && version > FILE_VERSION)
@@ -74,7 +87,25 @@ export function toTokenFile(tokens: readonly StoredToken[]): unknown {
   const hasQuota = (token: StoredToken): boolean =>
     token.scope === "app" &&
     (token.machines_max ?? token.hostnames_max ?? token.writes_per_minute) !== undefined;
-  return tokens.some(hasQuota) ? { version: FILE_VERSION, tokens } : tokens;
+  const older = tokens.map((token) => selectFields(token, { isNewer: false }));
+  return tokens.some(hasQuota) ? { version: FILE_VERSION, tokens: older } : older;
+}
+
+/** Returns the content of the file that has the tokens' `newerFields`, by the hash of their secret. */
+export function toFieldsFile(tokens: readonly StoredToken[]): object {
+  return Object.fromEntries(
+    tokens
+      .map((token) => [token.sha256, selectFields(token, { isNewer: true })] as const)
+      .filter(([, fields]) => Object.keys(fields).length > 0),
+  );
+}
+
+function selectFields(token: StoredToken, { isNewer }: { readonly isNewer: boolean }): object {
+  return Object.fromEntries(
+    Object.entries(token).filter(
+      ([name, value]) => value !== undefined && Object.hasOwn(newerFields, name) === isNewer,
+    ),
+  );
 }
 
 /** Like `readDuration`, but also accepts whole days. */
@@ -110,6 +141,8 @@ const ofApp = {
     .max(100, "at most 100")
     .optional(),
 };
+/** Fields that are stored in a separate file, because version 0.6 would reject all tokens if one had them. */
+const newerFields = { custom_domains: z.boolean().optional() };
 const lifetime = {
   expires_in: readBy(readLifetime, 'a duration of up to 3650d, such as "12h" or "90d"')
     .nullable()
@@ -143,9 +176,15 @@ export const REQUEST = z.discriminatedUnion(
   [
     z.strictObject({ ...unlimited, ...lifetime }, "only name, scope and expires_in for this scope"),
     z.strictObject(
-      { ...ofApp, ...lifetime, ...quotas, machine_prefix: z.union([id, z.literal("")]).optional() },
-      "only name, scope, app, hostnames, networks, machine_prefix, machines_max, hostnames_max," +
-        " loopback_ports, writes_per_minute and expires_in",
+      {
+        ...ofApp,
+        ...newerFields,
+        ...lifetime,
+        ...quotas,
+        machine_prefix: z.union([id, z.literal("")]).optional(),
+      },
+      "only name, scope, app, hostnames, custom_domains, networks, machine_prefix, machines_max," +
+        " hostnames_max, loopback_ports, writes_per_minute and expires_in",
     ),
   ],
   'an object whose scope is "admin", "read" or "app"',
@@ -159,8 +198,15 @@ const storedQuotas = {
 export const TOKENS = z.array(
   z.discriminatedUnion("scope", [
     z.strictObject({ ...unlimited, ...stored }),
-    z.strictObject({ ...ofApp, ...stored, ...storedQuotas, machine_prefix: z.string() }),
+    z.strictObject({
+      ...ofApp,
+      ...newerFields,
+      ...stored,
+      ...storedQuotas,
+      machine_prefix: z.string(),
+    }),
   ]),
 );
 const FILE_VERSION = 2;
 const FILE = z.strictObject({ version: z.literal(FILE_VERSION), tokens: TOKENS });
+const FIELDS_FILE = z.record(z.string(), z.strictObject(newerFields));

@@ -34,12 +34,19 @@ const OLD = {
 };
 let api: ApiFixture;
 let shop = "";
+let saas = "";
 
 beforeAll(async () => {
   const tokens = await ApiTokens.open(join(directory, "tokens"), log);
-  api = await ApiFixture.start({ server: { bearerToken: ROOT, tokens } });
+  api = await ApiFixture.start({
+    server: { bearerToken: ROOT, tokens, reservedDomains: ["saas.com"] },
+  });
   shop = await create("shop --app shop --hostname *.apps.test,:5432");
+  saas = await create("saas --app saas --custom-domains --hostname *.sites.saas.com");
+  await create("bank --app bank --hostname *.granted.com,*");
   const names = [
+    "bank.com",
+    "*.cards.com",
     "*.bank.apps.test",
     "bank.apps.test",
     "Upper.Apps.test",
@@ -114,6 +121,36 @@ test.each([
     expect(await call(token, `PUT /v1/hostnames/${name}`, { app: "shop" })).toBe(result);
   },
 );
+
+test.each<[string, string | number]>([
+  ["customer.com", 200],
+  ["WWW.Customer.co.uk.", 200],
+  [encodeURIComponent("bücher.de"), 200],
+  ["not-saas.com", 200],
+  ["one.sites.saas.com", 200],
+  ...["saas.com", "a.b.SaaS.com.", "bank.com", "bank.com..", "my.cards.com", "new.granted.com"]
+    .concat("*.customer.com", "**.customer.com", "*", "a..customer.com", "_a.customer.com")
+    .concat("nas.lan", "shop.test", "localhost", "com", "192.0.2.1", "[2001:db8::1]")
+    .map((name): [string, string] => [name, "TOKEN_SCOPE"]),
+])(
+  "a token for custom domains publishes and removes %s with the result %s",
+  async (name, result) => {
+    expect(await call(saas, `PUT /v1/hostnames/${name}`, { app: "saas" })).toBe(result);
+    // Removing a name below another app's wildcard finds nothing to remove.
+    if (name !== "my.cards.com")
+      expect(await call(saas, `DELETE /v1/hostnames/${name}`)).toBe(result);
+  },
+);
+
+test("of two apps that claim a custom domain concurrently, exactly one gets it", async () => {
+  const rival = await create("rival --app rival --custom-domains");
+  const results = await Promise.all([
+    call(saas, "PUT /v1/hostnames/wanted.com", { app: "saas" }),
+    call(rival, "PUT /v1/hostnames/wanted.com", { app: "rival" }),
+  ]);
+  expect(results.filter((result) => result === 200)).toHaveLength(1);
+  expect(await call(shop, "PUT /v1/hostnames/free.com", { app: "shop" })).toBe("TOKEN_SCOPE");
+});
 
 test("only an app token with the grant * can publish the catch-all, and only while it is free", async () => {
   const granted = await create("all --app shop --hostname *");
@@ -337,6 +374,20 @@ test("a token file of version 0.1 loads without quotas, and keeps its format unt
   expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject({ machines_max: 3 });
   await tokens.revoke("new");
   expect(content()).toEqual([OLD]);
+});
+
+test("custom_domains survives a restart, and is not in the file that version 0.6 reads", async () => {
+  const path = join(directory, "newer");
+  const secret = await (await ApiTokens.open(path, log)).create({ ...OLD, custom_domains: true });
+  expect(JSON.parse(fs.readFileSync(path, "utf8"))).toEqual([
+    { ...OLD, sha256: hash("sha256", secret) },
+  ]);
+  expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject({ custom_domains: true });
+  // Version 0.6 replaces the token with another one of the same name.
+  fs.writeFileSync(path, JSON.stringify([OLD]));
+  expect((await ApiTokens.open(path, log)).find("old")).not.toHaveProperty("custom_domains");
+  fs.writeFileSync(`${path}-fields`, JSON.stringify({ [OLD.sha256]: { later_limit: 1 } }));
+  expect((await ApiTokens.open(path, log)).find("old")).toBeNull();
 });
 
 test("a token file of a later format grants nothing", async () => {

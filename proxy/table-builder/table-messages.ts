@@ -17,7 +17,7 @@ export type SourceName = "replica" | "global";
 export type TableCommand =
   | { readonly kind: "update"; readonly update: TableUpdate }
   | { readonly kind: "follow"; readonly storePort: MessagePort; readonly source: SourceName }
-  /** After a handover, the thread relays wake requests to the next process. */
+  /** After a handover, the thread forwards wake requests to the next process. */
   | WakeRequest
   /** The thread responds with an `answer` or `refused` event that has the same ID. */
   | { readonly kind: "call"; readonly id: number; readonly call: TableCall };

@@ -69,7 +69,7 @@ export interface AdminProcessServices {
   /** Returns the hosts that have been down for a long time. */
   readonly goneHosts?: () => unknown;
   /** Starts machines for an edge process that an upgrade has replaced. */
-  readonly relay?: (body: unknown) => Promise<unknown>;
+  readonly forwardWake?: (body: unknown) => Promise<unknown>;
   /** Returns the current fault of this host's disks, or null. */
   readonly diskFault?: () => { readonly text: string; readonly isStalled: boolean } | null;
   /** Reads the schema files again from disk. */
@@ -167,8 +167,8 @@ export async function* performAdmin(
     case "edgeExplain":
     case "quarantine":
       return yield json(await queryEdge(context, request));
-    case "edgeRelay":
-      return yield json(await relay(context, request.body));
+    case "forwardWake":
+      return yield json(await forwardWake(context, request.body));
     default:
       yield json(await handleRemoved(context, request));
   }
@@ -220,9 +220,9 @@ async function completeStatusOf(context: AdminContext): Promise<object> {
   };
 }
 
-async function relay(context: AdminContext, body: unknown): Promise<unknown> {
-  if (context.relay === undefined) throw refusal("only an edge relays wake requests");
-  return await context.relay(body);
+async function forwardWake(context: AdminContext, body: unknown): Promise<unknown> {
+  if (context.forwardWake === undefined) throw refusal("only an edge forwards wake requests");
+  return await context.forwardWake(body);
 }
 
 async function acceptLoss({ core, driver }: AdminContext): Promise<string> {

@@ -54,7 +54,7 @@ export type AdminRequest =
       readonly isSchemeAssumed?: boolean;
     }
   /** Sent by an edge process that an upgrade has replaced. The edge parses `body`. */
-  | { readonly kind: "edgeRelay"; readonly body: unknown }
+  | { readonly kind: "forwardWake"; readonly body: unknown }
   | RemovedRequest
   | QuarantineRequest;
 
@@ -238,7 +238,7 @@ function edgeRequest(value: unknown): AdminRequest | null {
   if (name === "Routes" && isIntegerUpTo(limit, ROUTES_MAX)) {
     return { kind: "edgeRoutes", limit, ...(typeof after === "string" ? { after } : {}) };
   }
-  if (name === "Relay") return { kind: "edgeRelay", body: fields };
+  if (name === "Relay") return { kind: "forwardWake", body: fields };
   if (name === "Quarantine") return quarantineRequest(fields);
   if (name !== "Explain" || typeof host !== "string") return null;
   if (request === undefined) return { kind: "edgeExplain", host };

@@ -13,7 +13,7 @@ import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { CONTINUE, defineFilter, type Filter, type RequestView } from "../../exchange/filter.ts";
 import { addLabel, issuedHeaderName, removeLabel } from "./issued-session.ts";
 import type { MachineLabel } from "./machine-label.ts";
-import { editsAny, receiveSession, sendSession } from "./relayed-session.ts";
+import { editsAny, receiveSession, sendSession } from "./forwarded-session.ts";
 import { StickyCookie } from "./sticky-cookie.ts";
 
 /**

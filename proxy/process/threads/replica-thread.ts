@@ -184,7 +184,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
         reset: () => logLevel.set(config.log.level as LogLevel),
       },
       edge: (question) => questions.ask(question),
-      ...(hasTable && { relay }),
+      ...(hasTable && { forwardWake }),
       problems: async (route) => {
         const board = control.findIfStarted(PROBLEMS_SERVICE);
         return (await (route === undefined ? board?.forStatus() : board?.forRoute(route))) ?? [];
@@ -230,12 +230,12 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
   };
 }
 
-async function relay(body: unknown): Promise<unknown> {
+async function forwardWake(body: unknown): Promise<unknown> {
   const replica = await running.promise;
   return await serveForwardedWakes(
     body,
     replica,
-    (wake) => control.find(AUTOSTART_SERVICE)?.relay(wake) ?? null,
+    (wake) => control.find(AUTOSTART_SERVICE)?.forwardWake(wake) ?? null,
   );
 }
 

@@ -46,7 +46,7 @@ export class AutostartDriver {
   readonly #cells: ReturnType<typeof attachCells> | null;
   readonly #host: HostDriver | null;
   /** Results that the previous process has yet to fetch, oldest first. */
-  readonly #relayedByMachine = new Map<string, { result: WakeResult; untilMs: number }>();
+  readonly #forwardedByMachine = new Map<string, { result: WakeResult; untilMs: number }>();
   #pendingQueries = 0;
 
   constructor(options: AutostartDriverOptions) {
@@ -73,14 +73,14 @@ export class AutostartDriver {
    * Wakes a machine for a process that an upgrade has replaced. That process repeats the call until it
    * returns the host's response.
    */
-  relay({ machineId, appId, host }: WakeTarget): WakeResult | null {
-    for (const [id, { untilMs }] of this.#relayedByMachine) {
+  forwardWake({ machineId, appId, host }: WakeTarget): WakeResult | null {
+    for (const [id, { untilMs }] of this.#forwardedByMachine) {
       if (untilMs > performance.now()) break;
-      this.#relayedByMachine.delete(id);
+      this.#forwardedByMachine.delete(id);
     }
-    const result = this.#relayedByMachine.get(machineId)?.result ?? null;
-    if (result !== null) this.#relayedByMachine.delete(machineId);
-    else this.wake({ kind: "wake", machineId, appId, host, cell: RELAYED, generation: 0 });
+    const result = this.#forwardedByMachine.get(machineId)?.result ?? null;
+    if (result !== null) this.#forwardedByMachine.delete(machineId);
+    else this.wake({ kind: "wake", machineId, appId, host, cell: FORWARDED, generation: 0 });
     return result;
   }
 
@@ -140,18 +140,18 @@ export class AutostartDriver {
     const { kind: result, machineId, cells } = output;
     this.#options.metrics.counter("patina_autostart_wakes_total", { result }).add();
     for (const [cell, generation] of cells) {
-      if (cell === RELAYED) {
-        const untilMs = performance.now() + RELAYED_RESULT_MS;
-        this.#relayedByMachine.set(machineId, { result, untilMs });
+      if (cell === FORWARDED) {
+        const untilMs = performance.now() + FORWARDED_RESULT_MS;
+        this.#forwardedByMachine.set(machineId, { result, untilMs });
       } else if (this.#cells !== null) applyWakeResult(this.#cells, { cell, generation }, result);
     }
   }
 }
 
 /** Stands for a slot in the routing table of another process. */
-const RELAYED = -1;
-/** Time after which a relayed result is out of date, because no request is waiting for it. */
-const RELAYED_RESULT_MS = 1_000;
+const FORWARDED = -1;
+/** Time after which the result of a forwarded request is out of date, because no request is waiting for it. */
+const FORWARDED_RESULT_MS = 1_000;
 /**
  * Maximum number of hosts' usage polls (datagrams) that may wait for the routing table's thread.
  */

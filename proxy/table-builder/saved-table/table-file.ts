@@ -2,10 +2,12 @@
  * Reads and writes the routing table snapshot, a file next to the database. An edge starts from it
  * before reading SQLite.
  *
- * ``` {"format":"patina-table","version":4,"watermarks":[{"databaseId":"...","dbVersion":812}],
- *   "savedMs":1767225600000,"layout":-8123,"lengths":[212,0,8,96],"machines":3}    one line the
- * parts of the table's memory, see `routing/table/memory/table-image.ts` CRC-32 of all bytes above, in
- * eight hexadecimal digits ```
+ * ```
+ * {"format":"patina-table","version":4,"watermarks":[{"databaseId":"...","dbVersion":812}],
+ *  "savedMs":1767225600000,"layout":-8123,"lengths":[212,0,8,96],"machines":3}    one line
+ * the parts of the table's memory, see `routing/table/memory/table-image.ts`
+ * CRC-32 of all bytes above, in eight hexadecimal digits
+ * ```
  *
  * The snapshot is a copy of the routing table in use, not of the database, so it never contains a
  * change that stalls the table. Following each change stream from its saved position (watermark)

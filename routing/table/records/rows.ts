@@ -2,8 +2,10 @@
  * Stores all routing rows in shared memory, together with the indexes that are used to build
  * candidates and the list of apps that need a rebuild.
  *
- * ``` hostname -> route    app -> machines, service, regions     node -> machines machine ->
- * services, checks                                actor -> node ```
+ * ```
+ * hostname -> route    app -> machines, service, regions     node -> machines
+ * machine -> services, checks                                actor -> node
+ * ```
  *
  * A change stream reset, after which the stream resends all rows, works like mark and
  * sweep. Each resent row is tagged and takes effect immediately, and `removeIfStale` removes the rows that

@@ -4,6 +4,7 @@
  * The API rejects rules that have a `problem`. Edges compile the same automata, so accepted rules handle every
  * request. Rules from an earlier version, a source or SQL can still have one. See `regex-search.ts`.
  */
+import { LruCache } from "#base/lru-cache.ts";
 import { assert } from "#base/errors.ts";
 import type { ValueProblem } from "#model/settings/setting-values.ts";
 import { outlineOf, type RegexOutline } from "#base/text/regex-outline.ts";
@@ -155,19 +156,19 @@ export function regexCostOf(rules: readonly RegexFields[]): RegexCost {
 /** Returns whether `regexCostOf` needs only a few milliseconds. Finding that out takes no longer. */
 export function compilesQuickly(rules: readonly RegexFields[]): boolean {
   const key = JSON.stringify(regexesIn(rules));
-  if (COSTS.has(key)) return true;
-  if (SLOW.has(key)) return false;
+  if (COSTS.get(key) !== undefined) return true;
+  if (SLOW.get(key) !== undefined) return false;
   const regexes = new AppRegexes(rules);
   for (let step = 0; step < QUICK_STEPS; step += 1) regexes.compiling?.next();
   if (regexes.compiling === null) cacheCost(key, regexes);
-  else if (SLOW.add(key).size > COSTS_MAX) SLOW.delete(SLOW.values().next().value as string);
+  else SLOW.set(key, true);
   return regexes.compiling === null;
 }
 
 function cacheCost(key: string, { problem, work, passes }: RegexCost): RegexCost {
-  COSTS.delete(key);
-  if (COSTS.size === COSTS_MAX) COSTS.delete(COSTS.keys().next().value as string);
-  return COSTS.getOrInsert(key, { problem, work, passes });
+  const cost = { problem, work, passes };
+  COSTS.set(key, cost);
+  return cost;
 }
 
 /** Selects the engine of each expression, and returns the number of passes over a text. */
@@ -221,7 +222,10 @@ const QUICK_STEPS = 16;
 /** Compiling pauses after this many expressions, and after one of this length. */
 const PAUSE_USES = 32;
 const PAUSE_LENGTH = 200;
-const COSTS = new Map<string, RegexCost>();
-/** The expressions that did not compile quickly. Each later change of any of the app's settings asks again. */
-const SLOW = new Set<string>();
 const COSTS_MAX = 16;
+const COSTS = new LruCache<string, RegexCost>(COSTS_MAX);
+/**
+ * The sets of expressions that did not compile quickly. Without this cache, every change of an app's
+ * other settings would compile a part of them again.
+ */
+const SLOW = new LruCache<string, true>(COSTS_MAX);

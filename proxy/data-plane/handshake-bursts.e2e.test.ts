@@ -30,7 +30,7 @@ test.each(["HTTPS", "gateway"])(
     const { far } = await startRegions(stack, { far: { tls } });
     const port = far.portByListener.get(listener) ?? 0;
     const hello = await clientHello({ servername: "a.test" });
-    const steps = countSteps();
+    const steps = recordSteps();
     await Promise.all(
       Array.from({ length: BURST }, async () => {
         const socket = connectTcp(port, "127.0.0.1");
@@ -39,7 +39,9 @@ test.each(["HTTPS", "gateway"])(
         await once(socket, "data");
       }),
     );
-    expect(steps()).toBeGreaterThanOrEqual(BURST);
+    const unfinished = steps.filter((one) => !/handshakeDone|handshakeFailed/.test(one));
+    const { length } = unfinished.filter((one) => one.includes("onHandshakeStep"));
+    expect(length).toBeGreaterThanOrEqual(BURST);
   },
 );
 
@@ -57,16 +59,20 @@ test("the edge reports each handshake of a burst of connections to an HTTPS mach
     ...machineRows("m", { port, protocol: "https" }),
     settingsRow({ upstream_tls: { server_name: "web.test", ca: certificates.authority } }),
   ]);
-  const steps = countSteps();
+  const steps = recordSteps();
   const responses = await Promise.all(Array.from({ length: BURST }, () => edge.ask()));
   expect(new Set(responses.map(({ status }) => status))).toEqual(new Set([200]));
-  expect(steps()).toBeGreaterThanOrEqual(BURST);
+  expect(steps.filter((one) => one.includes("upstreamSecured"))).toHaveLength(BURST);
 });
 
-function countSteps(): () => number {
-  const finishStep = vi.spyOn(LoopBeat.prototype, "finishStep");
+/** Returns a list that receives the stack trace of each reported step, which shows its cause. */
+function recordSteps(): readonly string[] {
+  const traces: string[] = [];
+  const finishStep = vi
+    .spyOn(LoopBeat.prototype, "finishStep")
+    .mockImplementation(() => void traces.push(new Error().stack ?? ""));
   onTestFinished(() => finishStep.mockRestore());
-  return () => finishStep.mock.calls.length;
+  return traces;
 }
 
 async function createCa(): Promise<TestCertificates> {

@@ -6,13 +6,19 @@ test.each([1, 3])(
   "a page that fails only on the %i near machines moves to the far one, although they serve a health check",
   (machines) => {
     const app = startApp(machines);
-    let failures = 0;
+    const failuresBySecond: number[] = [];
     for (let second = 0; second < 40; second += 1) {
+      let failures = 0;
       const respond = (id: string) => (id === "far" ? 20 : ((failures += 1), "failure" as const));
       app.run(1, respond, 4, { endpoint: 1 });
       if (second % 2 === 0) app.run(0.005, () => 20);
+      failuresBySecond.push(failures);
     }
-    expect(failures / 160).toBeLessThan(0.5);
+    const failureRate = (fromSecond: number): number =>
+      failuresBySecond.slice(fromSecond).reduce((sum, one) => sum + one) / (4 * (40 - fromSecond));
+    expect(failureRate(0)).toBeLessThan(0.2);
+    // Once the page has moved, only the retests of the near machines fail.
+    expect(failureRate(10)).toBeLessThan(0.07);
   },
 );
 

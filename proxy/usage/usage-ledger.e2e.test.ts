@@ -1,10 +1,8 @@
 /** Tests the saved totals with real files. Each `startProcess` stands for one edge process. */
-import { execFileSync } from "node:child_process";
 import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { DeletedApps } from "./deleted-apps.ts";
 import { runFileOf, TOTALS_FILE } from "./usage-files.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";
@@ -90,36 +88,6 @@ test("HTTP/3 and cache totals add up across restarts, and expire with their app"
   await next.serveAndSave("a");
   const none = { http3_requests: 0, cache_hits: 0, cache_misses: 0 };
   expect((await next.ledger.list(query)).usage).toMatchObject([{ requests: 1, ...none }]);
-});
-
-test("version 0.1 reads and merges the traffic totals, and leaves the others for the next upgrade", async (context) => {
-  const code = await earlierTree(RELEASES["0.1"]);
-  if (!code.ok) return context.skip(code.error);
-  onTestFinished(() => fs.rmSync(code.value, { recursive: true }));
-  for (let run = 0; run < 2; run++) {
-    const edge = startProcess();
-    await edge.ledger.compact();
-    edge.countDetails("a");
-    await edge.serveAndSave("a");
-  }
-  const script = `
-    import { allocateUsage } from "./proxy/usage/usage-layout.ts";
-    import { UsageLedger } from "./proxy/usage/usage-ledger.ts";
-    import { UsageReader } from "./proxy/usage/usage-reader.ts";
-    const plan = allocateUsage([], 1024, process.argv[1]);
-    const ledger = new UsageLedger(plan, new UsageReader(plan));
-    // The run files have the parent's PID, and the ledger treats its own PID as an exited process.
-    Object.defineProperty(process, "pid", { value: process.ppid });
-    await ledger.compact();
-    console.log(JSON.stringify(await ledger.list({ apps: null, after: "", limit: 10 })));`;
-  const args = ["--input-type=module", "-e", script, directory];
-  const output = execFileSync(process.execPath, args, { cwd: code.value, encoding: "utf8" });
-  const traffic = { requests: 2, received_bytes: 20, sent_bytes: 2 ** 41, tcp_connections: 2 };
-  expect(JSON.parse(output).usage).toEqual([{ app: "a", ...traffic }]);
-  expect(fs.readdirSync(directory)).toEqual(["details", TOTALS_FILE]);
-  expect((await startProcess().ledger.list({ apps: null, after: "", limit: 10 })).usage).toEqual([
-    { app: "a", ...traffic, http3_requests: 2, cache_hits: 2, cache_misses: 4 },
-  ]);
 });
 
 test("a run file that a crash has left behind after its merge is not counted twice", async () => {

@@ -3,18 +3,14 @@
  * all enforce the owner rule. The tests share the cluster, but each creates its own objects.
  */
 import { once } from "node:events";
-import { existsSync, rmSync } from "node:fs";
 import { createServer, get, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
-import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { errorText } from "#base/errors.ts";
 import { Cluster, type TestHost, type TestMachine } from "../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../support/command-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { send, until } from "../support/request-fixture.ts";
-import { IS_FULL } from "../support/rounds.ts";
 
 let cluster: Cluster;
 let first: TestHost;
@@ -186,45 +182,6 @@ test("drain waits for a request in the process that an upgrade has replaced", as
   expect(await readText(response)).toBe("begun and ended");
   expect((await patina(first, "machines drain upgraded")).code).toBe(0);
 });
-
-// Runs only in the full suite, because it starts a second cluster from another source tree.
-test.runIf(IS_FULL)(
-  `an edge of commit ${RELEASES["0.1-second"]} sends no new requests to a cordoned machine, and never confirms a drain`,
-  async (t) => {
-    const code = await earlierTree(RELEASES["0.1-second"]);
-    if (!code.ok) return t.skip(code.error);
-    const config = { routing: { owner_writes_only: true } };
-    const startedFile = join(code.value, "started");
-    const autostart = { start_command: ["touch", startedFile] };
-    const mixed = await Cluster.create([
-      { name: "worker", kind: "worker", config: { ...config, autostart } },
-      { name: "old", kind: "edge", bootstrap: ["worker"], config, code: code.value },
-    ]);
-    try {
-      await mixed.start("worker", "old");
-      const [worker, old] = [mixed.host("worker"), mixed.host("old")];
-      await untilConnected(worker, 2);
-      const machine = await mixed.startMachine("one");
-      await worker.publish("one.test", machine);
-      await old.routes("one.test", "one");
-      const { stderr } = await patina(worker, "machines drain one --timeout 500ms");
-      expect(stderr).toContain("old did not respond");
-      await old.refuses("one.test", 503);
-      await worker.put("/v1/machines/one", machine.document("one", { state: "stopped" }));
-      await patina(worker, "apps set one auto_start_machines=true");
-      await until("the old edge has tried to wake the machine", async () => {
-        expect((await old.request("one.test")).status).toBe(503);
-        return (await old.metric("patina_autostart_wakes_total")) > 0;
-      });
-      expect(existsSync(startedFile)).toBe(false);
-      await patina(worker, "machines uncordon one");
-      await old.routes("one.test", "one");
-    } finally {
-      await mixed.close();
-      rmSync(code.value, { recursive: true, force: true });
-    }
-  },
-);
 
 /** Runs a command against a host. Each part may contain several words. */
 function patina(host: TestHost, ...parts: readonly string[]): Promise<CommandOutcome> {

@@ -14,6 +14,7 @@ import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { textOfPage } from "../http2/chromium.ts";
 import { needs } from "../support/peer-tests.ts";
 import { until } from "../support/request-fixture.ts";
+import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 import { HTTP3_CLIENTS, Http3Client, type Http3Connection, type Load } from "./clients.ts";
 import { Http3Edge } from "./edge-fixture.ts";
@@ -298,7 +299,8 @@ test(
   },
 );
 
-test(
+// Runs only in the full suite, because CI starts no release but the previous one.
+test.runIf(IS_FULL)(
   "under a supervisor of version 0.1, the edge serves TCP, and HTTP/3 works after a restart",
   needs("quic-go"),
   async (context) => {

@@ -5,17 +5,12 @@ import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { until } from "../support/request-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { type Host, PORTS } from "./lab/host.ts";
 import { Lab, type LabOptions } from "./lab/lab.ts";
 import { run } from "./lab/namespace.ts";
 import { countFailures, sendRequest } from "./lab/traffic.ts";
 
-/**
- * An earlier version whose edges do not notify others that they cannot write to disk, and try only
- * one gateway per region.
- */
-const EARLIER_COMMIT = RELEASES["0.1-second"];
 /** Several times as long as an edge waits before it corrects the global cluster. */
 const OBSERVED_MS = 25_000;
 
@@ -53,22 +48,7 @@ test("new apps on both sides of a split region are served steadily, also while i
   await observe();
 });
 
-test("a forwarding edge tries the region's other gateway when a gateway of an earlier version has a full disk", async () => {
-  // The hash of the edges' names selects ams-edge1 to publish the region's apps.
-  await using lab = await Lab.start({
-    hosts: ["ams-worker1", "ams-edge1", "ams-edge2", "fra-edge1"],
-    checkouts: { "ams-edge2": await earlierCheckout() },
-    // The forwarding edge prefers the gateway that will lack the app.
-    prepare: (lab) => lab.network.delay([lab.host("fra-edge1")], [lab.host("ams-edge1")], 60),
-  });
-  const full = lab.host("ams-edge2");
-  await limitFileSize(full, "0");
-  await publish(lab.host("ams-worker1"), "new");
-  await expectSteadyService(lab, lab.host("fra-edge1"), "new", 12_000);
-  expect(await full.metric("patina_http_requests_total")).toBeGreaterThan(0);
-});
-
-test.each(["this", "an earlier"])(
+test.each(["this", "the previous"])(
   "after a restart of all hosts, a forwarding edge of %s version reaches another region without gossip",
   async (version) => {
     const checkouts: LabOptions["checkouts"] =
@@ -121,7 +101,7 @@ async function pidsOf({ namespace }: Host): Promise<string[]> {
 }
 
 async function earlierCheckout(): Promise<string> {
-  const tree = await earlierTree(EARLIER_COMMIT);
+  const tree = await earlierTree(PREVIOUS_RELEASE);
   if (!tree.ok) throw new Error(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
   return tree.value;

@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { Lab } from "./lab/lab.ts";
 import { PARTITION_SCENARIOS, runPartition } from "./partition-scenarios.ts";
 
@@ -32,11 +32,8 @@ describe("replicas converge after a partition heals, and no write or local reque
     expect(await runPartition(split, { outageMs, config })).toEqual(harmless);
   });
 
-  test(`one side of the partition runs commit ${RELEASES["0.1-second"]}`, async ({
-    skip,
-    onTestFinished,
-  }) => {
-    const tree = await earlierTree(RELEASES["0.1-second"]);
+  test("one side of the partition runs the previous release", async ({ skip, onTestFinished }) => {
+    const tree = await earlierTree(PREVIOUS_RELEASE);
     if (!tree.ok) return skip(tree.error);
     onTestFinished(() => rmSync(tree.value, { recursive: true }));
     const checkouts = Object.fromEntries(split.side.map((name) => [name, tree.value]));

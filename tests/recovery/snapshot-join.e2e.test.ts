@@ -1,19 +1,14 @@
 /** Joins real edges to a cluster whose database is large enough for a snapshot. */
-import { rmSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { fill } from "../../bench/new-edge/filled-store.ts";
 import { appId, Platform } from "../../bench/new-edge/platform.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 const MACHINES = 6_500;
 
-test("a new edge that is killed once joins from a snapshot, shows its progress, and keeps only its valid early writes", async (context) => {
-  const tree = await earlierTree(RELEASES["0.2"]);
-  if (!tree.ok) return context.skip(tree.error);
-  onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+test("a new edge that is killed once joins from a snapshot, shows its progress, and keeps only its valid early writes", async () => {
   // The transfer takes about ten seconds at this rate.
   const gossip = {
     snapshots: { min_database_bytes: 2 ** 21 },
@@ -22,10 +17,10 @@ test("a new edge that is killed once joins from a snapshot, shows its progress, 
   const cluster = await Cluster.create([
     { name: "source", kind: "worker", config: { gossip } },
     { name: "edge", kind: "edge", bootstrap: ["source"] },
-    { name: "old", kind: "worker", bootstrap: ["edge"], code: tree.value },
+    { name: "late", kind: "worker", bootstrap: ["edge"] },
   ]);
   onTestFinished(() => cluster.close());
-  const [source, edge, old] = [cluster.host("source"), cluster.host("edge"), cluster.host("old")];
+  const [source, edge, late] = [cluster.host("source"), cluster.host("edge"), cluster.host("late")];
   fill(
     source.databaseFile,
     new Platform({ machines: MACHINES, machinesPerApp: 5, regionsPerApp: 1 }).changesets(),
@@ -68,14 +63,14 @@ test("a new edge that is killed once joins from a snapshot, shows its progress, 
     async () => (await send(edge.httpPort, "/", { headers: { host: "late.test" } })).status === 200,
   );
 
-  // An older host ignores the offer, and syncs from the copy.
+  // The edge offers no snapshot of a database this small, so the next host syncs from its copy.
   await source.end();
-  await cluster.start("old");
+  await cluster.start("late");
   await until(
-    "the older host has the rows",
-    async () => (await old.api("GET", "/v1/hostnames/early.test")).status === 200,
+    "the next host has the rows",
+    async () => (await late.api("GET", "/v1/hostnames/early.test")).status === 200,
   );
-  const errors = [edge, old].flatMap(({ log }) =>
+  const errors = [edge, late].flatMap(({ log }) =>
     log.filter(({ level, process }) => level === "error" && process !== "supervisor"),
   );
   expect(errors.map(({ event }) => event)).toEqual(["early-write-rejected"]);

@@ -1,4 +1,4 @@
-/** Tests the ngtcp2 backend against the transport of each release, all of which use quiche. */
+/** Tests the ngtcp2 backend against the transport of the previous release, which uses quiche. */
 import { rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
@@ -13,21 +13,17 @@ import {
   type Endpoint,
 } from "../../replica/driver/quic/transport-fixture.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 
-const CASES = Object.values(RELEASES).map((commit) => ({
-  commit,
-  hasDirectMessages: commit !== RELEASES["0.1-first"],
-}));
 const ACTOR = "0190a2b1-6a2e-7c31-9c6b-0123456789ab";
 const certificates = await createTestCertificates({ actorId: ACTOR });
 
-test.runIf(HAS_QUICHE).for(CASES)(
-  "ngtcp2 and the transport of $commit exchange datagrams and streams in both directions",
-  async ({ commit, hasDirectMessages }, { skip }) => {
-    await using earlier = await openEarlierEndpoint(await extract(commit, skip));
+test.runIf(HAS_QUICHE)(
+  "ngtcp2 and the transport of the previous release exchange datagrams and streams in both directions",
+  async ({ skip }) => {
+    await using earlier = await openEarlierEndpoint(await extract(skip));
     await using current = await openEndpoint({ certificates, backend: "ngtcp2" });
     const frame = Buffer.alloc(2_000_000, 7);
     for (const [from, to] of [
@@ -51,15 +47,15 @@ test.runIf(HAS_QUICHE).for(CASES)(
     current.transport.sendDatagram(earlier.transport.local, encodeDirectMessage(direct));
     current.transport.sendDatagram(earlier.transport.local, Buffer.of(0, 0));
     await earlier.events.until(() => earlier.events.datagrams.at(-1)?.bytes.length === 2);
-    expect(earlier.events.datagrams.length).toBe(hasDirectMessages ? 3 : 2);
+    expect(earlier.events.datagrams.length).toBe(3);
   },
 );
 
-// Runs only in the full suite, because it uses 30 seconds of CPU time.
-test.runIf(HAS_QUICHE && IS_FULL).for(CASES)(
-  "a host on ngtcp2 and a host of $commit replicate in both directions",
-  async ({ commit }, { skip }) => {
-    const code = await extract(commit, skip);
+// Runs only in the full suite, because the other tests of this directory also replicate with that release.
+test.runIf(HAS_QUICHE && IS_FULL)(
+  "a host on ngtcp2 and a host of the previous release replicate in both directions",
+  async ({ skip }) => {
+    const code = await extract(skip);
     const config = { gossip: { quic_backend: "ngtcp2" } };
     const cluster = await Cluster.create([
       { name: "earlier", kind: "worker", code, env: { NODE_COMPILE_CACHE: join(code, "cache") } },
@@ -80,8 +76,8 @@ test.runIf(HAS_QUICHE && IS_FULL).for(CASES)(
   },
 );
 
-async function extract(commit: string, skip: (reason: string) => never): Promise<string> {
-  const code = await earlierTree(commit);
+async function extract(skip: (reason: string) => never): Promise<string> {
+  const code = await earlierTree(PREVIOUS_RELEASE);
   if (!code.ok) return skip(code.error);
   onTestFinished(() => rmSync(code.value, { recursive: true, force: true }));
   return code.value;

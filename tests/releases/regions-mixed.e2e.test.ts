@@ -1,16 +1,16 @@
-/** Tests two regions during an upgrade from version 0.4. */
+/** Tests two regions during an upgrade from the previous release. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { globalListeners } from "../support/global-fixture.ts";
 
-test("edges of 0.4 and of this version serve each other's apps, and both work with the commands", async ({
+test("edges of the previous release and of this version serve each other's apps, and both work with the commands", async ({
   skip,
 }) => {
-  const code = await earlierTree(RELEASES["0.4"]);
+  const code = await earlierTree(PREVIOUS_RELEASE);
   if (!code.ok) return skip(code.error);
   const [first, second] = await globalListeners(2);
   const cluster = await Cluster.create([

@@ -1,9 +1,9 @@
-/** Upgrades a cluster per region from version 0.4 under traffic, and rolls it back. */
+/** Upgrades a cluster per region from the previous release under traffic, and rolls it back. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster, type HostOptions, type TestHost } from "../support/cluster-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { globalListeners } from "../support/global-fixture.ts";
 import { runPatina } from "../support/process-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
@@ -17,7 +17,7 @@ test.runIf(IS_FULL)(
   "two regions lose no request and keep replicating while each host is upgraded and rolled back",
   { timeout: 600_000 },
   async ({ skip }) => {
-    const earlier = await earlierTree(RELEASES["0.4"]);
+    const earlier = await earlierTree(PREVIOUS_RELEASE);
     if (!earlier.ok) return skip(earlier.error);
     const env = { NODE_COMPILE_CACHE: join(earlier.value, "compile-cache") };
     const options = await hostsOf({ code: earlier.value, env });

@@ -1,8 +1,8 @@
-/** Runs the relay between this version and 0.5, which has no sessions, in both directions. */
+/** Runs the relay between this version and the previous release, in both directions. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { runPatina } from "../support/process-fixture.ts";
 import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
 import { until } from "../support/request-fixture.ts";
@@ -12,7 +12,7 @@ test(
   "an edge of either version loses no request or download while a host of the other version is replaced",
   { timeout: 300_000 },
   async ({ skip }) => {
-    const earlier = await earlierTree(RELEASES["0.5"]);
+    const earlier = await earlierTree(PREVIOUS_RELEASE);
     if (!earlier.ok) return skip(earlier.error);
     const hosts = await RelayHosts.create("worker");
     onTestFinished(async () => {
@@ -27,16 +27,15 @@ test(
       expect(outcome, outcome.stderr).toMatchObject({ code: 0 });
       expect(await download.finish()).toBe("start end");
     };
-    const untilWorkerHas = (agents: number, relays: number): Promise<void> =>
+    const untilOldProcessesExit = (): Promise<void> =>
       until(
         "the worker's old processes have exited",
         () =>
-          hosts.pidsOf("worker", "edge-main").length === agents &&
-          hosts.pidsOf("worker", "relay-main").length === relays,
+          hosts.pidsOf("worker", "edge-main").length === 1 &&
+          hosts.pidsOf("worker", "relay-main").length === 1,
         WAIT_MS,
       );
     await hosts.supervisor("first").end();
-    for (const host of ["first", "worker"]) hosts.platform.removeNewKeys(host);
     await Promise.all([hosts.start("first", old), hosts.start("worker")]);
     await hosts.serve("worker");
     const stopTraffic = hosts.startTraffic("worker");
@@ -45,17 +44,11 @@ test(
     await upgrade("worker", old);
     expect(await webSocket.isEchoed()).toBe(true);
     webSocket.close();
-    await untilWorkerHas(1, 0);
+    await untilOldProcessesExit();
 
     await upgrade("first", { code: ROOT });
-    const token = await hosts.platform.token("--outbound-only", "--name=home");
-    const joinHome = () => hosts.platform.run("home", "join", token);
-    await expect
-      .poll(async () => (await joinHome()).stderr, { timeout: WAIT_MS })
-      .toMatch(/do not support outbound-only hosts.*: worker;/);
     await upgrade("worker", { code: ROOT });
-    await expect.poll(joinHome, { timeout: WAIT_MS }).toMatchObject({ code: 0 });
-    await untilWorkerHas(1, 1);
+    await untilOldProcessesExit();
     expect(await stopTraffic()).toEqual(["ok"]);
   },
 );

@@ -1,4 +1,4 @@
-/** Moves a worker host's relay between a thread, as in version 0.5, and a process. */
+/** Upgrades a worker host of 0.5, whose supervisor survives upgrades and cannot start a relay process. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -6,52 +6,53 @@ import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { runPatina } from "../support/process-fixture.ts";
 import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
 import { until } from "../support/request-fixture.ts";
+import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 
-test(
-  "a worker host loses no request while it changes between 0.5 and this version, under either supervisor",
-  { timeout: 300_000 },
+// Runs only in the full suite, because it compiles two earlier releases.
+test.runIf(IS_FULL)(
+  "a worker host of 0.5 must upgrade before the edge and through 0.6, and then relays in a thread",
   async ({ skip }) => {
-    const earlier = await earlierTree(RELEASES["0.5"]);
-    if (!earlier.ok) return skip(earlier.error);
-    const hosts = await RelayHosts.create("worker");
-    onTestFinished(async () => {
-      await hosts.close();
-      rmSync(earlier.value, { recursive: true, force: true });
-    });
-    const old = {
-      code: earlier.value,
-      env: { NODE_COMPILE_CACHE: join(earlier.value, "compile-cache") },
+    const extract = async (release: keyof typeof RELEASES) => {
+      const tree = await earlierTree(RELEASES[release]);
+      if (!tree.ok) return skip(tree.error);
+      onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+      return { code: tree.value, env: { NODE_COMPILE_CACHE: join(tree.value, "compile-cache") } };
     };
-    const upgradeTo = async (build: typeof old | { code: string }, relayProcesses: number) => {
+    const [oldest, previous, current] = [
+      await extract("0.5"),
+      await extract("0.6"),
+      { code: ROOT },
+    ];
+    const hosts = await RelayHosts.create("worker");
+    onTestFinished(() => hosts.close());
+    const upgrade = (host: string, build: { code: string }) =>
+      runPatina(["upgrade", "--config", hosts.configFile(host)], build);
+
+    await hosts.supervisor("first").end();
+    hosts.platform.removeNewKeys("worker");
+    await Promise.all([hosts.start("first", previous), hosts.start("worker", oldest)]);
+    await hosts.serve("worker");
+    const stopTraffic = hosts.startTraffic("worker");
+    expect((await upgrade("worker", current)).stderr).toMatch(
+      /not upgraded: .*runs 0\.5 or earlier/,
+    );
+    expect((await upgrade("first", current)).stderr).toMatch(/not upgraded: .*run 0\.5.*: worker;/);
+
+    for (const build of [previous, current]) {
       const download = await hosts.open("worker", "/download");
-      const outcome = await runPatina(["upgrade", "--config", hosts.configFile("worker")], build);
+      const outcome = await upgrade("worker", build);
       expect(outcome, outcome.stderr).toMatchObject({ code: 0 });
       expect(await download.finish()).toBe("start end");
-      const counts = () =>
-        [hosts.pidsOf("worker", "edge-main"), hosts.pidsOf("worker", "relay-main")].map(
-          ({ length }) => length,
-        );
       await until(
-        "the old processes have exited",
-        () => counts().join() === `1,${relayProcesses}`,
+        "the old process has exited",
+        () => hosts.pidsOf("worker", "edge-main").length === 1,
         WAIT_MS,
       );
-    };
-
-    hosts.platform.removeNewKeys("worker");
-    await hosts.start("worker", old);
-    await hosts.serve("worker");
-    let stopTraffic = hosts.startTraffic("worker");
-    await upgradeTo({ code: ROOT }, 0);
-    expect(await stopTraffic()).toEqual(["ok"]);
-    await hosts.supervisor("worker").end();
-
-    await hosts.start("worker");
-    await hosts.serve("worker");
-    stopTraffic = hosts.startTraffic("worker");
-    await upgradeTo(old, 0);
-    await upgradeTo({ code: ROOT }, 1);
+    }
+    expect(await upgrade("first", current)).toMatchObject({ code: 0 });
+    expect(hosts.pidsOf("worker", "relay-main")).toEqual([]);
+    expect(await hosts.request("worker")).toBe("ok");
     expect(await stopTraffic()).toEqual(["ok"]);
   },
 );

@@ -1,14 +1,14 @@
-/** Runs an edge of 0.5 next to a current one that declares a site with the syntax of 0.6. */
+/** Runs an edge of the previous release next to a current one that declares a site. */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { send, until } from "../support/request-fixture.ts";
 
-test("an edge of 0.5 authenticates every path of a site that has auth_paths and an auth server's address", async (context) => {
-  const tree = await earlierTree(RELEASES["0.5"]);
+test("an edge of the previous release routes and protects the paths of a site from this version", async (context) => {
+  const tree = await earlierTree(PREVIOUS_RELEASE);
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
   const cluster = await Cluster.create([
@@ -47,7 +47,7 @@ test("an edge of 0.5 authenticates every path of a site that has auth_paths and 
     return (await signedIn("/api")) === "api" && (await signedIn("/admin")) === "web";
   });
   for (const path of ["/", "/admin", "/api", "/a", "/b", "/c"]) {
-    expect((await old.request("a.test", path)).status).toBe(401);
+    expect((await old.request("a.test", path)).status).toBe(path === "/admin" ? 401 : 200);
     expect(await signedIn(path)).toBe(path === "/api" ? "api" : "web");
   }
 }, 120_000);

@@ -1,6 +1,5 @@
-/** Checks the certificates and grants of restricted hosts against real edges, one of them of 0.2. */
+/** Checks the certificates and grants of restricted hosts against real edges. */
 import { once } from "node:events";
-import { rmSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { connect } from "node:tls";
@@ -10,82 +9,55 @@ import { RemovalStore } from "../../proxy/removals/removal-store.ts";
 import { blockedNamesOf } from "../../proxy/removals/removal.ts";
 import { probeHandshake } from "../../replica/driver/certificates/certificate-probe.ts";
 import { transportCertificates } from "../../replica/driver/certificates/transport-certificates.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { freePortFlags, Platform } from "../support/enrollment-fixture.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { startPatina } from "../support/process-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 
-test("an edge of 0.2 blocks new restricted hosts, and no release accepts their certificates for gossip or gateways", async (context) => {
-  const tree = await earlierTree(RELEASES["0.2"]);
-  if (!tree.ok) return context.skip(tree.error);
-  onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+test("an edge never accepts a restricted host's certificate for gossip or gateways", async () => {
   await using platform = await Platform.create(
     "--cluster-per-region",
     CLUSTER_ID,
     ...(await freePortFlags()),
   );
-  await platform.addOnFreePorts("old", "--role=edge");
   await platform.add("r", "--role=restricted", "--name=r");
   await platform.stopSigner("first");
   await using _first = await start(platform, "first");
-  platform.removeNewKeys("old");
-  await using old = await start(platform, "old", tree.value);
-  await until("the edges know each other", async () =>
-    (await platform.succeed("first", "query", "SELECT id FROM nodes")).includes("old"),
-  );
-
-  const token = await platform.token("--role=restricted", "--name=s");
-  expect((await platform.join("s", token)).stderr).toMatch(/too old to enforce grants.*: old;/);
-  const granted = await platform.run("first", "grants", "set", "--host=r", "--app=a");
-  expect(granted).toMatchObject({ code: 0, stderr: expect.stringMatching(/too old.*: old\n/) });
-  await until("the old edge has the grant", async () =>
-    (await platform.succeed("old", "query", "SELECT id FROM apps")).includes("@grant/host/r"),
-  );
 
   const restricted = {
     certificatePem: platform.read("r", "tls/client.pem"),
     keyPem: platform.read("r", "tls/host.key"),
   };
-  for (const edge of ["first", "old"]) {
-    const { gossip, global } = platform.config(edge);
-    const [ofRegion, ofGlobal] = [
-      transportCertificates(gossip),
-      transportCertificates(global!.gossip),
-    ];
-    for (const [{ addr }, member] of [
-      [gossip, ofRegion],
-      [global!.gossip, ofGlobal],
-    ] as const) {
-      const probe = (client: typeof member.client) =>
-        probeHandshake(addr, {
-          certificates: { ...member, client },
-          actorId: crypto.randomUUID(),
-          foreignClusterId: 999,
-        });
-      expect(await probe(member.client), edge).toBeNull();
-      expect(await probe(restricted), edge).not.toBeNull();
-    }
-    const isServed = (client: typeof restricted): Promise<boolean> =>
-      new Promise((resolve) => {
-        const tls = {
-          ca: ofGlobal.authoritiesPem!,
-          cert: client.certificatePem,
-          key: client.keyPem,
-        };
-        const socket = connect({ ...splitHostPort(global!.gateway.addr), ...tls });
-        socket.on("error", () => undefined).on("close", () => resolve(socket.bytesRead > 0));
-        socket.resume().write("GET / HTTP/1.1\r\nhost: none.test\r\nconnection: close\r\n\r\n");
+  const { gossip, global } = platform.config("first");
+  const [ofRegion, ofGlobal] = [
+    transportCertificates(gossip),
+    transportCertificates(global!.gossip),
+  ];
+  for (const [{ addr }, member] of [
+    [gossip, ofRegion],
+    [global!.gossip, ofGlobal],
+  ] as const) {
+    const probe = (client: typeof member.client) =>
+      probeHandshake(addr, {
+        certificates: { ...member, client },
+        actorId: crypto.randomUUID(),
+        foreignClusterId: 999,
       });
-    expect([await isServed(ofGlobal.client!), await isServed(restricted)], edge).toEqual([
-      true,
-      false,
-    ]);
+    expect(await probe(member.client)).toBeNull();
+    expect(await probe(restricted)).not.toBeNull();
   }
-
-  await old[Symbol.asyncDispose]();
-  await using _upgraded = await start(platform, "old");
-  expect(await platform.join("s", token)).toMatchObject({ code: 0 });
+  const isServed = (client: typeof restricted): Promise<boolean> =>
+    new Promise((resolve) => {
+      const tls = {
+        ca: ofGlobal.authoritiesPem!,
+        cert: client.certificatePem,
+        key: client.keyPem,
+      };
+      const socket = connect({ ...splitHostPort(global!.gateway.addr), ...tls });
+      socket.on("error", () => undefined).on("close", () => resolve(socket.bytesRead > 0));
+      socket.resume().write("GET / HTTP/1.1\r\nhost: none.test\r\nconnection: close\r\n\r\n");
+    });
+  expect([await isServed(ofGlobal.client!), await isServed(restricted)]).toEqual([true, false]);
 });
 
 test("grants that an admin changes decide the routing of an edge with the owner rule, and app tokens cannot reach them", async () => {
@@ -195,10 +167,10 @@ test("a removed host's name can join again as a restricted host once its objects
 /** The fixture's signer gives this ID to the hosts that join. */
 const CLUSTER_ID = "--set=gossip.cluster_id=7";
 
-async function start(platform: Platform, host: string, code?: string): Promise<AsyncDisposable> {
+async function start(platform: Platform, host: string): Promise<AsyncDisposable> {
   const isEdge = platform.read(host, "../patina.toml").includes("[proxy]");
   const args = [isEdge ? "run" : "agent", "--config", platform.path(host, "../patina.toml")];
-  const running = startPatina(args, { env: TOLERANT_CONFIG, code });
+  const running = startPatina(args, { env: TOLERANT_CONFIG });
   onTestFinished(() => running.end());
   await until(`${host} has started`, () =>
     ["replica-started", "edge-ready"].every((event) => running.output.stderr.includes(event)),

@@ -23,7 +23,11 @@ export const RELEASES = {
   "0.3": "3e2a0ec",
   "0.4": "cf2d7d9",
   "0.5": "94e994a",
+  "0.6": "11b0ece",
 } as const;
+
+/** The only release whose hosts must work in one cluster with those of this version. */
+export const PREVIOUS_RELEASE = RELEASES["0.6"];
 
 /**
  * Extracts `commit` and returns the directory, which the caller must remove. Fails with a reason if

@@ -15,9 +15,6 @@ import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { globalListeners } from "../support/global-fixture.ts";
 import { until } from "../support/request-fixture.ts";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
-import { IS_FULL } from "../support/rounds.ts";
-import { ROOT } from "../support/source-tree.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "patina-certs-"));
 const keyFile = join(directory, "edge.key");
@@ -127,47 +124,6 @@ test("no handshake fails while the edge key is rotated", async () => {
   await Promise.all(traffic);
   expect(readFileSync(keyFile, "utf8")).not.toContain(oldKey);
 });
-
-// Runs only in the full suite, because it starts a second cluster from another source tree.
-test.runIf(IS_FULL)(
-  `a replica of ${RELEASES["0.1-second"]} passes certificates on, and opens a newer database`,
-  async (t) => {
-    const code = await earlierTree(RELEASES["0.1-second"]);
-    if (!code.ok) return t.skip(code.error);
-    const config = { certificates: { edge_key_file: `${keyFile}.pub` } };
-    const mixed = await Cluster.create([
-      { name: "new", kind: "worker", config },
-      { name: "old", kind: "worker", bootstrap: ["new"], code: code.value },
-      { name: "late", kind: "worker", bootstrap: ["old"] },
-    ]);
-    const [first, old, late] = [mixed.host("new"), mixed.host("old"), mixed.host("late")];
-    const has = (host: TestHost, path: string) =>
-      until(path, async () => (await host.api("GET", `/v1/${path}`)).status === 200);
-    try {
-      await mixed.start("new", "old");
-      const leaf = await makeCustomCertificate({ subject: "CN=leaf", names: ["a.test"] });
-      await first.put("/v1/certificates/a.test", { certificate: leaf.pem + leaf.keyPem });
-      await first.put("/v1/apps/after", { name: "after" });
-      await has(old, "apps/after");
-      await until("the old replica needs nothing", async () => (await old.status()).needs === 0);
-      await first.end();
-      await mixed.start("late");
-      await has(late, "certificates/a.test");
-      await late.end();
-      late.start({ code: code.value });
-      await late.ready();
-      await late.put("/v1/apps/rolled-back", { name: "rolled-back" });
-      await has(old, "apps/rolled-back");
-      await old.end();
-      old.start({ code: ROOT });
-      await old.ready();
-      await has(old, "certificates/a.test");
-    } finally {
-      await mixed.close();
-      rmSync(code.value, { recursive: true });
-    }
-  },
-);
 
 function certs(host: TestHost, ...words: string[]) {
   return callPatina(["certs", ...words, "--config", host.configFile]);

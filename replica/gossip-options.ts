@@ -99,10 +99,7 @@ export function authenticationWarningsOf(gossip: GossipConfig): { event: string;
   ];
 }
 
-/**
- * Returns the urgent columns: the configured ones, all columns of `urgentTables`, and the
- * `edge_stalls` columns that older edges use to warn each other about changes that cause stalls.
- */
+/** Returns the urgent columns: the configured ones, and all columns of `urgentTables`. */
 export function urgentColumnsOf(options: {
   readonly identity: Pick<ReplicaIdentityConfig, "urgent">;
   readonly urgentTables?: readonly string[];
@@ -111,7 +108,6 @@ export function urgentColumnsOf(options: {
   return {
     ...identity.urgent,
     ...Object.fromEntries(urgentTables.map((table) => [table, [EVERY_WRITE]])),
-    edge_stalls: ["notices", "bounced_at"],
   };
 }
 

@@ -1,7 +1,6 @@
 /**
- * Publishes the time of this edge's last restart after a stall or crash in its `edge_stalls` row.
- * Operators can query it. Edges of earlier releases also count these rows before they apply a
- * change that might restart them too.
+ * Publishes the time of this edge's last restart after a stall or crash in its `edge_stalls` row,
+ * which operators can query.
  */
 import type { Replica } from "../../replica/replica.ts";
 import { listStalls, readStall } from "../../watchdog/stall-files.ts";

@@ -165,11 +165,7 @@ async function readRegions(options: GlobalOptions): Promise<readonly Region[]> {
 /** Returns a `region` and its number of `apps` for each region that has capacity rows. */
 async function countApps(options: GlobalOptions): Promise<readonly object[]> {
   const response = await callApi(globalApiTarget(options), { method: "GET", path: "/v1/regions" });
-  if (response.status !== 403 && response.status !== 404)
-    return (JSON.parse(await requireSuccess(response)) as { regions: object[] }).regions;
-  // Version 0.4 lacks the route, and rejects unknown paths with 403 if the token is read-only.
-  await response.text();
-  return (await query(COUNT_APPS, options)).map(([region, apps]) => ({ region, apps }));
+  return (JSON.parse(await requireSuccess(response)) as { regions: object[] }).regions;
 }
 
 /** Counts rows of `GATEWAYS`. An edge that has stopped or crashed keeps its row, so membership decides. */
@@ -225,7 +221,6 @@ const COUNT_OBJECTS = `SELECT EXISTS (SELECT 1 FROM patina_apps WHERE node_id = 
   + EXISTS (SELECT 1 FROM patina_hostnames WHERE node_id = ?)`;
 const GATEWAYS = `SELECT g.region, g.state, nullif(lower(n.actor_id), '')
   FROM patina_gateways g LEFT JOIN patina_nodes n ON n.id = g.node_id`;
-const COUNT_APPS = "SELECT region, sum(room > 0) FROM patina_region_apps GROUP BY region";
 const REGIONS = `SELECT region, coalesce(state, '${UNKNOWN}'), apps
   FROM (SELECT region, sum(apps) AS apps
     FROM (SELECT value ->> 'region' AS region, value ->> 'apps' AS apps FROM json_each(?)

@@ -50,26 +50,13 @@ export async function listObjects<Item extends object>(
   for (let after: string | null = ""; after !== null && items.length <= enough;) {
     query.set("after", after);
     const response = await callApi(api, { method: "GET", path: `/v1/${kind}?${query.toString()}` });
-    // Earlier versions reject the `node` parameter of a scoped token.
-    if (response.status === 403 && query.has("node")) {
-      await response.text();
-      query.delete("node");
-      continue;
-    }
     const page = JSON.parse(await requireSupported(response)) as Record<string, unknown>;
-    // Earlier versions ignore these parameters.
-    for (const item of page[kind] as Item[])
-      if (has(item, "app", app) && has(item, kind === "nodes" ? "id" : "node", node))
-        items.push(item);
+    items.push(...(page[kind] as Item[]));
     after = page["next"] as string | null;
     // A pager would share the terminal with the progress line.
     if (process.stdout.isTTY) progress.update(`reading ${kind}: ${items.length}`);
   }
   return items;
-}
-
-function has(item: object, field: string, value?: string): boolean {
-  return value === undefined || Reflect.get(item, field) === value;
 }
 
 export function objectPath(kind: string, id: string): string {

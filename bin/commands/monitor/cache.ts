@@ -54,12 +54,6 @@ export async function purge(app: string, options: PurgeOptions): Promise<void> {
   else printResult(app, response);
   if (response.error !== undefined)
     throw new PatinaError("PURGE_TIMEOUT", visibleText(response.error));
-  // A host of version 0.2 ignores `require_all`.
-  if (requireAll && response.edges?.some(({ state }) => state !== "confirmed") !== false)
-    throw new PatinaError(
-      "PURGE_TIMEOUT",
-      "the purge is stored, but not every edge has confirmed it",
-    );
 }
 
 function printResult(app: string, { warnings, edges }: PurgeResponse): void {

@@ -25,7 +25,6 @@ import { restrictedText, uplinkText } from "./restricted-lines.ts";
 import { supervisorStatus, supervisorText } from "./supervisor-status.ts";
 import { progressText } from "../../../replica/snapshots/snapshot-progress.ts";
 import type { Status } from "./status-reply.ts";
-import { legacyConditionLines } from "./legacy-conditions.ts";
 import { throwWithStartObstacles } from "./start-obstacles.ts";
 import { unappliedConfig } from "./unapplied-config.ts";
 import { installationFor } from "../../config/system-host.ts";
@@ -68,7 +67,7 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   const lines =
     "problem" in global
       ? [`DOWN     ${global.problem}`]
-      : await statusText({ ...global, quarantine: {}, http3: null, disk: null }, globalOptions);
+      : await statusText({ ...global, quarantine: {}, http3: null }, globalOptions);
   print(["", "global cluster", ...lines]);
 }
 
@@ -117,22 +116,11 @@ async function statusText(value: Status, options: GlobalOptions): Promise<string
  * unavailable.
  */
 async function nodeNames(options: GlobalOptions): Promise<ReadonlyMap<string, string>> {
-  const named = `${NAMES} FROM patina_nodes`;
-  // The first builds of 0.1 have no `patina_nodes`, and their `nodes` is always Patina's table.
-  const earlier = `${NAMES} FROM nodes`;
-  return (await namesBy(named, options)) ?? (await namesBy(earlier, options)) ?? new Map();
-}
-
-/** Runs a query for node names. Returns null if the request fails. */
-async function namesBy(
-  body: string,
-  options: GlobalOptions,
-): Promise<ReadonlyMap<string, string> | null> {
   try {
     const call = {
       method: "POST",
       path: `/v1/queries?timeout=${NAMES_SECONDS_MAX}`,
-      body,
+      body: NAMES,
     } as const;
     const lines = (await requireSuccess(await callApi(apiTarget(options), call))).split("\n");
     const rows = lines.flatMap((line): (readonly [string, string, string])[] => {
@@ -141,12 +129,12 @@ async function namesBy(
     });
     return new Map(rows.map(([id, name, region]) => [id, region ? `${name} (${region})` : name]));
   } catch (error) {
-    if (error instanceof PatinaError) return null;
+    if (error instanceof PatinaError) return new Map();
     throw error;
   }
 }
 
-const NAMES = "SELECT lower(actor_id), id, region";
+const NAMES = "SELECT lower(actor_id), id, region FROM patina_nodes";
 /** Timeout of the node name query, so that a busy replica does not delay the status. */
 const NAMES_SECONDS_MAX = 2;
 
@@ -168,11 +156,11 @@ function completenessText(completeness: Status["completeness"]): string[] {
 }
 
 function summary(value: Status, nameById: ReadonlyMap<string, string>): string[] {
-  const { actor, gossip, incarnation, members, needs, store, conditions } = value;
+  const { actor, gossip, incarnation, members, needs, store, conditions = [] } = value;
   // The condition `rows-unresolved` names the differing rows.
   const collection = value.collection && {
     ...value.collection,
-    ...(conditions && { unresolved: 0 }),
+    unresolved: 0,
   };
   const unknown = value.completeness?.state === "incomplete" ? "the cluster's data" : "nothing";
   const missing = needs === 0 ? unknown : `${needs} versions`;
@@ -187,10 +175,10 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     ...http3Text(value.http3),
     ...completenessText(value.completeness),
     ...(value.quarantine?.problem === undefined ? [] : [`EDGE     ${value.quarantine.problem}`]),
-    ...(conditions === undefined ? legacyConditionLines(value) : conditionLines(conditions)),
+    ...conditionLines(conditions),
     ...problemLines(value.problems),
     ...(collection === undefined ? [] : collectionText(collection, nameById)),
-    ...(conditions?.some(({ code }) => code === "rows-removed") ? [] : removedText(store?.removed)),
+    ...(conditions.some(({ code }) => code === "rows-removed") ? [] : removedText(store?.removed)),
     `needs    ${needed}`,
     `members  ${members.length}, ${up} alive`,
   ];

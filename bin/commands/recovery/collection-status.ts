@@ -56,11 +56,7 @@ export function removedText(removed: RemovedSummary | undefined): string[] {
   ];
 }
 
-/** Replicas of 0.2 omit both fields. */
-function unresolvedText({
-  unresolved = 0,
-  unresolvedRows = [],
-}: Partial<CollectionReport>): string[] {
+function unresolvedText({ unresolved, unresolvedRows }: CollectionReport): string[] {
   if (unresolved === 0) return [];
   const count = unresolved === 1 ? "1 row differs" : `${unresolved} rows differ`;
   const more = unresolved - unresolvedRows.length;

@@ -30,15 +30,15 @@ test.each([3_000, 6_000])(
 );
 
 test("a damaged delta fails the load, and one that belongs to an earlier snapshot is ignored", async () => {
-  const { path, save, load, saver } = await setUp(3_000);
+  const { path, save, load } = await setUp(3_000);
   await save(deployRows(0));
   const delta = readFileSync(`${path}.delta`);
   for (const damaged of [delta.subarray(0, -1), delta.with(5, 0), ""]) {
     writeFileSync(`${path}.delta`, damaged);
     expect(load().result.ok).toBe(false);
   }
+  rmSync(path);
   await save(deployRows(1));
-  await saver.stop();
   expect(existsSync(`${path}.delta`)).toBe(false);
   writeFileSync(`${path}.delta`, delta);
   expect(load().result).toMatchObject({ value: { watermarks: [{ dbVersion: 3 }] } });

@@ -57,8 +57,6 @@ export class TableSaver {
     this.#isStopped = true;
     clearTimeout(this.#timer);
     await this.#saving;
-    // Version 0.4 ignores a delta, and may be the next to start.
-    if (this.#written.deltas > 0) this.#savedPosition = "";
     await this.#save();
   }
 
@@ -113,7 +111,7 @@ export class TableSaver {
     const whileFrozen: RouteBuilder["whileFrozen"] = (work) =>
       this.#options.builder.whileFrozen(work);
     const { snapshot, deltas } = this.#written;
-    if (!this.#isStopped && snapshot >= DELTA_TABLE_BYTES_MIN && deltas < snapshot) {
+    if (snapshot >= DELTA_TABLE_BYTES_MIN && deltas < snapshot) {
       const bytesMax = Math.min(snapshot / 4, DELTA_BYTES_MAX);
       const delta = await saveTableDelta(path, take, whileFrozen, bytesMax);
       this.#written.deltas += delta?.bytes ?? 0;

@@ -34,7 +34,8 @@ import {
 } from "./collector.ts";
 import { preferUnrelated } from "./lineage.ts";
 import { PeerSession, type Task } from "./peer-session.ts";
-import { horizonFor, PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
+import { withOrigins } from "./horizon.ts";
+import { PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
 
 export type { CollectionConfig } from "./collection-types.ts";
 
@@ -207,15 +208,13 @@ export class Collection implements SyncGate {
   serve(sessionId: number, message: CollectionMessage, client: SessionClient): void {
     const respond = (response: CollectionMessage | null): void =>
       this.#options.sendToServer({ kind: "collection", sessionId, response }, this.#nowMs);
-    if (message.kind === "getOffer") {
+    // An audit of Patina 0.2 would delete every row that this replica lacks, from the whole cluster.
+    if (client.stamp?.isExtended !== true) respond(null);
+    else if (message.kind === "getOffer") {
       this.#send("offer", [], (result) => {
         if (result === null) return respond(null);
-        const [horizon, base] = [result.value.horizon, result.value.base];
-        respond({
-          kind: "offer",
-          horizon: horizonFor(client, horizon),
-          base: horizonFor(client, base),
-        });
+        const { horizon, base } = result.value;
+        respond({ kind: "offer", horizon: withOrigins(horizon), base: withOrigins(base) });
       });
     } else if (message.kind === "getTimes") {
       this.#send("timesOf", [client.actorId, message.from], (result) => {
@@ -230,10 +229,8 @@ export class Collection implements SyncGate {
         },
       );
     } else if (message.kind === "queries") {
-      // An audit of Patina 0.2 deletes every row that this replica lacks, from the whole cluster.
-      const unsafeDigest = client.stamp?.isExtended ? null : (client.stamp?.digest ?? null);
       const ownVersionMax = this.#options.history?.confirmedHead ?? Number.POSITIVE_INFINITY;
-      this.#send("report", [message.queries, { ownVersionMax, unsafeDigest }], (result) => {
+      this.#send("report", [message.queries, ownVersionMax], (result) => {
         respond(result?.value ? { kind: "reports", reports: result.value } : null);
       });
     } else respond(null);

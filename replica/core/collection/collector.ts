@@ -47,13 +47,6 @@ interface EpochStart {
   readonly ownVersionMax?: number;
 }
 
-interface ReportLimits {
-  /** The last of this replica's own versions for which it can vouch. */
-  readonly ownVersionMax: number;
-  /** The digest of a client whose audits must not be answered. Only an audit has that of the base. */
-  readonly unsafeDigest: bigint | null;
-}
-
 /** A summary of the collector's state, for the replica thread. */
 export interface CollectorView extends Pick<
   ProgressState,
@@ -294,11 +287,9 @@ export class Collector {
     });
   }
 
-  /** Responds to a peer's queries. See `reportRows`. */
-  report(queries: readonly RowQuery[], limits?: ReportLimits): RowReport[] | null {
-    const { ownVersionMax = Infinity, unsafeDigest = null } = limits ?? {};
+  /** Responds to a peer's queries. `ownVersionMax` is the last own version for which this replica can vouch. */
+  report(queries: readonly RowQuery[], ownVersionMax = Infinity): RowReport[] | null {
     const [storage, lost, { horizon, base }] = [this.#storage, this.#lost, this.offer()];
-    if (unsafeDigest !== null && unsafeDigest === digestOf(base)) return null;
     return reportRows(queries, {
       storage,
       lost,

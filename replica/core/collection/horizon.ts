@@ -81,6 +81,11 @@ export function originsOf({ origins, epoch }: Horizon): readonly ActorId[] {
   return origins ?? (epoch > 0 ? [NIL_ACTOR_ID] : []);
 }
 
+/** Returns a horizon that lists its origins, even if Patina 0.2 has stored it. */
+export function withOrigins(horizon: Horizon): Horizon {
+  return { ...horizon, origins: originsOf(horizon) };
+}
+
 /** Whether two horizons come from clusters that started collection independently and have not joined. */
 export function areUnrelated(one: Horizon, other: Horizon): boolean {
   const origins = originsOf(one);

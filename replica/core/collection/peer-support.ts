@@ -5,8 +5,7 @@
 import type { ActorId, Address } from "../../types.ts";
 import type { Swim } from "../swim/swim.ts";
 import { isPeerOf } from "../swim/actor.ts";
-import { originsOf, type Horizon } from "./horizon.ts";
-import type { CollectionStamp, SessionClient } from "./messages.ts";
+import type { CollectionStamp } from "./messages.ts";
 
 export type Membership = Pick<Swim, "self" | "peers" | "records" | "memberById">;
 
@@ -128,10 +127,4 @@ export class PeerSupport {
       if (this.#swim.memberById(actorId) === undefined) this.#known.delete(actorId);
     }
   }
-}
-
-/** Patina 0.2 cannot read a horizon's origins. */
-export function horizonFor({ stamp }: SessionClient, horizon: Horizon): Horizon {
-  const { origins: _, ...plain } = horizon;
-  return stamp?.isExtended ? { ...plain, origins: originsOf(horizon) } : plain;
 }

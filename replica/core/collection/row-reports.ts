@@ -1,5 +1,5 @@
 /**
- * Answers the queries of a peer's repair, and of the audits of Patina 0.3. The peer takes a witness without a
+ * Answers the queries of a peer's repair. The peer takes a witness without a
  * row for a delete, so this replica vouches only for versions that it has merged completely and cannot
  * have lost.
  */

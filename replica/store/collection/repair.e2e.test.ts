@@ -94,8 +94,7 @@ test("a replica does not vouch for own versions that no peer has confirmed", () 
   const queries = [
     { table: "t", pk: packKey(["0"]), witnesses: [{ actorId: peer.actorId, version: 1 }] },
   ];
-  const report = (ownVersionMax: number) =>
-    run(peer, "report", queries, { ownVersionMax, unsafeDigest: null });
+  const report = (ownVersionMax: number) => run(peer, "report", queries, ownVersionMax);
   expect(report(0)).toBeNull();
   expect(report(1)).toMatchObject([{ cl: 0, witnesses: 1 }]);
 });
@@ -105,7 +104,7 @@ test("a replica reports its unconfirmed delete only to a peer whose row it has r
   write(peer, "DELETE FROM t");
   const isDeletedFor = ({ actorId }: Store): boolean => {
     const queries = [{ table: "t", pk: packKey(["0"]), witnesses: [{ actorId, version: 1 }] }];
-    return run(peer, "report", queries, { ownVersionMax: 0, unsafeDigest: null })?.[0]?.cl !== 0;
+    return run(peer, "report", queries, 0)?.[0]?.cl !== 0;
   };
   expect([stale, other].map(isDeletedFor)).toEqual([true, false]);
 });
@@ -189,14 +188,6 @@ test("a former standalone host keeps a republished row if the peer has only its 
   startEpochs(peer, 3);
   repair(lone, peer);
   expect(countRows(lone)).toBe(0);
-});
-
-test("a replica answers the repair of Patina 0.2, but not its audit", () => {
-  insertRows(peer, 1);
-  startEpochs(peer, 3);
-  const report = ({ collector }: Store) =>
-    run(peer, "report", [], { ownVersionMax: Infinity, unsafeDigest: collector.view.digest });
-  expect([report(stale), report(peer)]).toEqual([[], null]);
 });
 
 test("an audit reports a row that a peer has deleted and then recreated from an update", () => {

@@ -104,7 +104,7 @@ export class PurgeWaiter {
         wait.stateByNode.set(id, members.has(actorId) ? "pending" : "down");
     }
     const nowMs = performance.now();
-    // An edge of version 0.1 never responds.
+    // A stalled edge never responds.
     if (nowMs - (wait.queriedAtMs ??= nowMs) >= RESPONSE_MS_MAX) {
       wait.edgeIndex += 1;
       wait.queriedAtMs = nowMs;

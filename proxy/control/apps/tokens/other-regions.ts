@@ -74,8 +74,7 @@ export class OtherRegions {
     if (verdict !== "unsure") return verdict === "taken";
     if (this.#isSingle && claim.rules === undefined) return false;
     const text =
-      "no edge could check this write against the other regions and its own defaults; retry shortly," +
-      " or upgrade the edges if they run version 0.1";
+      "no edge could check this write against the other regions and its own defaults; retry shortly";
     throw new PatinaError("TOKEN_UNVERIFIED", text);
   }
 

@@ -15,7 +15,6 @@ test("trySigners contacts a signer once if both its name and its address are lis
 
 test.each([
   ["the code", true, { error: "any text", code: "unconfirmed" }],
-  ["only the message of version 0.4", true, { error: UNCONFIRMED_TEXT }],
   ["another code", false, { error: UNCONFIRMED_TEXT, code: "later" }],
   ["another message", false, { error: "the name is in use" }],
 ])("isUnconfirmed for a rejection with %s returns %s", async (_name, expected, body) => {

@@ -141,9 +141,8 @@ export async function trySigners<T>(
 /** Converts the body of a signer's error response to `SIGNER_REFUSED`. */
 export function rejectionError(address: string, status: number, body: string): PatinaError {
   const { error = `status ${status}`, code } = parseJson(body, errorBody) ?? {};
-  const reason = code ?? (error.startsWith(UNCONFIRMED_IN_0_4) ? "unconfirmed" : undefined);
   const summary = `the signer at ${address} rejected the request: ${error}`;
-  return new PatinaError("SIGNER_REFUSED", summary, { details: { status, reason } });
+  return new PatinaError("SIGNER_REFUSED", summary, { details: { status, reason: code } });
 }
 
 /** Returns whether any signer has postponed the request until `patina join-token confirm` has run. */
@@ -241,8 +240,6 @@ function unreachable(address: string, cause: unknown, localAddress?: string): Pa
 }
 
 const errorBody = z.object({ error: z.string().max(1_000), code: z.string().optional() });
-/** Signers of version 0.4 send no code, so the start of their message identifies this rejection. */
-const UNCONFIRMED_IN_0_4 = "the signer was restored without reaching a member";
 const STAGGER_MS = 1_000;
 const TIMEOUT_MS = 15_000;
 const NO_ROUTE = new Set([

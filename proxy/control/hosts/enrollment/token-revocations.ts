@@ -41,7 +41,6 @@ function statementOf(name: string, expiresAtMs: number): RemovalStatement {
   return { name, keys: ["0".repeat(40)], successor: null, expiresAtMs };
 }
 
-/** `patina join` of version 0.4 compares this message, so it must stay the same. */
 export const UNCONFIRMED_TEXT =
   "the signer was restored without reaching a member, so it may lack removals and revocations; if no" +
   " member survives, run patina join-token confirm on the signer";

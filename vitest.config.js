@@ -27,7 +27,9 @@ const CACHES = [
  * Cluster tests that drive child processes. They change nothing in the test process except its
  * umask.
  */
-const CLUSTERS = ["tests/{corrosion,http2}/*.e2e.test.ts"];
+const CLUSTERS = [
+  "tests/{cluster,commands,corrosion,http2,recovery,releases,restricted}/!(change-counts).e2e.test.ts",
+];
 /** TLS and socket tests, which run a second time on Node's sockets instead of the addon. */
 const TLS = [
   "proxy/tls/tls.e2e.test.ts",

@@ -14,6 +14,7 @@
  *     patina dev test:operator [arguments]        seeds of the operator test (tests/operator/)
  *     patina dev install:peers                    installs the programs that peer tests need
  *     patina dev bundle DIRECTORY                 builds the code for PATINA_TEST_BUNDLE
+ *     patina dev test-release DIRECTORY           builds the packages for PATINA_TEST_RELEASE
  *     patina dev coverage [vitest arguments]      the tests, with a coverage report
  *     patina dev docs [vitepress arguments]       previews the manual's site (docs-website/)
  *     patina dev docs:build                       builds the site, and checks its links
@@ -97,6 +98,9 @@ if (command === "test" || command === "test:e2e") {
   await runTests(["--project=system", "--reporter=verbose", "tests/qemu/", ...args]);
 } else if (command === "bundle" && args[0] !== undefined) {
   await buildTestBundle(resolve(args[0]));
+} else if (command === "test-release" && args[0] !== undefined) {
+  const script = join("tests", "install", "build-release.ts");
+  exitAs(await runForeground(process.execPath, [script, resolve(args[0])]));
 } else if (command === "coverage") {
   await runTests([...args, "--coverage.enabled=true"]);
 } else if (command === "docs" || command === "docs:build") {
@@ -125,7 +129,7 @@ if (command === "test" || command === "test:e2e") {
   exitAs(await runForeground(process.execPath, [join("tests", "fuzz", "fuzz.ts"), ...args]));
 } else {
   process.stderr.write(
-    "usage: patina dev test [ARGS] | test:e2e [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | test:arm64 [ARGS] | test:qemu [ARGS] | test:operator [ARGS] | install:peers | bundle DIRECTORY | coverage [ARGS] | docs [ARGS] | docs:build | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
+    "usage: patina dev test [ARGS] | test:e2e [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | test:arm64 [ARGS] | test:qemu [ARGS] | test:operator [ARGS] | install:peers | bundle DIRECTORY | test-release DIRECTORY | coverage [ARGS] | docs [ARGS] | docs:build | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
   );
   process.exitCode = 2;
 }

@@ -21,7 +21,11 @@ const dist = join(directory, "dist");
 
 beforeAll(async () => {
   fs.symlinkSync(join(ROOT, "node_modules"), join(directory, "node_modules"));
-  await buildCode(dist);
+  const release = process.env["PATINA_TEST_RELEASE"];
+  if (!release) return await buildCode(dist);
+  // Without its libraries, the copy is the same as the result of `buildCode`.
+  const filter = (path: string): boolean => !path.endsWith("/dist/carried");
+  fs.cpSync(join(release, "../dist"), dist, { recursive: true, filter });
 }, 300_000);
 
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }));

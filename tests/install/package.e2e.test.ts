@@ -33,8 +33,9 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { send, until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
-import { copySource, removeUnreleasedSection } from "../support/source-copy.ts";
+import { copySource } from "../support/source-copy.ts";
 import { ROOT } from "../support/source-tree.ts";
+import { buildRelease } from "./snapshot-fixture.ts";
 
 /** An installed copy of Patina. */
 interface Installed {
@@ -63,8 +64,9 @@ const MANUAL = {
 };
 
 let folder: string;
-/** A git repository with a copy of the working tree, including uncommitted changes. */
+/** A git repository with a copy of the working tree, including uncommitted changes. Only the full suite has it. */
 let source: string;
+let release: string;
 let tarball: string;
 /** The unpacked tarball. */
 let contents: string;
@@ -74,10 +76,9 @@ beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), "patina-package-"));
   // Make the directory accessible to the user `nobody`.
   chmodSync(folder, 0o755);
-  source = copySource(join(folder, "source"), { isRepository: IS_FULL });
-  removeUnreleasedSection(source);
-  await run("npm", ["run", "release", "--", "--this-platform", "--npm-only"], { cwd: source });
-  tarball = join(source, "release", TARBALL_NAME);
+  if (IS_FULL) source = copySource(join(folder, "repository"), { isRepository: true });
+  release = await buildRelease(folder, "--npm-only");
+  tarball = join(release, TARBALL_NAME);
   contents = join(folder, "contents");
   mkdirSync(contents);
   await run("tar", ["-xzf", tarball, "-C", contents, "--strip-components=1"]);
@@ -93,10 +94,11 @@ afterAll(() => {
 }, INSTALL_MS_MAX);
 
 test("a release has the package, the component list, and checksums that sha256sum accepts", async () => {
-  const cwd = join(source, "release");
+  const cwd = release;
   const list = TARBALL_NAME.replace(".tgz", "-components.csv");
+  const others = readdirSync(cwd).filter((file) => /\.(?:deb|tar\.gz)$/.test(file));
   expect(await run("sha256sum", ["-c", "SHA256SUMS"], { cwd })).toBe(
-    `${TARBALL_NAME}: OK\n${list}: OK\n`,
+    [TARBALL_NAME, list, ...others].map((file) => `${file}: OK\n`).join(""),
   );
   expect(readFileSync(join(cwd, list), "utf8")).toMatch(/^quiche,[\d.]+,BSD-2-Clause,@matrixai/m);
 });
@@ -104,7 +106,7 @@ test("a release has the package, the component list, and checksums that sha256su
 test("a release fails and leaves no files if the changelog does not begin with its version", async () => {
   const cwd = join(folder, "unreleased");
   for (const path of ["bin", "proxy/process/library-paths.js", "package.json"])
-    cpSync(join(source, path), join(cwd, path), { recursive: true });
+    cpSync(join(ROOT, path), join(cwd, path), { recursive: true });
   writeFileSync(join(cwd, "CHANGELOG.md"), "# Changelog\n\n## Unreleased\n");
   await expect(run("npm", ["run", "release"], { cwd })).rejects.toThrow("CHANGELOG.md must have");
   expect(existsSync(join(cwd, "release"))).toBe(false);
@@ -137,7 +139,7 @@ test("the package has the generated files and the addons, has no tests, and is w
 
 test("packing omits the prepare script, about which npm would warn, and restores package.json", () => {
   expect(manifestOf(contents).scripts).not.toHaveProperty("prepare");
-  expect(manifestOf(source)).toEqual(manifestOf(ROOT));
+  expect(manifestOf(dirname(release))).toEqual(manifestOf(ROOT));
   expect(manifestOf(ROOT).scripts).toHaveProperty("prepare");
 });
 

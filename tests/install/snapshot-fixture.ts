@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { globSync, readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
-import { copySource } from "../support/source-copy.ts";
+import { copySource, removeUnreleasedSection } from "../support/source-copy.ts";
 import { ROOT } from "../support/source-tree.ts";
 
 const run = promisify(execFile);
@@ -16,14 +16,21 @@ export interface Snapshot {
 /** The version of the package that `buildNewerPackage` returns. */
 export const NEWER_VERSION = "999.0.0";
 
-/** Builds in `folder`, unless `PATINA_TEST_RELEASE` names a directory that has the files. */
+/**
+ * Copies the working tree to `folder` and builds a release there, unless `PATINA_TEST_RELEASE` names one.
+ * Returns its `release` directory, whose parent is the tree that it was built from.
+ */
+export async function buildRelease(folder: string, ...flags: readonly string[]): Promise<string> {
+  const shared = process.env["PATINA_TEST_RELEASE"];
+  if (shared) return resolve(shared);
+  const cwd = copySource(join(folder, "source"));
+  removeUnreleasedSection(cwd);
+  await run("npm", ["run", "release", "--", "--this-platform", ...flags], { cwd });
+  return join(cwd, "release");
+}
+
 export async function buildSnapshot(folder: string): Promise<Snapshot> {
-  let release = process.env["PATINA_TEST_RELEASE"];
-  if (release === undefined) {
-    const cwd = copySource(join(folder, "source"));
-    await run("npm", ["run", "release", "--", "--snapshot", "--this-platform"], { cwd });
-    release = join(cwd, "release");
-  }
+  const release = await buildRelease(folder, "--snapshot");
   const architecture = process.arch === "x64" ? "amd64" : process.arch;
   const find = (suffix: string): string => {
     const [file] = globSync(resolve(release, `*${architecture}${suffix}`));

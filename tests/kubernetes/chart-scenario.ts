@@ -1,6 +1,6 @@
 /**
- * `chart-scenario.ts EARLIER_TREE` installs the chart in `ams` and replaces all of its nodes.
- * Concurrently, it upgrades an installation of release 0.3, whose files are in that directory, in `fra`.
+ * `chart-scenario.ts` installs the chart and replaces all of its nodes. `chart-scenario.ts EARLIER_TREE`
+ * instead upgrades an installation of release 0.3, whose files are in that directory.
  */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
@@ -20,9 +20,10 @@ const ROUTED = 500;
 
 process.on("exit", (code) => code === 0 || Edge.printLogs());
 await createNetwork();
-const ams = await Cluster.start("ams", 1, { hasControllers: false });
-const installed = await install(ams);
-await Promise.all([replaceAllNodes(ams, installed), upgrade()]);
+if (EARLIER_TREE === "") {
+  const ams = await Cluster.start("ams", 1, { hasControllers: false });
+  await replaceAllNodes(ams, await install(ams));
+} else await upgrade();
 process.exit(0);
 
 async function install(cluster: Cluster) {

@@ -18,6 +18,7 @@ const PEERS = needs(
   "curl",
 );
 const OPTIONS = { ...PEERS, skip: PEERS.skip || process.getuid?.() !== 0, timeout: 15 * 60_000 };
+const WEEKLY = { ...OPTIONS, skip: OPTIONS.skip || !IS_FULL };
 const REPORT = join(ROOT, "docs/reference/gateway-api-conformance.yaml");
 
 interface Report {
@@ -56,7 +57,7 @@ test(
 
 test(
   "a default installation fails only the conformance test that needs an address for each Gateway",
-  { ...OPTIONS, skip: OPTIONS.skip || !IS_FULL },
+  WEEKLY,
   async (context) => {
     const { output } = await runScenario("conformance-scenario.ts", context.signal, "default");
     const failed = output.match(/(?<=--- FAIL: TestConformance\/)\w+(?= )/g);
@@ -76,7 +77,7 @@ test(
 
 test(
   "without an address pool, a route applies its expression, its settings and a BackendTLSPolicy",
-  OPTIONS,
+  WEEKLY,
   async (context) => {
     const { code, output } = await runScenario("policies-scenario.ts", context.signal);
     expect(code, output).toBe(0);
@@ -84,16 +85,21 @@ test(
 );
 
 test(
-  "the chart's cluster survives a race of new pods, the loss of all disks, and an upgrade from 0.3",
+  "the chart's cluster survives a race of new pods and the loss of all disks",
   OPTIONS,
   async (context) => {
-    const tree = await earlierTree(RELEASES["0.3"]);
-    if (!tree.ok) return context.skip(tree.error);
-    context.onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
-    const { code, output } = await runScenario("chart-scenario.ts", context.signal, tree.value);
+    const { code, output } = await runScenario("chart-scenario.ts", context.signal);
     expect(code, output).toBe(0);
   },
 );
+
+test("an installation of the chart of 0.3 keeps its CA in an upgrade", WEEKLY, async (context) => {
+  const tree = await earlierTree(RELEASES["0.3"]);
+  if (!tree.ok) return context.skip(tree.error);
+  context.onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+  const { code, output } = await runScenario("chart-scenario.ts", context.signal, tree.value);
+  expect(code, output).toBe(0);
+});
 
 function runScenario(file: string, signal: AbortSignal, ...args: readonly string[]) {
   return runSandboxed([join(import.meta.dirname, file), ...args], { signal });

@@ -28,7 +28,7 @@ const SEEDS = Array.from({ length: LAST_SEED - FIRST_SEED + 1 }, (_, at) => FIRS
 
 const HAS_RELAY = process.env["PATINA_FLEET_RELAY"] !== "off";
 
-// With the second seed, the address of a host with an app passes to the other region. Direct
+// With seed 114, which CI runs, the address of a host with an app passes to the other region. Direct
 // connections rely on a join's bounded wait for the edges, so that fleet does not share the CPU.
 for (const [seed, hasRelay] of [
   [102, false],
@@ -36,7 +36,8 @@ for (const [seed, hasRelay] of [
   [101, true],
 ] as const) {
   const title = `a fleet with ${layoutOf(seed, hasRelay)} survives one replacement of every host`;
-  test(title, { tags: ["ci"], concurrent: hasRelay, timeout: 10 * 60_000 }, ({ expect }) =>
+  const tags = seed === 114 ? ["ci"] : [];
+  test(title, { tags, concurrent: hasRelay, timeout: 10 * 60_000 }, ({ expect }) =>
     replaceHosts({ seed, rounds: 1, hasRelay }, expect),
   );
 }

@@ -1,7 +1,7 @@
 /**
  * Spreads a burst of TLS handshakes over several event-loop iterations. A handshake takes milliseconds of
  * CPU time, so hundreds of them in one iteration would delay the requests of every app on the thread.
- * A host paces the sessions of all edge threads after a restart, and an edge its connections to hosts of 0.5.
+ * Such a burst arrives after a restart, when every thread of every edge reconnects.
  */
 
 export class HandshakePacer {

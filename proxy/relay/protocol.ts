@@ -1,11 +1,11 @@
 /**
  * The messages with which an edge requests a service from a host. See docs/internals/relay.md.
  *
- * A session uses HTTP/2 CONNECT requests. If either end runs 0.5, a connection carries one service instead:
+ * A session uses HTTP/2 CONNECT requests. A probe offers no HTTP/2, and requests one service instead:
  *
- *     host -> edge   greeting   status (1) | instance (8)
+ *     host -> edge   greeting   status (1) | unused (8)
  *     edge -> host   request    length (2) | JSON [machine, app, service, address]
- *     host -> edge   reply      status (1) | instance (8)
+ *     host -> edge   reply      status (1) | unused (8)
  */
 import { placeText } from "#model/rows/service-via.ts";
 import type { Place } from "../../routing/types.ts";
@@ -21,7 +21,7 @@ export const RELAY_SERVER_NAME = "v1.relay.patina.invalid";
 /** The TLS server name with which an outbound-only host dials an edge. */
 export const OUTBOUND_SERVER_NAME = "v1.outbound.patina.invalid";
 
-/** Each failure is also the cause that the edge logs. Version 0.5 sends the index, and announces a stop with `RELAY_CLOSED`. */
+/** Each failure is also the cause that the edge logs. The one-request mode sends the index. */
 export const STATUSES = [
   "OK",
   "RELAY_REJECTED",
@@ -36,7 +36,7 @@ export const STATUSES = [
 ] as const;
 export type Status = (typeof STATUSES)[number];
 
-/** Size of a greeting or a reply: the status and the instance. */
+/** Size of a greeting or a reply. */
 export const REPLY_BYTES = 9;
 
 export interface NamedService extends Place {

@@ -15,6 +15,9 @@ import { descriptorOf, type UpstreamSocket } from "../upstream/dial.ts";
 import { createFieldBlock, FIELD_BYTES_MAX } from "./protocol.ts";
 import { type StreamCarrier, StreamHandle } from "./stream-handle.ts";
 
+/** A host is sending data if a read of this size has arrived within a gap that allows for retransmissions. */
+export const SENDING = { readBytesMin: 1_024, gapMs: 3_000 } as const;
+
 /** The state that all sessions of a thread share. */
 export class SessionShare {
   readonly buffers = new OutputBuffers();
@@ -56,7 +59,6 @@ export interface RelaySessionOptions {
 export class RelaySession implements SessionOwner, StreamCarrier {
   readonly engine: Session;
   readonly windows: WindowLimit;
-  closeCause: string | undefined;
   writtenBytes = 0;
 
   readonly #options: RelaySessionOptions;
@@ -138,9 +140,8 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     this.#closeTimer = setTimeout(() => socket.destroy(), CLOSE_WAIT_MS).unref();
   }
 
-  /** Closes the connection, which resets all streams with this error code. */
-  destroy(cause?: string): void {
-    this.closeCause ??= cause;
+  /** Closes the connection, which resets all streams. */
+  destroy(): void {
     this.#state = "closing";
     this.#options.socket.destroy();
   }

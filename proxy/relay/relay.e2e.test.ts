@@ -9,13 +9,11 @@ import { PEER_SUPERSEDED } from "../removals/peer-topics.ts";
 import { createAuthority, statementOf } from "../removals/removal-fixture.ts";
 import { storeRemovals } from "../removals/removal-store.ts";
 import { signRemoval } from "../removals/removal.ts";
-import type { HandleSocket } from "../sockets/handle-socket.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import { type RelaySetup, setUpRelay } from "./relay-fixture.ts";
-import { RelayPeers } from "./relay-peers.ts";
 
 let platform: Platform;
 beforeAll(async () => {
@@ -73,14 +71,12 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect(conditions.codes()).toEqual(["relay-unreachable"]);
   });
 
-  test("without sessions, one app's burst of connections does not make another app wait for all of them", async () => {
+  test("an edge reports a host of version 0.5 as outdated", async () => {
     disableSessions(sockets);
-    const { open, publish, counts } = await setUp(sockets);
-    publish("b", "blog");
-    const burst = Array.from({ length: 100 }, () => open());
-    expect((await open({ appId: "blog" })).result).toBe("connected");
-    expect(counts.relay).toBeLessThan(50);
-    for (const { result } of await Promise.all(burst)) expect(result).toBe("connected");
+    const { open, counts, conditions } = await setUp(sockets);
+    expect((await open()).result).toBe("RELAY_OUTDATED");
+    expect(conditions.messages().join()).toContain("runs version 0.5");
+    expect(counts.app).toBe(0);
   });
 
   test("a drain retires the edge's connections, and lets them finish", async () => {
@@ -94,25 +90,6 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     connection.destroy();
     await drained;
     expect((await open()).result).toBe("RELAY_UNREACHABLE");
-  });
-
-  test("without sessions, a stop notifies the owner of a connection that has outlived its first sentinel", async () => {
-    disableSessions(sockets);
-    const greet = vi.spyOn(RelayPeers.prototype, "admit");
-    onTestFinished(() => greet.mockRestore());
-    const { open, relay, peers } = await setUp(sockets);
-    const accepted = () =>
-      greet.mock.calls.filter((_call, at) => greet.mock.contexts[at] === peers);
-    const { connection, relayDraining, exchange } = await open();
-    const [sentinel] = accepted()[0]!;
-    (sentinel as HandleSocket).end();
-    await untilTrue(() => accepted().length === 3);
-    expect(await exchange("hi")).toBe("hi");
-    expect(connection.isRetired).toBe(true);
-    expect(relayDraining).not.toHaveBeenCalled();
-    relayDraining.mockImplementation(() => connection.destroy());
-    await relay.drain(600_000, { isStopping: true });
-    expect(relayDraining).toHaveBeenCalledOnce();
   });
 });
 
@@ -185,28 +162,18 @@ test("an app that has used up its share leaves connections for another app", asy
   expect((await open({ appId: "blog" })).result).toBe("connected");
 });
 
-test.runIf(TEST_SOCKETS.name === "native")(
-  "without sessions, an app's reset reaches the edge as a reset",
-  async () => {
-    disableSessions(TEST_SOCKETS);
-    const { open } = await setUp(TEST_SOCKETS, {
-      app: (socket) => socket.on("data", () => socket.resetAndDestroy()),
-    });
-    expect(await (await open()).exchange("request")).toBe("ECONNRESET");
-  },
-);
-
 test("a relay without free connections rejects a session", async () => {
   const { open } = await setUp(TEST_SOCKETS, { connectionsMax: 0 });
   expect((await open()).result).toBe("RELAY_FULL");
 });
 
 test("both ends report both steps of every handshake in a burst to the watchdog", async () => {
-  disableSessions(TEST_SOCKETS);
-  const { open, counts } = await setUp(TEST_SOCKETS);
-  await Promise.all(Array.from({ length: 20 }, () => open()));
-  expect(counts.edgeProgress).toBeGreaterThanOrEqual(40);
-  expect(counts.hostProgress).toBeGreaterThanOrEqual(40);
+  const { open, publish, counts } = await setUp(TEST_SOCKETS);
+  const apps = Array.from({ length: 16 }, (_none, at) => `app${at}`);
+  for (const appId of apps) publish(appId, appId);
+  await Promise.all(apps.map((appId) => open({ appId })));
+  expect(counts.edgeProgress).toBeGreaterThanOrEqual(32);
+  expect(counts.hostProgress).toBeGreaterThanOrEqual(32);
 });
 
 function setUp(sockets: Sockets, setup?: RelaySetup) {

@@ -188,13 +188,15 @@ test("a session that downloads keep congested gets no more streams, and finishes
   expect(links.some(({ connection }) => connection.isRetired)).toBe(true);
 });
 
-test("aborting a request on a silent host fails its session's streams, but not the app's tunnels", async () => {
-  const { open } = await setUp();
-  const [request, other] = [await open(), await open()];
-  const [upgrade, tunnel] = [await open({ isTunnel: true }), await open({ isTunnel: true })];
-  for (const { connection } of [request, upgrade]) connection.abort(false);
-  for (const link of [request, other, upgrade]) expect(await link.ending).toBe("HOST_SILENT");
-  expect(await tunnel.exchange("hi")).toBe("hi");
+test("aborting a request on a silent host leaves the other streams of its session open", async () => {
+  const { open, path } = await setUp({ hasFaultyPath: true });
+  const [request, download] = [await open(), await open()];
+  expect(download.connection.fd).toBe(request.connection.fd);
+  const thaw = path.freeze();
+  request.connection.abort(false);
+  expect(await request.ending).toBe("HOST_SILENT");
+  thaw();
+  expect(await download.exchange("hi")).toBe("hi");
 });
 
 test("a restricted host's session survives the late frames of many cancelled streams", async () => {

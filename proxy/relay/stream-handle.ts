@@ -21,8 +21,6 @@ import { statusOf } from "./protocol.ts";
 export interface StreamCarrier {
   readonly engine: Session;
   readonly windows: WindowLimit;
-  /** The error code with which streams fail if the session closes. The default is `ECONNRESET`. */
-  readonly closeCause: string | undefined;
   /** Number of bytes that all streams have written. */
   writtenBytes: number;
   /** Calls `handle.settle` after the caller has returned. */
@@ -191,7 +189,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
       this.#input = "ended";
       owner.handleEnded();
     }
-    if (this.#mayRead && this.#isReset) owner.handleFailed(RESET, this.#carrier.closeCause);
+    if (this.#mayRead && this.#isReset) owner.handleFailed(RESET);
   }
 
   /** Joins the queued frames, so that the owner needs one write for all of them. */

@@ -1,4 +1,4 @@
-/** The messages between the replica's thread and the threads at the two ends of relay connections. */
+/** The messages between the replica's thread and the two ends of relay connections. */
 import { callTopic, eventTopic } from "../threads/thread-bus.ts";
 import type { NamedService } from "./protocol.ts";
 
@@ -24,9 +24,9 @@ export interface EdgeList {
 export const EDGES_LISTED = eventTopic<EdgeList>("relay-edges");
 /** The services to which the relay may connect. */
 export const SERVICES_PUBLISHED = eventTopic<ServiceList>("relay-services");
-/** The relay thread has started, and needs a complete list. */
+/** The relay has started, and needs a complete list. */
 export const SERVICES_WANTED = eventTopic<null>("relay-services-wanted");
-/** The relay thread serves this topic once it accepts connections. */
+/** The relay serves this topic once it accepts connections. */
 export const RELAY_LISTENING = callTopic<null, null>("relay-listening");
 
 /**

@@ -20,9 +20,8 @@ export interface HostDial {
   readonly isTunnel: boolean;
   /** Set by the dialer. Abandons an attempt that has no socket yet. */
   cancel?: () => void;
-  /** Set by the dialer while the attempt waits behind other handshakes with a host of 0.5. It then calls `onWaitEnded`. */
-  isWaiting?: boolean;
-  readonly onWaitEnded: () => void;
+  /** Set by the dialer. Returns whether the host is sending data, behind which its response may be waiting. */
+  isHostSending?: () => boolean;
   /** Returns whether the request can use another host instead of waiting for this one to connect. */
   readonly hasAlternative: () => boolean;
   /** `path` is set if the socket is a stream of a session. */
@@ -47,6 +46,6 @@ export interface SharedPath {
   setKeepAlive(seconds: number): void;
   /** Makes new streams use another connection, because this one is unresponsive. */
   suspect(): void;
-  /** Prevents the stream's unsent request from arriving later, which also fails the other streams. */
-  abort(cause: string): void;
+  /** Like `suspect`, and discards the connection's unsent bytes as soon as no stream needs it. */
+  abort(): void;
 }

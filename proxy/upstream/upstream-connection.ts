@@ -133,7 +133,6 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     };
     this.#hostDial = {
       isTunnel,
-      onWaitEnded: () => this.owner?.upstreamDialing?.(),
       hasAlternative: () => this.owner?.hasAlternative?.() === true,
       onSocket: (socket, path) => {
         this.#hostDial = null;
@@ -187,8 +186,8 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     return !this.#socket.writableNeedDrain || this.#socket.writableLength === 0;
   }
 
-  get isWaitingToDial(): boolean {
-    return this.#hostDial?.isWaiting === true;
+  isBehindData(): boolean {
+    return this.#hostDial?.isHostSending?.() === true;
   }
 
   get fd(): number | undefined {
@@ -222,7 +221,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   abort(isHostReachable: boolean): void {
     const cause = isHostReachable ? CLOSE_CAUSE.forgotten : CLOSE_CAUSE.silent;
     this.#fail(cause);
-    this.sharedPath?.abort(cause);
+    this.sharedPath?.abort();
   }
 
   /** The underlying socket, for callers that batch their own writes. */

@@ -13,8 +13,6 @@ export interface UpstreamOwner {
   readonly appId: string;
   /** A request has been sent, or is being sent, and its response has not begun. */
   readonly isAwaitingResponse: boolean;
-  /** Called when a link that was `isWaitingToDial` starts to connect. */
-  upstreamDialing?(): void;
   /** Returns whether a failed connect would be retried on a healthy machine of another host. */
   hasAlternative?(): boolean;
   /** The TCP connect succeeded; `connectMs` is how long it took. */
@@ -59,8 +57,8 @@ export interface UpstreamLink {
   readonly readTarget?: ReadTarget;
   /** The socket, if it carries only this link, so that a tunnel can be relayed in the addon. */
   readonly socket?: object;
-  /** The link waits behind its app's other handshakes, and has not contacted the upstream yet. */
-  readonly isWaitingToDial?: boolean;
+  /** Returns whether a link that is still connecting shares a line with data that its host is sending. */
+  isBehindData?(): boolean;
   /** True if earlier writes are still queued. */
   readonly isCongested: boolean;
   /** The machine may still refuse the request without processing it. HTTP/2 only. */

@@ -195,15 +195,23 @@ export class Attempts {
       return pooled;
     }
     commitRequest(this.#parts, record);
-    this.startConnectTimeout(isSuspect);
-    const link = pool.dial(upstream, wantsUpgrade, record.upstreamApp);
-    if (link.isWaitingToDial === true)
-      this.#exchange.client.setDeadline(this.#budget.leftMs(this.#parts.deadlines.nowMs));
-    return link;
+    this.#startConnectTimeout(isSuspect);
+    return pool.dial(upstream, wantsUpgrade, record.upstreamApp);
   }
 
-  /** Starts the current attempt's timeout, or restarts it after the attempt has waited inside the edge. */
-  startConnectTimeout(isSuspect = false): void {
+  /**
+   * Gives the current attempt more time if its host's line is busy, and returns whether it has. A request
+   * that can use another host moves there instead, because the machine itself may be stuck.
+   */
+  extendConnectTimeout(): boolean {
+    const { client, connection } = this.#exchange;
+    if (connection?.isBehindData?.() !== true || this.hasAlternative()) return false;
+    const extraMs = this.#budget.extend(this.#parts.deadlines.nowMs);
+    if (extraMs > 0) client.setDeadline(extraMs);
+    return extraMs > 0;
+  }
+
+  #startConnectTimeout(isSuspect: boolean): void {
     const { sizes } = this.#parts.settings;
     const record = this.#record;
     const upstream = record.upstream as Upstream;
@@ -428,8 +436,7 @@ export class Attempts {
     const { connection } = this.#exchange;
     if (connection === null) return;
     this.#exchange.connection = null;
-    if (connection.isWaitingToDial === true) this.evidence.discard();
-    else if (outcome === "aborted" && this.#isOverdue) connection.suspectPath();
+    if (outcome === "aborted" && this.#isOverdue) connection.suspectPath();
     connection.destroy();
     this.#end(outcome, result);
   }

@@ -84,10 +84,6 @@ export class UpstreamEvents implements UpstreamOwner {
     return this.#exchange.phase === "sent";
   }
 
-  upstreamDialing(): void {
-    this.#attempts.startConnectTimeout();
-  }
-
   hasAlternative(): boolean {
     return this.#attempts.hasAlternative();
   }
@@ -179,10 +175,8 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#upload.drained();
   }
 
-  /** Handles a connect timeout. An attempt that has not left the edge is not retried, because it would wait again. */
   connectTimedOut(): void {
-    if (this.#exchange.connection?.isWaitingToDial !== true) this.connectFailed("ETIMEDOUT");
-    else this.#exchange.failAttempt(clientFailure("PROXY_OVERLOAD"), "RELAY_BACKLOG");
+    if (!this.#attempts.extendConnectTimeout()) this.connectFailed("ETIMEDOUT");
   }
 
   connectFailed(code: string): void {

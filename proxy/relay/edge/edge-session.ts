@@ -6,7 +6,7 @@ import type { SharedPath } from "../../upstream/host-dialer.ts";
 import { HubConnection, type HubRoute } from "../outbound/hub-connection.ts";
 import { rejectionOf, requestTextOf, sendRequest, STOPPING_CODE } from "../protocol.ts";
 import { RelayConnection, type RelayRoute, type SessionStart } from "./relay-connection.ts";
-import { RelaySession, type SessionPeer, type SessionShare } from "../relay-session.ts";
+import { RelaySession, SENDING, type SessionPeer, type SessionShare } from "../relay-session.ts";
 import { handOver, isTunnelLane, patienceMsOf, type ServiceDial } from "./service-dial.ts";
 import type { StreamHandle } from "../stream-handle.ts";
 
@@ -15,12 +15,14 @@ export interface EdgeSessionOwner {
   dialEnded(dial: ServiceDial, code: string): void;
   /** The session accepts no more dials. `isLost` means that the host's other sessions may be dead too. */
   sessionRetired(session: EdgeSession, isLost: boolean): void;
-  /** The host runs 0.5. The owner takes over the connection and the dials. */
-  foundLegacyHost(connection: RelayConnection, instance: string, dials: ServiceDial[]): void;
+  /** Called after each read that is too large to hold only control frames. */
+  dataReceived(): void;
 }
 
 export class EdgeSession {
   #isRetired = false;
+  /** Whether an aborted request may still be waiting for the host. */
+  #hasAbortedRequest = false;
   readonly #owner: EdgeSessionOwner;
   readonly #share: SessionShare;
   readonly #connection: RelayConnection | HubConnection;
@@ -51,17 +53,7 @@ export class EdgeSession {
       "relay" in route ? new RelayConnection(route, start) : new HubConnection(route, start);
     this.#connection = connection;
     connection.onFailure = (code) => this.#handleLoss(this.isReady ? "RELAY_CLOSED" : code);
-    if (connection instanceof HubConnection) {
-      connection.onAbsent = () => this.#handleAbsentHost();
-      return;
-    }
-    connection.onGreeting = (instance) => {
-      const dials = [...this.#pending.keys()];
-      this.#pending.clear();
-      this.#isRetired = true;
-      owner.sessionRetired(this, false);
-      owner.foundLegacyHost(connection, instance, dials);
-    };
+    if (connection instanceof HubConnection) connection.onAbsent = () => this.#handleAbsentHost();
   }
 
   /** Whether the host has accepted the session. */
@@ -169,7 +161,9 @@ export class EdgeSession {
     for (const dial of this.#pending.keys()) this.#request(dial, session);
     const callback = (length: number, bytes: Uint8Array): boolean => {
       this.#isUnanswered = false;
+      this.#hasAbortedRequest = false;
       this.#pingedAtMs = Infinity;
+      if (length >= SENDING.readBytesMin) this.#owner.dataReceived();
       session.receive(bytes, length);
       return true;
     };
@@ -215,14 +209,11 @@ export class EdgeSession {
       descriptor: () => this.#descriptor(),
       setKeepAlive: (seconds) => this.#setKeepAlive(dial, seconds),
       suspect: () => this.retire(true),
-      abort: (cause) => {
+      // The other streams may outlast the outage. The request can then still reach the service, which is
+      // safe because the edge retries only idempotent requests after sending them.
+      abort: () => {
+        this.#hasAbortedRequest = true;
         this.retire(true);
-        // A late upgrade request is harmless, and the session's other tunnels may outlast the outage.
-        if (dial.events.isTunnel) return;
-        const fd = this.#descriptor();
-        if (fd !== undefined) this.#share.sockets.tcp?.discardOnClose(fd);
-        hub?.discardUnsent();
-        this.#session?.destroy(cause);
       },
     };
   }
@@ -296,8 +287,11 @@ export class EdgeSession {
 
   #closeIfDone(): void {
     if (!this.#isRetired || this.load > 0) return;
-    if (this.#session === null) this.#connection.close();
-    else this.#session.finish();
+    if (this.#session === null) return this.#connection.close();
+    if (!this.#hasAbortedRequest) return this.#session.finish();
+    const fd = this.#descriptor();
+    if (fd !== undefined) this.#share.sockets.tcp?.discardOnClose(fd);
+    this.#session.destroy();
   }
 }
 

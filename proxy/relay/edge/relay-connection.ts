@@ -1,6 +1,6 @@
 /**
- * An edge's connection to a host's relay, from the TCP connect until it carries a session. Without a session,
- * it requests one service in the protocol of 0.5, which every host accepts.
+ * An edge's connection to a host's relay, from the TCP connect until it carries a session. A probe
+ * uses the one-request mode instead, which `protocol.ts` describes.
  */
 import type { Place } from "../../../routing/types.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
@@ -35,17 +35,17 @@ export class RelayConnection {
   readonly socket: UpstreamSocket;
   /** Duration of the TCP connect. */
   connectMs = 0;
-  /** Called when the host has accepted this edge without a session. `instance` identifies one run of its relay. */
-  onGreeting: (instance: string) => void = () => undefined;
+  /** Called when the host has accepted this edge without a session. */
+  onGreeting: () => void = () => undefined;
   /** Called if the connection closes, unless it has been passed to the `onOpen` of `open`. */
   onFailure: (code: string) => void = () => undefined;
   #state: "connecting" | "handshaking" | "verified" | "greeted" = "connecting";
   #request: Buffer | null = null;
-  #onOpen: ((rttMs: number) => DialOptions["onread"]) | null = null;
+  #onOpen: (() => DialOptions["onread"]) | null = null;
   /** Receives all bytes once the session has started or the service is connected. */
   #reader: DialOptions["onread"] | null = null;
   readonly #reply: number[] = [];
-  #sinceMs = performance.now();
+  readonly #sinceMs = performance.now();
   #code = "";
   #cause = "";
 
@@ -69,7 +69,7 @@ export class RelayConnection {
         this.#state = "handshaking";
         this.connectMs = performance.now() - this.#sinceMs;
       },
-      onSecure: (isHttp2) => this.#verify(route, isHttp2 ? onSession : undefined),
+      onSecure: (isHttp2) => this.#verify(route, onSession, isHttp2),
     });
     this.socket.on("error", ({ code = "" }) => (this.#cause = code));
     this.socket.on("end", () => this.#reader ?? this.socket.destroy());
@@ -86,17 +86,10 @@ export class RelayConnection {
     return this.#state === "greeted";
   }
 
-  /** Whether the host has closed this connection because its relay is stopping. */
-  get isDraining(): boolean {
-    return this.#code === "RELAY_CLOSED";
-  }
-
-  /** Requests a service. `onOpen` takes the socket over, and returns the receiver of its bytes. */
-  open(service: NamedService, onOpen: (rttMs: number) => DialOptions["onread"]): void {
+  /** Requests a service after the handshake. `onOpen` takes the socket over, and returns the receiver of its bytes. */
+  open(service: NamedService, onOpen: () => DialOptions["onread"]): void {
     this.#request = encodeRequest(service);
     this.#onOpen = onOpen;
-    this.#sinceMs = performance.now();
-    if (this.#state === "verified" || this.isGreeted) this.socket.write(this.#request);
   }
 
   /** Closes the connection without calling `onFailure`. */
@@ -105,10 +98,15 @@ export class RelayConnection {
     this.socket.destroy();
   }
 
-  #verify({ peers, name, sockets }: RelayRoute, onSession: SessionStart | undefined): void {
+  #verify(
+    { peers, name, sockets }: RelayRoute,
+    onSession: SessionStart | undefined,
+    isHttp2: boolean,
+  ): void {
     const { socket } = this;
     const peer = peers.admit(socket, certificateOf(socket));
     if (peer?.name !== name) return this.#fail("RELAY_IDENTITY");
+    if (onSession !== undefined && !isHttp2) return this.#fail("RELAY_OUTDATED");
     this.#state = "verified";
     if (socket instanceof HandleSocket) socket.requireCloseNotify();
     const fd = descriptorOf(socket);
@@ -128,15 +126,14 @@ export class RelayConnection {
     return true;
   }
 
-  #handle([index = 0, ...instance]: readonly number[]): void {
+  #handle([index = 0]: readonly number[]): void {
     const status = STATUSES[index] ?? "RELAY_PROTOCOL";
     if (status !== "OK") this.#fail(status);
     else if (this.#state === "verified") {
       this.#state = "greeted";
-      this.onGreeting(instance.join());
+      this.onGreeting();
     } else if (this.#onOpen === null || !this.isGreeted) this.#fail("RELAY_PROTOCOL");
-    // Either time can include a delay that is not distance, such as a lost SYN or the handshake.
-    else this.#reader = this.#onOpen(Math.min(this.connectMs, performance.now() - this.#sinceMs));
+    else this.#reader = this.#onOpen();
   }
 
   #fail(code: string): void {

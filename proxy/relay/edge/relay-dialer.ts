@@ -15,7 +15,6 @@ import { dial, type DialOptions } from "../../upstream/dial.ts";
 import type { HostDial, HostDialer } from "../../upstream/host-dialer.ts";
 import type { Upstream } from "../../upstream/types.ts";
 import { HOST_FAILURES } from "../failures.ts";
-import { HandshakePacer } from "../handshake-pacer.ts";
 import { LocalTargets } from "../host/local-targets.ts";
 import { listHostSessions, probeHost } from "../outbound/hub-client.ts";
 import { RelayPeers } from "../relay-peers.ts";
@@ -46,7 +45,6 @@ export class RelayDialer implements HostDialer {
   readonly #disconnected = new Set<string>();
   /** The memory of this thread's sessions, which is allocated on first use. */
   #shared: { readonly share: SessionShare; readonly buffer: Buffer } | undefined;
-  readonly #pacer = new HandshakePacer();
   readonly #timer = setInterval(() => this.#sweep(), SWEEP_MS).unref();
 
   constructor({ config, stateFolder, log, windows, onProgress }: RelayDialerOptions) {
@@ -121,7 +119,7 @@ export class RelayDialer implements HostDialer {
       const route = relay
         ? { name, relay, sockets, peers, oneWayMs, buffer }
         : { name, stateFolder: this.#stateFolder, buffer };
-      return new SessionPool({ route, share, pacer: this.#pacer, sessionsMin: this.#sessionsMin });
+      return new SessionPool({ route, share, sessionsMin: this.#sessionsMin });
     });
   }
 

@@ -15,10 +15,7 @@ export interface ServiceDial {
   redialsLeft: number;
 }
 
-/**
- * Gives each app one lane for its requests and one for its tunnels. Aborting a request to an unresponsive
- * host closes the session, whereas a tunnel may outlast the outage.
- */
+/** Gives each app one lane for its requests and one for its tunnels, so that downloads do not delay messages. */
 export function laneOf(appId: string, isTunnel: boolean): string {
   return `${isTunnel ? "t" : "r"}${appId}`;
 }

@@ -6,17 +6,15 @@
  * service takes one round trip, like a TCP connect.
  */
 import { EdgeSession, type EdgeSessionOwner } from "./edge-session.ts";
-import type { HandshakePacer } from "../handshake-pacer.ts";
-import { LegacyHost } from "./legacy-host.ts";
+import { isHostSending } from "../outbound/hub-client.ts";
 import type { HubRoute } from "../outbound/hub-connection.ts";
-import type { RelayConnection, RelayRoute } from "./relay-connection.ts";
-import type { SessionShare } from "../relay-session.ts";
+import type { RelayRoute } from "./relay-connection.ts";
+import { SENDING, type SessionShare } from "../relay-session.ts";
 import { isTunnelLane, type ServiceDial } from "./service-dial.ts";
 
 interface SessionPoolOptions {
   readonly route: RelayRoute | HubRoute;
   readonly share: SessionShare;
-  readonly pacer: HandshakePacer;
   /** Number of sessions to keep while the host is in use. */
   readonly sessionsMin: number;
 }
@@ -25,27 +23,20 @@ export class SessionPool implements EdgeSessionOwner {
   readonly #options: SessionPoolOptions;
   /** The sessions that accept new streams. */
   readonly #sessions = new Set<EdgeSession>();
-  /** Null for an outbound-only host. */
-  readonly #legacy: LegacyHost | null = null;
   #usedAtMs = 0;
   #lostAtMs = -Infinity;
+  #dataAtMs = -Infinity;
+  #hubCheckedAtMs = -Infinity;
+  #isCheckingHub = false;
 
   constructor(options: SessionPoolOptions) {
     this.#options = options;
-    const { route, pacer } = options;
-    if (!("relay" in route)) return;
-    this.#legacy = new LegacyHost({
-      route,
-      pacer,
-      onDialEnded: (dial, code) => this.dialEnded(dial, code),
-      reconnect: () => void (this.#sessions.size === 0 && this.#connect()),
-    });
   }
 
   open(dial: ServiceDial): void {
     this.#usedAtMs = performance.now();
-    if (this.#legacy?.isActive) this.#legacy.open(dial, true);
-    else this.#choose(dial.lane).add(dial);
+    dial.events.isHostSending = this.#isHostSending;
+    this.#choose(dial.lane).add(dial);
   }
 
   /** Moves the number of idle sessions towards the wanted one. Returns false if the host is no longer in use. */
@@ -53,7 +44,7 @@ export class SessionPool implements EdgeSessionOwner {
     for (const session of this.#sessions) if (session.checkUsable(nowMs)) session.sweep();
     const unused = [...this.#sessions].filter(({ load }) => load === 0);
     const isUsed = unused.length < this.#sessions.size;
-    if (isUsed || this.#legacy?.hasUsers) this.#usedAtMs = nowMs;
+    if (isUsed) this.#usedAtMs = nowMs;
     if (this.#sessions.size > this.#countWanted()) unused.at(-1)?.retire();
     else if (isUsed) this.#refill();
     return nowMs - this.#usedAtMs < IDLE_MS;
@@ -62,7 +53,6 @@ export class SessionPool implements EdgeSessionOwner {
   /** Closes each connection as soon as it carries nothing. */
   close(): void {
     for (const session of this.#sessions) session.retire();
-    this.#legacy?.close();
   }
 
   dialEnded(dial: ServiceDial, code: string): void {
@@ -76,6 +66,10 @@ export class SessionPool implements EdgeSessionOwner {
     else dial.events.onFailure(code);
   }
 
+  dataReceived(): void {
+    this.#dataAtMs = performance.now();
+  }
+
   sessionRetired(session: EdgeSession, isLost: boolean): void {
     this.#sessions.delete(session);
     if (!isLost) return;
@@ -85,11 +79,33 @@ export class SessionPool implements EdgeSessionOwner {
     for (const other of this.#sessions) if (other.load === 0) other.retire();
   }
 
-  foundLegacyHost(connection: RelayConnection, instance: string, dials: ServiceDial[]): void {
-    this.#legacy?.adopt(connection, instance);
-    for (const dial of dials) this.#legacy?.open(dial, false);
+  /** Only the hub sees the data of other threads. Until it has replied, the host is assumed to be sending. */
+  readonly #isHostSending = (): boolean => {
+    const { route } = this.#options;
+    const nowMs = performance.now();
+    const isSending = nowMs - this.#dataAtMs < SENDING.gapMs;
+    if (isSending || "relay" in route) return isSending;
+    if (nowMs - this.#hubCheckedAtMs < HUB_CHECK_MS) return false;
+    if (!this.#isCheckingHub) void this.#checkHub(route);
+    return true;
+  };
+
+  async #checkHub({ stateFolder, name }: HubRoute): Promise<void> {
+    this.#isCheckingHub = true;
+    if (await isHostSending(stateFolder, name)) this.dataReceived();
+    else this.#hubCheckedAtMs = performance.now();
+    this.#isCheckingHub = false;
   }
 
+  /**
+   * Returns the session for a new stream, which is the first of these that exists:
+   *
+   * 1. The least loaded session that carries only this lane, so that the lane delays no other. It is skipped
+   *    during a burst, if an idle session is ready and half of the sessions remain for other lanes.
+   * 2. An idle session, preferably one that has finished its handshake.
+   * 3. A new session, while there are fewer than `SESSIONS_MAX`.
+   * 4. A session that other lanes use too.
+   */
   #choose(lane: string): EdgeSession {
     let own: EdgeSession | undefined;
     let unused: EdgeSession | undefined;
@@ -146,4 +162,5 @@ const SESSIONS_MAX = 16;
 const SPREAD_STREAMS = 12;
 /** Time without new idle sessions after a failure, so that a full or stopped relay gets few handshakes. */
 const REFILL_PAUSE_MS = 1_000;
+const HUB_CHECK_MS = 1_000;
 const IDLE_MS = 300_000;

@@ -1,5 +1,4 @@
 /** The host's end of relay connections. It authenticates edges, and connects each of their requests to one service. */
-import { randomBytes } from "node:crypto";
 import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
@@ -64,7 +63,6 @@ export class RelayServer {
   readonly share: SessionShare;
   readonly onread: ReadInto;
   readonly #options: RelayServerOptions;
-  readonly #instance = randomBytes(REPLY_BYTES - 1);
   readonly #gate = new ConnectionGate(GATE_LIMITS);
   readonly #pacer = new HandshakePacer();
   /** The last address of each edge. It bypasses the gate, so that a flood cannot lock the edges out. */
@@ -247,7 +245,7 @@ export class RelayServer {
     this.#countAuthenticated(socket);
     socket.requireCloseNotify();
     if (socket.alpnProtocol === "h2") this.#serveSession(socket, peer);
-    else this.#serveOneRequest(socket, peer);
+    else this.#serveOneRequest(socket);
     return true;
   }
 
@@ -272,15 +270,11 @@ export class RelayServer {
     return session;
   }
 
-  /** Serves an edge of version 0.5, or a probe. */
-  #serveOneRequest(socket: HandleSocket, { expiresAtMs }: SessionPeer): void {
+  /** Serves a probe of `patina relay check` or `patina explain`. */
+  #serveOneRequest(socket: HandleSocket): void {
     this.#send(socket, "OK");
-    // When an unused connection closes, the edge stops reusing its others. The status also ends its WebSockets.
-    this.#track(socket, (isStopping) =>
-      isStopping ? this.#send(socket, "RELAY_CLOSED", () => socket.destroy()) : socket.destroy(),
-    );
     readFirstBytes(socket, {
-      limitMs: Math.min(UNUSED_MS, expiresAtMs - Date.now()),
+      limitMs: SETUP_MS,
       read: readRequest,
       first: NO_BYTES,
       refused: () => undefined,
@@ -371,8 +365,8 @@ export class RelayServer {
     return false;
   }
 
-  #send(socket: HandleSocket, status: Status, whenWritten?: () => void): void {
-    socket.write(Buffer.of(STATUSES.indexOf(status), ...this.#instance), whenWritten);
+  #send(socket: HandleSocket, status: Status): void {
+    socket.write(Buffer.alloc(REPLY_BYTES).fill(STATUSES.indexOf(status), 0, 1));
   }
 }
 
@@ -382,7 +376,5 @@ const HANDSHAKES_MAX = 8_192;
 const EDGES_MAX = 1_024;
 const LOGGED_APPS_MAX = 20;
 const SETUP_MS = 5_000;
-/** Lifetime of an unused connection of 0.5. Its end makes the edge replace its pool, which verifies both ends again. */
-const UNUSED_MS = 3_600_000;
 /** Memory for the receive windows of uploads, beyond their initial size. */
 const WINDOW_BYTES_MAX = 256 * 2 ** 20;

@@ -32,9 +32,10 @@ export async function probeHost(stateFolder: string, host: string): Promise<numb
   return replies.find(({ rttMs }) => rttMs !== undefined)?.rttMs ?? null;
 }
 
-/** Closes a host's unresponsive sessions, so that the requests in their queues cannot arrive later. */
-export async function abortSilentSessions(stateFolder: string, host: string): Promise<void> {
-  await requestAll(stateFolder, { kind: "abort", host });
+/** Returns whether any session of a host has recently carried data to this edge. */
+export async function isHostSending(stateFolder: string, host: string): Promise<boolean> {
+  const replies = await requestAll(stateFolder, { kind: "activity", host });
+  return replies.some(({ isSending }) => isSending === true);
 }
 
 /** Returns one entry for each connected and responsive host. `leases` replaces the hubs' list of leases. */

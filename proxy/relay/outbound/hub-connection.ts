@@ -4,7 +4,7 @@ import { backoffMs } from "#base/backoff.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import { NodeHandle } from "../../sockets/node-handle.ts";
 import type { SessionStart } from "../edge/relay-connection.ts";
-import { abortSilentSessions, connectToHost } from "./hub-client.ts";
+import { connectToHost } from "./hub-client.ts";
 
 export interface HubRoute {
   readonly name: string;
@@ -30,11 +30,6 @@ export class HubConnection {
 
   get isConnecting(): boolean {
     return this.#socket === null;
-  }
-
-  /** Prevents the bytes that wait for an unresponsive host from arriving later. */
-  discardUnsent(): void {
-    void abortSilentSessions(this.#route.stateFolder, this.#route.name);
   }
 
   /** Closes the connection without calling `onFailure`. */

@@ -6,7 +6,7 @@ import type { ReadInto } from "../../sockets/types.ts";
 import type { Host } from "../../tls/host-verifier.ts";
 import { descriptorOf } from "../../upstream/dial.ts";
 import { sendRequest, STOPPING_CODE } from "../protocol.ts";
-import { RelaySession, type RelaySessionOptions } from "../relay-session.ts";
+import { RelaySession, SENDING, type RelaySessionOptions } from "../relay-session.ts";
 import { type HostStatus, SILENCE_MAX_MS, STREAM_KINDS } from "./messages.ts";
 
 interface HubSessionOptions extends Pick<RelaySessionOptions, "share" | "onUnfit"> {
@@ -31,6 +31,7 @@ export class HubSession {
   #statusDueMs = Infinity;
   #isStatusPending = false;
   #receivedAtMs = performance.now();
+  #dataAtMs = -Infinity;
   /** The time of the oldest request or ping since the last received byte. */
   #awaitedSinceMs = Infinity;
   readonly #probes = new Set<() => void>();
@@ -41,6 +42,7 @@ export class HubSession {
     this.#session = new RelaySession({ ...options, side: "edge", layer: "outer" });
     socket.divertTo = (bytes) => {
       this.#receivedAtMs = performance.now();
+      if (bytes.length >= SENDING.readBytesMin) this.#dataAtMs = this.#receivedAtMs;
       this.#awaitedSinceMs = Infinity;
       for (const finish of this.#probes) finish();
       this.#session.receive(bytes, bytes.length);
@@ -59,6 +61,10 @@ export class HubSession {
   /** Whether a response is overdue. The session stays open, because the network may recover. */
   get isSilent(): boolean {
     return performance.now() - this.#awaitedSinceMs > SILENT_MS + 2 * this.rttMs;
+  }
+
+  get isSending(): boolean {
+    return performance.now() - this.#dataAtMs < SENDING.gapMs;
   }
 
   /** Opens a stream, on which the caller may write without waiting for the response. */

@@ -193,10 +193,8 @@ export class Hub {
       if (request.leases !== undefined) this.#instanceByHost = new Map(request.leases);
       return { hosts: [...this.#sessionsByHost.keys()].flatMap((host) => this.#reportOf(host)) };
     }
-    if (request.kind === "abort") {
-      for (const session of this.#sessionsOf(request.host)) if (session.isSilent) session.destroy();
-      return {};
-    }
+    if (request.kind === "activity")
+      return { isSending: this.#sessionsOf(request.host).some(({ isSending }) => isSending) };
     const session = this.#choose(request.host);
     return (await session?.probe()) === true ? { rttMs: session?.rttMs } : {};
   }

@@ -18,10 +18,10 @@ export interface HostStatus {
 
 export type HubRequest =
   /**
-   * `open` joins the connection to a stream, `probe` pings the host, and `abort` closes its unresponsive
-   * sessions.
+   * `open` joins the connection to a stream, `probe` pings the host, and `activity` requests `isSending`. A
+   * hub treats an unknown kind as `probe`.
    */
-  | { readonly kind: "open" | "probe" | "abort"; readonly host: string }
+  | { readonly kind: "open" | "probe" | "activity"; readonly host: string }
   /** `leases` has the instance that holds the lease of each host. */
   | { readonly kind: "list"; readonly leases?: readonly HostLease[] | undefined };
 
@@ -30,6 +30,7 @@ export type HostLease = readonly [host: string, instance: string];
 export interface HubReply {
   /** Set if `open` or `probe` has succeeded. */
   readonly rttMs?: number | undefined;
+  readonly isSending?: boolean;
   readonly hosts?: readonly HostSessionReport[];
 }
 
@@ -65,8 +66,11 @@ export function readMessage<Message>(socket: Socket): Promise<Message | null> {
   });
 }
 
-/** Time without a received byte after which either end closes a session. */
-export const SILENCE_MAX_MS = 30_000;
+/**
+ * Time without a received byte after which either end closes a session. TCP doubles its retransmission
+ * timeout, so a session can stay silent for twice as long as an outage lasts.
+ */
+export const SILENCE_MAX_MS = 120_000;
 /** Number of sessions between a host and an edge from which congestion causes no further one. */
 export const CONGESTED_SESSIONS_MAX = 8;
 const MESSAGE_MS = 3_000;

@@ -14,7 +14,7 @@ import { ConnectionWatch, PathMonitor } from "../../upstream/path-monitor.ts";
 import { OUTBOUND_SERVER_NAME } from "../protocol.ts";
 import { listen } from "../relay-fixture.ts";
 import type { RelayPeers } from "../relay-peers.ts";
-import { connectToHost, listHostSessions, probeHost } from "./hub-client.ts";
+import { connectToHost, isHostSending, listHostSessions, probeHost } from "./hub-client.ts";
 import { setUpOutbound } from "./outbound-fixture.ts";
 import { probeOutbound } from "./outbound-probe.ts";
 
@@ -104,8 +104,8 @@ test("a silent session fails probes and is replaced, but keeps its connections i
   expect(await link.exchange("old")).toBe("old");
 });
 
-test("the path monitor aborts a request on a silent session, which closes that session", async () => {
-  const { open, startHost, path, dialer, edge } = await setUp();
+test("the path monitor aborts a request on a silent session, whose other connections continue", async () => {
+  const { open, startHost, path, dialer } = await setUp();
   startHost();
   const [request, tunnel] = [await open(), await open({ isTunnel: true })];
   const connectFailed = vi.fn<() => void>();
@@ -118,14 +118,24 @@ test("the path monitor aborts a request on a silent session, which closes that s
   });
   const timer = setInterval(() => monitor.tick(performance.now()), 100);
   onTestFinished(() => clearInterval(timer));
-  path.freeze();
+  const thaw = path.freeze();
   path.server.close();
   Object.assign(request.connection.owner!, { isAwaitingResponse: true });
   new ConnectionWatch(monitor, request.connection).expectResponse();
   expect(await request.ending).toBe("HOST_SILENT");
   expect(connectFailed).toHaveBeenCalled();
-  await until("the session has closed", () => edge.read("outbound_connections") === 0, 15_000);
-  expect(await tunnel.ending).toBe("ECONNRESET");
+  thaw();
+  expect(await tunnel.exchange("hi")).toBe("hi");
+});
+
+test("a hub reports a host as sending after data, but not after pings", async () => {
+  const { open, startHost, stateFolder, untilSessions } = await setUp();
+  startHost();
+  await untilSessions(1);
+  await probeHost(stateFolder, "home");
+  expect(await isHostSending(stateFolder, "home")).toBe(false);
+  (await open()).connection.write(LARGE);
+  await until("the host is sending", () => isHostSending(stateFolder, "home"));
 });
 
 test("a host moves to the successor of an edge's hub, and its open connections continue", async () => {

@@ -29,6 +29,8 @@ export class ConnectBudget {
   #leftMs = 0;
   #untilMs = Infinity;
   #startedAtMs = 0;
+  /** Time at which the first extension began. */
+  #extendedAtMs = Infinity;
 
   constructor(limits: ConnectLimits) {
     this.#limits = limits;
@@ -38,6 +40,7 @@ export class ConnectBudget {
   reset(untilMs: number): void {
     this.#leftMs = this.#limits.connectTotalMs;
     this.#untilMs = untilMs;
+    this.#extendedAtMs = Infinity;
   }
 
   leftMs(nowMs: number): number {
@@ -54,6 +57,13 @@ export class ConnectBudget {
     return isLast ? leftMs : Math.min(leftMs, attemptMs + 2 * rttMs);
   }
 
+  /** Returns the time by which an attempt that has timed out may continue. It is not positive at the limit. */
+  extend(nowMs: number): number {
+    this.#extendedAtMs = Math.min(this.#extendedAtMs, nowMs);
+    const untilMs = Math.min(this.#untilMs, this.#extendedAtMs + EXTENSION.totalMs);
+    return Math.min(EXTENSION.stepMs, untilMs - nowMs);
+  }
+
   /** Ends an attempt, whether it has succeeded or failed. */
   stop(nowMs: number): void {
     this.#leftMs -= Math.max(0, nowMs - this.#startedAtMs);
@@ -65,3 +75,5 @@ export class ConnectBudget {
  * gains little, because Linux retransmits a SYN only after a second.
  */
 const SUSPECT_CONNECT_MS = 250;
+/** The caller checks the host again after each step. The total lets a 1 Mbit/s line send over 2 MB. */
+const EXTENSION = { stepMs: 250, totalMs: 20_000 };

@@ -1,4 +1,4 @@
-/** Sends the relay thread each service that this host has recorded as local, while its machine is started. */
+/** Sends the relay each service that this host has recorded as local, while its machine is started. */
 import { restrictedMachineId } from "#model/rows/grants.ts";
 import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
 import { splitVia } from "#model/rows/service-via.ts";

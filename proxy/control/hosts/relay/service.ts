@@ -1,4 +1,4 @@
-/** Supplies the relay thread with this host's services, and keeps their rows in line with `[relay]`. */
+/** Supplies the relay with this host's services, and keeps their rows in line with `[relay]`. */
 import { objectKey } from "../../apps/objects/publisher.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import type { ControlService } from "../../service.ts";

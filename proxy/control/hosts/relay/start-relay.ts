@@ -47,7 +47,7 @@ export async function startRelay(
         if (config.relay.mode === "on") await awaitRelay(null);
         return await applyMode(context, publisher);
       } catch (error) {
-        // The relay thread is still starting, or reports by itself why it cannot listen.
+        // The relay is still starting, or reports by itself why it cannot listen.
         if (error instanceof PatinaError && error.code === "EDGE_SILENT") continue;
         onError(error);
         await sleep(RETRY_MS, undefined, { ref: false });

@@ -1,5 +1,5 @@
 /**
- * Receives uplink connections from the relay thread, which owns the member's TCP port while it runs. Any
+ * Receives uplink connections from the relay, which owns the member's TCP port while it runs. Any
  * local process can reach an abstract socket, so the header that names the client starts with a secret.
  */
 import { randomUUID, timingSafeEqual } from "node:crypto";

@@ -1,13 +1,22 @@
 /**
  * Compares an outbound-only host with a relayed host that the edge can dial, in the network lab.
  *
- *     npm run bench -- outbound [--parts requests,capacity,download,address,idle]
+ *     npm run bench -- outbound [--parts requests,capacity,2mbit,10mbit,outage,download,address,idle]
  */
 import { join } from "node:path";
 import { runLab } from "../relay/lab-runs.ts";
 import type { Bench } from "../support/measure.ts";
 
-const PARTS = ["requests", "capacity", "download", "address", "idle"] as const;
+const PARTS = [
+  "requests",
+  "capacity",
+  "2mbit",
+  "10mbit",
+  "outage",
+  "download",
+  "address",
+  "idle",
+] as const;
 export type Part = (typeof PARTS)[number];
 
 const FIGURES = {
@@ -33,6 +42,46 @@ const FIGURES = {
     unit: "MiB/s",
   },
   hubMsPerMiB: { name: "CPU of the edge's relay per MiB", unit: "ms" },
+  failures2: {
+    name: "2 Mbit/s: failed requests, outbound-only minus forwarded port",
+    unit: "",
+    target: { atMost: 0 },
+  },
+  pageMs2: { name: "2 Mbit/s: median latency of another app's pages, forwarded port", unit: "ms" },
+  pageRatio2: {
+    name: "2 Mbit/s: that latency, outbound-only divided by forwarded port",
+    unit: "",
+    target: { atMost: 1.5 },
+  },
+  rateRatio2: {
+    name: "2 Mbit/s: total download rate, outbound-only divided by forwarded port",
+    unit: "",
+    target: { atLeast: 0.85 },
+  },
+  failures10: {
+    name: "10 Mbit/s: failed requests, outbound-only minus forwarded port",
+    unit: "",
+    target: { atMost: 0 },
+  },
+  pageMs10: {
+    name: "10 Mbit/s: median latency of another app's pages, forwarded port",
+    unit: "ms",
+  },
+  pageRatio10: {
+    name: "10 Mbit/s: that latency, outbound-only divided by forwarded port",
+    unit: "",
+    target: { atMost: 1.5 },
+  },
+  rateRatio10: {
+    name: "10 Mbit/s: total download rate, outbound-only divided by forwarded port",
+    unit: "",
+    target: { atLeast: 0.85 },
+  },
+  cutConnections: {
+    name: "connections cut by an outage of 20 s, outbound-only minus forwarded port",
+    unit: "",
+    target: { atMost: 0 },
+  },
   rateRatio: { name: "a download's rate at 100 ms, outbound-only divided by reachable", unit: "" },
   recoverySeconds: {
     name: "time until requests succeed after an address change",

@@ -24,6 +24,7 @@ import {
 import { percentile } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";
 import type { Part, Results } from "./outbound.ts";
+import { loadLine, openConnections } from "./slow-lines.ts";
 
 const MODES = ["reachable", "outbound"] as const;
 type Mode = (typeof MODES)[number];
@@ -32,6 +33,8 @@ const LOAD = { rate: 2_000, count: 4_000 };
 const CPU_WINDOWS = { warmUp: 2, measured: 3 };
 const SATURATION_MS = 3_000;
 const IDLE_HOSTS = 1_000;
+const OUTAGE_MS = 20_000;
+const LINE_APPS = ["relayed-files", "relayed-pages", "direct-files", "direct-pages"];
 const PARTS: Record<Part, () => Promise<Results>> = {
   requests: measureRequests,
   capacity: async () => {
@@ -43,11 +46,14 @@ const PARTS: Record<Part, () => Promise<Results>> = {
       hubMsPerMiB: large.hubMs,
     };
   },
+  "2mbit": () => onSlowLine(2, measureBusyLine),
+  "10mbit": () => onSlowLine(10, measureBusyLine),
+  outage: () => onSlowLine(5, measureOutage),
   download: async () => {
     await network.delay([edge], [worker, home], 100);
     // A session sizes its windows by its shortest round trip, so both hosts need new ones.
-    for (const host of [worker, home]) process.kill(relayPids.get(host)!, "SIGKILL");
-    for (const mode of MODES) await untilServed(mode);
+    for (const host of [worker, home]) process.kill(relayOf(host), "SIGKILL");
+    for (const mode of MODES) await untilServed(`relayed-${mode}`);
     const rates = await alternate(1, (mode) => timeDownload(pool, `relayed-${mode}`, sleep(5_000)));
     return { rateRatio: rates.outbound / rates.reachable };
   },
@@ -64,12 +70,13 @@ const home = await createHost(network, "ams-worker2");
 await startSecureCluster([edge, worker], ({ isEdge }) =>
   isEdge ? ["proxy.threads=1", 'proxy.warm_up="never"'] : [],
 );
-await joinOutboundOnly(edge, home, "relayed-outbound");
+await joinOutboundOnly(edge, home, "relayed-outbound", "relayed-files", "relayed-pages");
 const edgePid = await supervisorOf(edge);
-const relayPids = new Map<Host, number>();
-for (const host of [edge, worker, home]) relayPids.set(host, await relayOf(host));
+const supervisorPids = new Map<Host, number>();
+for (const host of [edge, worker, home]) supervisorPids.set(host, await supervisorOf(host));
 const pool = new Pool(`http://${edge.managementIp}:${PORTS.http}`, { connections: 64 });
-await Promise.all([deploy(worker, "reachable"), deploy(home, "outbound")]);
+await Promise.all([deploy(worker, "relayed-reachable"), deploy(home, "relayed-outbound")]);
+let lineApps: Promise<unknown> | undefined;
 await waitUntilQuiet(edgePid);
 process.stdout.write("null\n");
 await once(process.stdin, "data");
@@ -109,7 +116,7 @@ async function alternate(rounds: number, measure: (mode: Mode) => Promise<number
 
 /** Returns the highest rate of requests, and the CPU time that the edge's relay needs for each. */
 async function saturate(path: string, clients: number): Promise<{ rate: number; hubMs: number }> {
-  const readMs = startCpuMeter(relayPids.get(edge)!);
+  const readMs = startCpuMeter(relayOf(edge));
   const startMs = performance.now();
   let count = 0;
   const loop = async (): Promise<void> => {
@@ -117,6 +124,46 @@ async function saturate(path: string, clients: number): Promise<{ rate: number; 
   };
   await Promise.all(Array.from({ length: clients }, loop));
   return { rate: (1_000 * count) / (performance.now() - startMs), hubMs: readMs() / count };
+}
+
+/** Gives the home a line with a round trip of 40 ms and a queue of 300 ms, and Linux's default congestion control. */
+async function onSlowLine(mbit: number, measure: (mbit: number) => Promise<Results>) {
+  const route = `route replace 10.0.0.0/16 via ${home.ip.replace(/2$/, "1")}`;
+  await (lineApps ??= Promise.all(LINE_APPS.map((app, at) => deploy(home, app, 3001 + at))));
+  await home.namespace.ip([`${route} congctl cubic`]);
+  await network.delay([home], [edge], 40, { mbit, queueMs: 300 });
+  // A session sizes its windows by its shortest round trip, so the host needs a new one.
+  process.kill(relayOf(home), "SIGKILL");
+  await sleep(1_000);
+  for (const app of LINE_APPS) await untilServed(app);
+  const results = await measure(mbit);
+  await home.namespace.ip([route]);
+  return results;
+}
+
+async function measureBusyLine(mbit: number): Promise<Results> {
+  const direct = await loadLine(pool, "direct");
+  const relayed = await loadLine(pool, "relayed");
+  return {
+    [`failures${mbit}`]: relayed.failures - direct.failures,
+    [`pageMs${mbit}`]: direct.pageMs,
+    [`pageRatio${mbit}`]: relayed.pageMs / direct.pageMs,
+    [`rateRatio${mbit}`]: relayed.rate / direct.rate,
+  };
+}
+
+async function measureOutage(): Promise<Results> {
+  const counters = [await openConnections(pool, "relayed"), await openConnections(pool, "direct")];
+  await sleep(1_000);
+  await Promise.all(LINE_APPS.map(untilServed));
+  await network.isolate([home]);
+  // These requests fail, and must not affect the connections.
+  const requests = Promise.allSettled(LINE_APPS.map((app) => timeRequest(pool, app)));
+  await sleep(OUTAGE_MS);
+  await network.heal();
+  const [relayed = 0, direct = 0] = await Promise.all(counters.map((count) => count()));
+  await requests;
+  return { cutConnections: relayed - direct };
 }
 
 /** Drops all packets of the old address. That is the worst case, because neither end receives a reset. */
@@ -130,7 +177,7 @@ async function measureAddressChange(): Promise<Results> {
   await request("outbound");
   const startMs = performance.now();
   await network.isolate([home]);
-  await untilServed("outbound");
+  await untilServed("relayed-outbound");
   return { recoverySeconds: (performance.now() - startMs) / 1_000 };
 }
 
@@ -155,8 +202,8 @@ async function measureIdleHosts(): Promise<Results> {
   return { sessionKiB, uplinkKiB: (await readAfterStep()) - before };
 }
 
-async function relayOf(host: Host): Promise<number> {
-  const children = childrenOf(await supervisorOf(host));
+function relayOf(host: Host): number {
+  const children = childrenOf(supervisorPids.get(host)!);
   return children.find((pid) => readFileSync(`/proc/${pid}/cmdline`).includes("relay-main"))!;
 }
 
@@ -164,15 +211,18 @@ function request(mode: Mode, path?: string): Promise<number> {
   return timeRequest(pool, `relayed-${mode}`, path);
 }
 
-async function untilServed(mode: Mode): Promise<void> {
-  await until(`the ${mode} host serves`, () => request(mode).then(Boolean, () => false), 60_000);
+async function untilServed(app: string): Promise<void> {
+  await until(`${app} is served`, () => timeRequest(pool, app).then(Boolean, () => false), 60_000);
 }
 
-async function deploy({ namespace, regional, region }: Host, mode: Mode): Promise<void> {
-  await namespace.startServer(join(import.meta.dirname, "../relay/machine.ts"), ["3000"]);
-  const app = `relayed-${mode}`;
-  const services = [{ name: "web", address: "127.0.0.1:3000" }];
+/** The edge publishes a `direct` app at the host's address, like a port that a router forwards. */
+async function deploy(host: Host, app: string, port = 3000): Promise<void> {
+  await host.namespace.startServer(join(import.meta.dirname, "../relay/machine.ts"), [`${port}`]);
+  const [{ regional, region }, ip] = app.startsWith("direct")
+    ? [edge, host.ip]
+    : [host, "127.0.0.1"];
+  const services = [{ name: "web", address: `${ip}:${port}` }];
   await edge.regional.put(`/v1/hostnames/${app}.test`, { app });
   await regional.put(`/v1/machines/${app}`, { app, region, state: "started", services });
-  await untilServed(mode);
+  await untilServed(app);
 }

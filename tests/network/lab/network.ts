@@ -34,6 +34,12 @@ interface PacketFilter {
   readonly percent?: number;
 }
 
+/** A bottleneck with a drop-tail queue, like a modem's. */
+interface Bottleneck {
+  readonly mbit: number;
+  readonly queueMs: number;
+}
+
 export class Network {
   readonly #labNumber: number;
   readonly #router: Namespace;
@@ -42,7 +48,7 @@ export class Network {
    * For each one-way delay, the kernel routing table that sends packets to the process that delays
    * them (`delay-line.ts`).
    */
-  readonly #tableByDelayMs = new Map<number, number>();
+  readonly #tableByDelay = new Map<string, number>();
 
   private constructor(labNumber: number) {
     this.#labNumber = labNumber;
@@ -119,18 +125,23 @@ export class Network {
     return [...rules.matchAll(/packets (\d+)/g)].reduce((sum, [, count]) => sum + Number(count), 0);
   }
 
-  /** Sets the round-trip time between two sides. A later call overrides an earlier one. */
-  async delay(one: Side, other: Side, roundTripMs: number): Promise<void> {
-    const table = await this.#delayTable(roundTripMs / 2);
+  /**
+   * Sets the round-trip time between two sides. `upstream` also limits the rate from the first side to the
+   * second. A later call overrides an earlier one.
+   */
+  async delay(one: Side, other: Side, roundTripMs: number, upstream?: Bottleneck): Promise<void> {
+    const back = await this.#delayTable([roundTripMs / 2]);
+    const limits = upstream === undefined ? [] : [upstream.mbit, upstream.queueMs];
+    const forth = await this.#delayTable([roundTripMs / 2, ...limits]);
     // The rules match the incoming link, so a packet that returns from the delaying TUN device is
     // routed normally.
-    const rules = (from: Side, to: Side): string[] =>
+    const rules = (from: Side, to: Side, table: number): string[] =>
       this.#attachments
         .filter((each) => from.some((host) => host.ip === each.ip))
         .flatMap(({ routerLink }) =>
           to.map((host) => `rule add iif ${routerLink} to ${host.ip} lookup ${table}`),
         );
-    await this.#router.ip([...new Set([...rules(one, other), ...rules(other, one)])]);
+    await this.#router.ip([...new Set([...rules(one, other, forth), ...rules(other, one, back)])]);
   }
 
   /**
@@ -160,13 +171,13 @@ export class Network {
     return `lab${this.#labNumber}`;
   }
 
-  async #delayTable(oneWayMs: number): Promise<number> {
-    const known = this.#tableByDelayMs.get(oneWayMs);
+  async #delayTable(line: readonly number[]): Promise<number> {
+    const known = this.#tableByDelay.get(line.join());
     if (known !== undefined) return known;
-    const table = this.#tableByDelayMs.size + 1;
-    this.#tableByDelayMs.set(oneWayMs, table);
+    const table = this.#tableByDelay.size + 1;
+    this.#tableByDelay.set(line.join(), table);
     const device = `delay${table}`;
-    await this.#router.startServer(DELAY_LINE, [device, String(oneWayMs)]);
+    await this.#router.startServer(DELAY_LINE, [device, ...line.map(String)]);
     await this.#router.ip([
       `link set dev ${device} txqueuelen 10000 up`,
       `route add default dev ${device} table ${table}`,

@@ -22,9 +22,9 @@ export async function startSecureCluster(
   }
 }
 
-/** Joins and starts an outbound-only host that may publish one app. */
-export async function joinOutboundOnly(signer: Host, host: Host, app: string): Promise<void> {
-  const flags = ["--outbound-only", `--name=${host.name}`, `--app=${app}`];
+/** Joins and starts an outbound-only host that may publish these apps. */
+export async function joinOutboundOnly(signer: Host, host: Host, ...apps: string[]): Promise<void> {
+  const flags = ["--outbound-only", `--name=${host.name}`, ...apps.map((app) => `--app=${app}`)];
   await setUpHost(host, ["join", await createToken(signer, flags)], []);
 }
 

@@ -5,17 +5,17 @@
 import { BlockQueue } from "./core/block-queue.ts";
 import type { SessionStream, StreamSession } from "./core/stream-session.ts";
 
-export class BodySender {
+export class BodySender<Session extends Pick<StreamSession, "buffers" | "send"> = StreamSession> {
   /** The caller has provided the complete body. */
   hasEnded = false;
-  readonly session: StreamSession;
+  readonly session: Session;
   readonly stream: SessionStream;
   /** Queue of unsent bytes, created on first use. */
   #pending: BlockQueue | null = null;
   /** Sends the trailers, which end the stream. If this is null, the last DATA frame ends it. */
   #sendTrailers: (() => void) | null = null;
 
-  constructor(session: StreamSession, stream: SessionStream) {
+  constructor(session: Session, stream: SessionStream) {
     this.session = session;
     this.stream = stream;
   }

@@ -13,6 +13,7 @@ import type { WindowLimit } from "../http2/window-lease.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { descriptorOf, type UpstreamSocket } from "../upstream/dial.ts";
 import { createFieldBlock, FIELD_BYTES_MAX } from "./protocol.ts";
+import { SendScheduler } from "./send-scheduler.ts";
 import { type StreamCarrier, StreamHandle } from "./stream-handle.ts";
 
 /** A host is sending data if a read of this size has arrived within a gap that allows for retransmissions. */
@@ -44,6 +45,8 @@ export interface RelaySessionOptions {
   readonly side: "edge" | "host";
   /** Set for an outbound-only host, whose outer session has TLS and carries an inner one in each stream. */
   readonly layer?: "outer" | "inner" | undefined;
+  /** The outer session's scheduler, for an inner session on a host. */
+  readonly scheduler?: SendScheduler | undefined;
   /** The caller passes its reads to `receive`. */
   readonly socket: UpstreamSocket;
   readonly peer: SessionPeer;
@@ -59,6 +62,9 @@ export interface RelaySessionOptions {
 export class RelaySession implements SessionOwner, StreamCarrier {
   readonly engine: Session;
   readonly windows: WindowLimit;
+  /** There is one for each TCP connection, so it orders the streams of all inner sessions together. */
+  readonly scheduler: SendScheduler;
+  readonly streamScheduler: SendScheduler | null;
   writtenBytes = 0;
 
   readonly #options: RelaySessionOptions;
@@ -86,9 +92,14 @@ export class RelaySession implements SessionOwner, StreamCarrier {
       isPeerEdge: peer.role !== "restricted",
     });
     this.#output = new SessionSocket({ session: this.engine, socket, isTls: layer !== "inner" });
+    this.scheduler = options.scheduler ?? new SendScheduler(() => this.#queuedBytes());
+    this.streamScheduler = side === "host" && layer === "outer" ? null : this.scheduler;
     const fd = descriptorOf(socket);
     if (fd !== undefined) share.sockets.tcp?.limitUnsent(fd, UNSENT_BYTES_MAX);
-    socket.on("drain", () => this.#output.drained());
+    socket.on("drain", () => {
+      this.#output.drained();
+      this.scheduler.wake();
+    });
     socket.on("end", () => socket.destroy());
     socket.on("close", () => this.#handleClose());
     // A certificate is normally renewed long before it expires, so the successor gets the new one.
@@ -137,7 +148,8 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     this.#output.writeLast();
     // Closing before the peer does could reset the connection, and discard the last frames.
     socket.end();
-    this.#closeTimer = setTimeout(() => socket.destroy(), CLOSE_WAIT_MS).unref();
+    const waitMs = CLOSE_WAIT_MS[this.#options.side];
+    this.#closeTimer = setTimeout(() => socket.destroy(), waitMs).unref();
   }
 
   /** Closes the connection, which resets all streams. */
@@ -201,7 +213,20 @@ export class RelaySession implements SessionOwner, StreamCarrier {
   writeOutput(): void {
     if (this.#state === "closing") return;
     this.#output.write();
-    if (this.#options.socket.writableNeedDrain) this.#congestionTimer ??= this.#checkCongestion(1);
+    this.scheduler.wake();
+    if (this.#isCongested()) this.#congestionTimer ??= this.#checkCongestion(1);
+  }
+
+  #queuedBytes(): number {
+    const { socket, share } = this.#options;
+    const fd = descriptorOf(socket);
+    const unsentBytes = fd === undefined ? 0 : (share.sockets.tcp?.unsentBytes(fd) ?? 0);
+    return this.engine.output.length + socket.writableLength + unsentBytes;
+  }
+
+  #isCongested(): boolean {
+    const { socket, scheduler } = this.#options;
+    return socket.writableNeedDrain || (scheduler === undefined && this.scheduler.isCongested);
   }
 
   // ------------------------------------------------------------ timers
@@ -215,7 +240,7 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     const before = this.writtenBytes;
     return setTimeout(() => {
       const isSlow = this.writtenBytes - before < CONGESTION.slowBytes;
-      if (!this.#options.socket.writableNeedDrain) this.#congestionTimer = undefined;
+      if (!this.#isCongested()) this.#congestionTimer = undefined;
       else if (isSlow || round === CONGESTION.roundsMax) this.#options.onUnfit("congestion");
       else this.#congestionTimer = this.#checkCongestion(round + 1);
     }, CONGESTION.roundMs).unref();
@@ -256,4 +281,5 @@ const AGE_MAX_MS = 3_600_000;
 /** One WebSocket keeps a replaced outer session open, and an edge accepts only a few from each host. */
 const OUTER_AGE_MAX_MS = 7 * 24 * AGE_MAX_MS;
 const AGE_JITTER = 0.25;
-const CLOSE_WAIT_MS = 5_000;
+/** The last frames of a host may have to cross a slow line. An edge must not wait long for an untrusted host. */
+const CLOSE_WAIT_MS = { edge: 5_000, host: 30_000 };

@@ -8,6 +8,7 @@
 import { constants } from "node:os";
 import { BodySender } from "../http2/body-sender.ts";
 import { BlockQueue } from "../http2/core/block-queue.ts";
+import type { BodyRange, BufferSource } from "../http2/core/frame-output.ts";
 import type { DataRange } from "../http2/core/frame-reader.ts";
 import { HTTP2_ERROR } from "../http2/core/frames.ts";
 import type { FieldBlock } from "../http2/core/hpack/field-block.ts";
@@ -16,11 +17,14 @@ import type { Stream, StreamReceiver } from "../http2/core/stream.ts";
 import { WindowLease, type WindowLimit } from "../http2/window-lease.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "../sockets/types.ts";
 import { statusOf } from "./protocol.ts";
+import type { Flow, SendScheduler } from "./send-scheduler.ts";
 
 /** The parts of a session that its streams use. */
 export interface StreamCarrier {
   readonly engine: Session;
   readonly windows: WindowLimit;
+  /** Null if the streams carry sessions whose own streams are scheduled. */
+  readonly streamScheduler: SendScheduler | null;
   /** Number of bytes that all streams have written. */
   writtenBytes: number;
   /** Calls `handle.settle` after the caller has returned. */
@@ -29,7 +33,7 @@ export interface StreamCarrier {
   forget(handle: StreamHandle): void;
 }
 
-export class StreamHandle implements SocketHandle, StreamReceiver {
+export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
   readonly remoteAddress = undefined;
   readonly stream: Stream;
   /** The app whose share of the window memory applies. */
@@ -40,9 +44,11 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
   flushesOnReset = false;
   /** Number of bytes sent and received since the session's owner has last reset this counter. */
   passedBytes = 0;
+  burstBytes = 0;
+  readonly buffers: BufferSource;
 
   readonly #carrier: StreamCarrier;
-  readonly #sender: BodySender;
+  readonly #sender: BodySender<StreamHandle>;
   readonly #received: BlockQueue;
   #owner: HandleOwner | null = null;
   #lease: WindowLease | null = null;
@@ -52,6 +58,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
   #isReset = false;
   #isClosed = false;
   #isWriting = false;
+  #sentAtMs = 0;
   #whenShutDown: (() => void) | null = null;
 
   /** Opens a stream, unless `accepted` is one that the peer has opened. */
@@ -60,7 +67,8 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
     this.#carrier = carrier;
     this.stream = accepted ?? engine.open(this);
     this.stream.receiver = this;
-    this.#sender = new BodySender(engine, this.stream);
+    this.buffers = engine.buffers;
+    this.#sender = new BodySender<StreamHandle>(this, this.stream);
     this.#received = new BlockQueue(engine.buffers);
     if (this.stream.hasReceivedAll) this.#input = "ending";
   }
@@ -93,6 +101,8 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
 
   write(bytes: Uint8Array): number {
     if (this.#isReset) return BROKEN_PIPE;
+    const isIdle = this.#sender.pendingBytes === 0 && performance.now() - this.#sentAtMs > IDLE_MS;
+    if (isIdle) this.burstBytes = 0;
     this.passedBytes += bytes.length;
     this.#carrier.writtenBytes += bytes.length;
     this.#isWriting = !this.#sender.send(bytes as Buffer, 0, bytes.length, false);
@@ -115,10 +125,27 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#carrier.engine.reset(this.stream, HTTP2_ERROR.cancel);
+    this.#carrier.streamScheduler?.remove(this);
     this.#sender.discard();
     this.#received.clear();
     this.#lease?.release();
     this.#carrier.schedule(this);
+  }
+
+  /** Passes bytes from the `BodySender` to the session as far as the scheduler allows. */
+  send(_stream: unknown, range: BodyRange, isLast: boolean): number {
+    const { engine, streamScheduler: scheduler } = this.#carrier;
+    if (scheduler === null) return engine.send(this.stream, range, isLast);
+    const { bytes, start } = range;
+    const end = Math.min(range.end, start + scheduler.allow(this));
+    const isHeld = end === start && end < range.end;
+    const isEnd = isLast && end === range.end;
+    const stop = isHeld ? start : engine.send(this.stream, { bytes, start, end }, isEnd);
+    scheduler.spend(this, stop - start);
+    this.#sentAtMs = performance.now();
+    // If the session has stopped earlier, it calls `writable` itself.
+    if (stop === end && end < range.end) scheduler.enqueue(this);
+    return stop;
   }
 
   // ------------------------------------------------------------ StreamReceiver
@@ -213,5 +240,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver {
   }
 }
 
+/** A pause of this length separates two responses on a pooled stream. */
+const IDLE_MS = 20;
 const BROKEN_PIPE = -constants.errno.EPIPE;
 const RESET = -constants.errno.ECONNRESET;

@@ -54,6 +54,8 @@ export interface TcpState {
   discardOnClose(fd: number): void;
   /** Makes writes wait while the kernel holds this many bytes that it has not sent yet. */
   limitUnsent(fd: number, bytes: number): void;
+  /** Returns the number of bytes that the kernel has accepted, but not sent yet. */
+  unsentBytes(fd: number): number;
 }
 
 export interface AcceptOptions {

@@ -26,6 +26,7 @@ const UNACKNOWLEDGED: Sockets = {
     setKeepAlive: () => undefined,
     discardOnClose: () => undefined,
     limitUnsent: () => undefined,
+    unsentBytes: () => 0,
   },
 };
 

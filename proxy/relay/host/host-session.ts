@@ -4,6 +4,7 @@ import { HandleSocket } from "../../sockets/handle-socket.ts";
 import type { ReadInto } from "../../sockets/types.ts";
 import { requestOf, sendStatus, type Status, STOPPING_CODE } from "../protocol.ts";
 import { RelaySession, type RelaySessionOptions } from "../relay-session.ts";
+import type { SendScheduler } from "../send-scheduler.ts";
 import type { StreamHandle } from "../stream-handle.ts";
 
 /** An edge's request for a service. Its socket is paused. */
@@ -21,7 +22,7 @@ export interface ServiceRequest {
 
 interface HostSessionOptions extends Pick<
   RelaySessionOptions,
-  "socket" | "peer" | "share" | "layer" | "onGoAway"
+  "socket" | "peer" | "share" | "layer" | "scheduler" | "onGoAway"
 > {
   /** The default is to drain the session. */
   readonly onUnfit?: RelaySessionOptions["onUnfit"];
@@ -63,6 +64,10 @@ export class HostSession {
       },
     }));
     options.socket.on("close", () => clearTimeout(this.#timer));
+  }
+
+  get scheduler(): SendScheduler {
+    return this.#session.scheduler;
   }
 
   receive(bytes: Uint8Array, length: number): void {

@@ -115,9 +115,9 @@ export class RelayServer {
   }
 
   /** Serves a stream that an authenticated edge has opened on a session of this outbound-only host. */
-  serveInnerSession(stream: HandleSocket, peer: SessionPeer): HostSession {
+  serveInnerSession(stream: HandleSocket, peer: SessionPeer, outer: HostSession): HostSession {
     this.#countAuthenticated(stream);
-    return this.#serveSession(stream, peer, "inner");
+    return this.#serveSession(stream, peer, outer);
   }
 
   /**
@@ -249,10 +249,11 @@ export class RelayServer {
     return true;
   }
 
-  #serveSession(socket: HandleSocket, peer: SessionPeer, layer?: "inner"): HostSession {
+  #serveSession(socket: HandleSocket, peer: SessionPeer, outer?: HostSession): HostSession {
     const { peers, connectionsMax } = this.#options;
     const session = new HostSession({
-      layer,
+      layer: outer && "inner",
+      scheduler: outer?.scheduler,
       socket,
       peer,
       share: this.share,

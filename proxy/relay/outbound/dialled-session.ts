@@ -128,7 +128,11 @@ export class DialledSession {
     if (text === STREAM_KINDS.status) return this.#sendStatus(request);
     if (text !== STREAM_KINDS.session) return request.reject("RELAY_NOT_PUBLISHED");
     request.accept(peer.name);
-    const session = this.#parts.server.serveInnerSession(socket, peer);
+    const session = this.#parts.server.serveInnerSession(
+      socket,
+      peer,
+      this.#session as HostSession,
+    );
     this.#inner.set(handle, session);
     socket.on("close", () => this.#inner.delete(handle));
     socket.resume();

@@ -15,6 +15,7 @@ NAPI_MODULE_INIT() {
       {"setKeepAlive", set_keepalive},
       {"discardOnClose", discard_on_close},
       {"limitUnsent", limit_unsent},
+      {"unsentBytes", unsent_bytes},
       {"shrinkHeap", shrink_heap},
       {"trimAllocator", trim_allocator},
       {"setTimeSlice", set_time_slice},

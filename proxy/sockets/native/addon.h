@@ -9,6 +9,7 @@ napi_value unacknowledged_ms(napi_env env, napi_callback_info info);
 napi_value set_keepalive(napi_env env, napi_callback_info info);
 napi_value discard_on_close(napi_env env, napi_callback_info info);
 napi_value limit_unsent(napi_env env, napi_callback_info info);
+napi_value unsent_bytes(napi_env env, napi_callback_info info);
 napi_value shrink_heap(napi_env env, napi_callback_info info);
 napi_value trim_allocator(napi_env env, napi_callback_info info);
 napi_value set_time_slice(napi_env env, napi_callback_info info);

@@ -3,8 +3,10 @@
  * only read state and set options, so they also accept the descriptors of Node's own sockets.
  */
 #include "addon.h"
+#include <linux/sockios.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 
 /*
@@ -57,4 +59,11 @@ napi_value limit_unsent(napi_env env, napi_callback_info info) {
   int fd = int_at(&call, 0), bytes = int_at(&call, 1);
   if (call.is_ok) setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
   return NULL;
+}
+
+napi_value unsent_bytes(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = int_at(&call, 0), bytes = 0;
+  if (!call.is_ok) return NULL;
+  return int_result(&call, ioctl(fd, SIOCOUTQNSD, &bytes) == 0 ? bytes : 0);
 }

@@ -20,6 +20,7 @@ import { diffObjects } from "../../../proxy/control/apps/objects/documents/objec
 import { listObjects } from "../client/objects-client.ts";
 import type { AppDocument, HostnameDocument } from "../../../replica/store/write/objects.ts";
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";
+import { type AppliedSites, matchBackends } from "./applied-sites.ts";
 import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts";
 
 interface ApplyOptions {
@@ -30,14 +31,14 @@ interface ApplyOptions {
 
 /**
  * Validates all files first, and publishes nothing if one has an error. It then publishes the
- * objects that differ from the replica's. It never deletes an object.
+ * objects that differ from the replica's. It deletes only the backends that a site has replaced.
  */
 export async function apply(
   path: string,
   api: ApiOptions,
   { dryRun = false, readSiteDefaults = () => ({}) }: ApplyOptions,
 ): Promise<void> {
-  const objects = await loadObjects(path, api, readSiteDefaults);
+  const { objects, replaced } = await loadObjects(path, api, readSiteDefaults);
   const counts = { created: 0, changed: 0, unchanged: 0 };
   // A later hostname can resolve a warning about an app's rules, so only the last response counts.
   const ruleWarnings = new Map<string, readonly string[]>();
@@ -73,6 +74,11 @@ export async function apply(
     }
   }
   progress.clear();
+  for (const id of replaced) {
+    const request = { method: "DELETE", path: `/v1/machines/${encodeURIComponent(id)}` } as const;
+    if (!dryRun) await requireSuccess(await callApi(api, request));
+    print(`- machine ${id}`);
+  }
   for (const [app, lines] of dryRun ? await checkRules(api, objects) : ruleWarnings)
     remark(lines.map((line) => `app ${app}: ${line}`));
   const { created, changed, unchanged } = counts;
@@ -193,15 +199,17 @@ async function loadObjects(
   path: string,
   api: ApiOptions,
   readSiteDefaults: () => SiteDefaults,
-): Promise<readonly FileObject[]> {
+): Promise<AppliedSites> {
   const objects = requireObjects([path]);
   remark(unusedProtections(objects, { hasOtherSources: true }));
-  if (objects.every(({ site }) => site === undefined)) return objects;
+  if (objects.every(({ site }) => site === undefined)) return { objects, replaced: [] };
   // A site's machines must get the same IDs as from the host's watched directory.
-  const named = loadFiles([path], await nodeOf(api));
+  const node = await nodeOf(api);
+  const named = loadFiles([path], node);
   if (named.errors.length > 0) throw new PatinaError("USAGE", named.errors.join("\n"));
   const defaults = readSiteDefaults();
-  return named.objects.map((object) => withSiteDefaults(object, defaults));
+  const all = named.objects.map((object) => withSiteDefaults(object, defaults));
+  return await matchBackends(all, api, node);
 }
 
 /** Returns the name of the host that serves the API. */

@@ -61,13 +61,27 @@ export function loadFiles(
 ): ObjectFiles {
   const [errors, warnings]: [string[], string[]] = [[], []];
   const found = new Map<string, Found>();
+  const backendsBySite = new Map<string | undefined, { file: string; ids: string }>();
   let isBlank = true;
   for (const file of paths.flatMap((path) => filesAt(path, errors, warnings))) {
     const loaded = loadDocumentFile(file, node, environment);
     isBlank &&= loaded.isBlank;
     for (const error of loaded.errors) errors.push(error);
     for (const warning of loaded.warnings) warnings.push(warning);
-    for (const object of loaded.errors.length === 0 ? loaded.objects : []) {
+    const valid = loaded.errors.length === 0 ? loaded.objects : [];
+    const backends = valid.filter(
+      ({ site, declaration }) => site && declaration.kind === "machines",
+    );
+    for (const [site, all] of Map.groupBy(backends, (one) => one.site)) {
+      const ids = all
+        .map(({ declaration }) => declaration.document.id)
+        .toSorted()
+        .join();
+      const other = backendsBySite.getOrInsert(site, { file, ids });
+      if (other.ids !== ids)
+        errors.push(`${file}: site ${site} is defined differently in ${other.file}`);
+    }
+    for (const object of valid) {
       const { kind, document, digest } = object.declaration;
       const key = `${NOUNS[kind]} ${document.id}`;
       const other = found.get(key);

@@ -81,6 +81,16 @@ export class AppHolds {
   }
 }
 
+/** Returns whether an app of this host has access rules, and a hostname or machine that needs them. */
+export async function protectsRoutes(
+  { backend, nodeId }: { readonly backend: Reader; readonly nodeId: string },
+  appId: string,
+): Promise<boolean> {
+  const app = await backend.get("apps", appId);
+  if (app?.nodeId !== nodeId || guardedRulesOf(app.settings).length === 0) return false;
+  return (await hasAny(backend, "hostnames", appId)) || hasAny(backend, "machines", appId);
+}
+
 /** Returns whether an app has at least one hostname, or at least one machine. */
 export async function hasAny(
   backend: Reader,

@@ -1,5 +1,4 @@
 /** Validates an object that a source declares, with the same rules as the API's strict mode. */
-import { hash } from "node:crypto";
 import { failure, success, type Result } from "#base/result.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { checkApp, settingWarnings } from "../apps/objects/documents/app-settings.ts";
@@ -7,6 +6,7 @@ import { readDocument } from "../apps/objects/documents/documents.ts";
 import { printObject } from "../apps/objects/documents/print-object.ts";
 import { regexCostWarnings } from "../apps/objects/documents/regex-cost.ts";
 import type { AppDocument } from "../../../replica/store/write/objects.ts";
+import { digestOf } from "./document-digest.ts";
 import type { Declaration, DeclaredKind } from "./source-update.ts";
 
 /** Validates an API request body. Each error and warning starts with the path of its field. */
@@ -20,7 +20,7 @@ export function declare(
   const checked =
     kind === "apps" ? checkApp(settings, unchecked as AppDocument) : success(unchecked);
   if (!checked.ok) return failure(checked.error);
-  const digest = hash("sha256", JSON.stringify(checked.value), "base64url").slice(0, DIGEST_LENGTH);
+  const digest = digestOf(checked.value);
   const valid =
     kind === "apps"
       ? settings.decodeColumn((checked.value as AppDocument).settings ?? "").stored
@@ -43,6 +43,3 @@ export function printDeclaration(
 ): unknown {
   return printObject(kind, { ...document, nodeId: "", updatedAtMs: 0 }, settings);
 }
-
-/** 132 bits in base64. */
-const DIGEST_LENGTH = 22;

@@ -19,13 +19,20 @@ async function removing(
 ) {
   let [stored, nowMs] = [[old, ...peers], 0];
   const read = async (id: string) => stored.find((one) => one.id === id) ?? null;
-  const handover = new MachineHandover({ source, read, nowMs: () => nowMs });
-  await handover.review(stored, []);
+  const handover = new MachineHandover({
+    source,
+    read,
+    obstacleOf: () => null,
+    nowMs: () => nowMs,
+  });
+  const facts = { settled: new Set<string>(), switched: new Set<string>() };
+  await handover.review(stored, [], facts);
   return async (atMs: number, added: Stored[], unpublished: MachineDocument[] = []) => {
     [stored, nowMs] = [[old, ...peers, ...added], 1 + atMs];
     const { kept, problems } = await handover.review(
       [...peers, ...added, ...unpublished],
       [old.id],
+      facts,
     );
     return kept.has(old.id) ? (problems.length > 0 ? "reported" : "kept") : "removed";
   };

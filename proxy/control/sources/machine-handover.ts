@@ -4,6 +4,7 @@
  * have reached the edges, so the old one keeps serving until then.
  */
 import type { MachineDocument, StoredObject } from "../../../replica/store/write/objects.ts";
+import { isSiteMachine } from "./sites/site-machines.ts";
 import type { SourceName } from "./source-update.ts";
 
 type Stored = StoredObject<"machines">;
@@ -12,13 +13,31 @@ interface HandoverOptions {
   readonly source: SourceName;
   /** Returns a machine as it is published, or null if it does not exist. */
   readonly read: (id: string) => Promise<Stored | null>;
+  /** Returns why a machine whose checks pass cannot serve a service yet, or null. */
+  readonly obstacleOf: (machine: Stored, service: string) => string | null;
   /** Returns a monotonic time in milliseconds. */
   readonly nowMs: () => number;
 }
 
+/** See `RetirementPlan`. */
+interface PassFacts {
+  readonly settled: ReadonlySet<string>;
+  readonly switched: ReadonlySet<string>;
+}
+
+export interface KeptMachine {
+  readonly appId: string;
+  readonly state: "waiting" | "draining";
+  readonly reason?: string | undefined;
+}
+
 export interface Handovers {
-  /** The apps of the obsolete machines that must stay for now, by machine ID. */
-  readonly kept: Map<string, string>;
+  /** The obsolete machines that must stay for now, by ID. */
+  readonly kept: Map<string, KeptMachine>;
+  /** The obsolete machines whose replacements have taken over. */
+  readonly replaced: Set<string>;
+  /** True if a machine has been waiting for its replacement for less than a minute. */
+  isStarting: boolean;
   readonly problems: string[];
   /** The earliest time at which a kept machine can be removed without any other change, or Infinity. */
   dueMs: number;
@@ -33,7 +52,11 @@ export interface Handovers {
  * - `ready`: only recently added machines are ready, and the edges may not know them yet.
  * - `established`: an earlier machine is ready too.
  */
-type Successors = "none" | "down" | "partial" | "ready" | "established";
+interface Successors {
+  readonly state: "none" | "down" | "partial" | "ready" | "established";
+  /** Names a machine that is not ready, and the cause. */
+  readonly reason?: string | undefined;
+}
 
 interface Wait {
   readonly sinceMs: number;
@@ -55,9 +78,16 @@ export class MachineHandover {
   async review(
     wanted: readonly MachineDocument[],
     obsolete: readonly string[],
+    { settled, switched }: PassFacts,
   ): Promise<Handovers> {
     const { source, read } = this.#options;
-    const result: Handovers = { kept: new Map(), problems: [], dueMs: Infinity };
+    const result: Handovers = {
+      kept: new Map(),
+      replaced: new Set(),
+      isStarting: false,
+      problems: [],
+      dueMs: Infinity,
+    };
     const policy = POLICIES[source];
     if (policy === null) return result;
     const nowMs = this.#options.nowMs();
@@ -71,24 +101,31 @@ export class MachineHandover {
     for (const id of obsolete) {
       const old = await read(id);
       if (old === null) continue;
-      const states = await (statesOf ??= this.#createLookup(wanted, nowMs))(old);
+      const successors = await (statesOf ??= this.#createLookup(wanted, settled, nowMs))(old);
+      const states = successors.map(({ state }) => state);
       const isWaiting =
         states.includes("down") || (policy.waitsForAll && states.includes("partial"));
       const wait = this.#waits.get(id);
       const isSettling = states.some((one) => (wait ? one !== "none" : one === "ready"));
       const sinceMs = wait?.sinceMs ?? nowMs;
-      if (!isWaiting && !isSettling) continue;
       const readyMs = isWaiting ? null : (wait?.readyMs ?? nowMs);
       // The wait is retained after it has expired, so that a failed removal does not restart it.
-      waits.set(id, { sinceMs, readyMs });
-      if (nowMs >= Math.min((readyMs ?? Infinity) + REPLICATION_MS, sinceMs + policy.waitMaxMs))
+      if (isWaiting || isSettling) waits.set(id, { sinceMs, readyMs });
+      // While two origins serve together, one of them receives the other's `Host`.
+      const settleMs = isSettling && !switched.has(old.appId) ? REPLICATION_MS : 0;
+      const dueMs = (readyMs ?? Infinity) + settleMs;
+      if (nowMs >= Math.min(dueMs, sinceMs + policy.waitMaxMs)) {
+        if (states.some((one) => one !== "none")) result.replaced.add(id);
         continue;
-      result.kept.set(id, old.appId);
-      if (readyMs !== null) result.dueMs = Math.min(result.dueMs, readyMs + REPLICATION_MS);
-      else if (nowMs - sinceMs >= STARTUP_MS) {
+      }
+      const reason = successors.find((one) => one.reason !== undefined)?.reason;
+      result.kept.set(id, { appId: old.appId, state: "waiting", reason });
+      result.dueMs = Math.min(result.dueMs, dueMs);
+      result.isStarting ||= isWaiting && nowMs - sinceMs < STARTUP_MS;
+      if (states.includes("down") && nowMs - sinceMs >= REPORT_MS) {
         result.problems.push(
-          `machines/${id} is not removed, because its replacement is not healthy; cordon or delete` +
-            " it to stop its traffic",
+          `machines/${id} is not removed, because its replacement ${reason}; start or correct the` +
+            " replacement, or cordon the old machine to stop its traffic",
         );
       }
     }
@@ -96,8 +133,13 @@ export class MachineHandover {
     return result;
   }
 
+  /** Treats a machine as new when it is declared again. */
+  forget(id: string): void {
+    this.#declaredAtMs.delete(id);
+  }
+
   /** Returns a function that finds the successors of each service that a machine still serves. */
-  #createLookup(wanted: readonly MachineDocument[], nowMs: number) {
+  #createLookup(wanted: readonly MachineDocument[], settled: ReadonlySet<string>, nowMs: number) {
     const all = wanted.flatMap((machine) => machine.services.map((one) => ({ ...one, machine })));
     const byAddress = Map.groupBy(all, ({ address }) => address);
     const byService = Map.groupBy(
@@ -107,8 +149,12 @@ export class MachineHandover {
     const cache = new Map<string, Promise<Successors>>();
     return async (old: Stored): Promise<Successors[]> => {
       // The old machine's requests must not reach another app that now has its address.
+      const isSite = isSiteMachine({ kind: "machines", id: old.id });
+      // Several sites often have the same backend, and are edited one at a time.
+      const isTakenBy = ({ id, appId }: MachineDocument): boolean =>
+        appId !== old.appId && !(isSite && settled.has(id));
       const isReused = old.services.some(({ address }) =>
-        byAddress.get(address)?.some(({ machine }) => machine.appId !== old.appId),
+        byAddress.get(address)?.some(({ machine }) => isTakenBy(machine)),
       );
       if (isReused) return [];
       const oldMs = this.#declaredAtMs.get(old.id) ?? -Infinity;
@@ -129,22 +175,29 @@ export class MachineHandover {
     { appId, name, oldMs, nowMs }: { appId: string; name: string; oldMs: number; nowMs: number },
   ): Promise<Successors> {
     const declaredAt = (id: string): number => this.#declaredAtMs.get(id) ?? nowMs;
-    if (!ids.some((id) => declaredAt(id) > oldMs)) return "none";
+    if (!ids.some((id) => declaredAt(id) > oldMs)) return { state: "none" };
     const isRecent = (id: string): boolean => declaredAt(id) > Math.max(oldMs, nowMs - STARTUP_MS);
-    const exists = async (among: readonly string[], isReady: boolean): Promise<boolean> => {
-      for (const id of among) {
-        const stored = await this.#options.read(id);
-        if ((stored?.appId === appId && isServing(stored, name)) === isReady) return true;
-      }
-      return false;
+    const reasonOf = async (id: string): Promise<string | null> => {
+      const stored = await this.#options.read(id);
+      if (stored?.appId !== appId) return `${id} is not published`;
+      if (stored.cordonedAtMs !== undefined) return `${id} is cordoned`;
+      const obstacle = isServing(stored, name)
+        ? this.#options.obstacleOf(stored, name)
+        : "is not healthy";
+      return obstacle && `${id} ${obstacle}`;
     };
     const { recent = [], earlier = [] } = Object.groupBy(ids, (id) =>
       isRecent(id) ? "recent" : "earlier",
     );
-    const isEstablished = await exists(earlier, true);
-    if (!isEstablished && !(await exists(recent, true))) return "down";
-    if (await exists(recent, false)) return "partial";
-    return isEstablished ? "established" : "ready";
+    const reasons: (string | null)[] = [];
+    for (const id of recent) reasons.push(await reasonOf(id));
+    const reason = reasons.find((one) => one !== null);
+    for (const id of earlier) {
+      reasons.push(await reasonOf(id));
+      if (reasons.at(-1) === null) return { state: reason ? "partial" : "established", reason };
+    }
+    if (!reasons.includes(null)) return { state: "down", reason: reasons[0] ?? undefined };
+    return { state: reason ? "partial" : "ready", reason };
   }
 }
 
@@ -161,6 +214,8 @@ export function isServing(
 
 /** Time that a new machine is given to become healthy, which equals its period of frequent checks. */
 const STARTUP_MS = 60_000;
+/** Time after which a machine without a ready replacement is reported. */
+const REPORT_MS = 30_000;
 /** Time for a new machine to reach the edges. A removal is urgent, and could otherwise arrive first. */
 export const REPLICATION_MS = 1_000;
 /**

@@ -11,23 +11,29 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type {
   AppDocument,
   HostnameDocument,
-  MachineDocument,
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
 import { ruleHostnamesIn, unusedRuleWarnings } from "../apps/objects/documents/rule-warnings.ts";
 import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
-import { type AppHolds, hasAny } from "./app-holds.ts";
+import { type AppHolds, protectsRoutes } from "./app-holds.ts";
+import type { PassResult } from "./handover-state.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
-import { MachineHandover } from "./machine-handover.ts";
+import type { Handovers } from "./machine-handover.ts";
+import {
+  type MachineProbes,
+  MachineRetirement,
+  type RetirementPlan,
+} from "./machine-retirement.ts";
 import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
 import type { SharedSites } from "./sites/coordination/shared-sites.ts";
+import { SiteMachines } from "./sites/site-machines.ts";
 import type {
   Admission,
   DeclarationsByUnit,
@@ -50,6 +56,8 @@ interface ReconcilerOptions {
   readonly policies: SourcePolicies;
   readonly publisher: Publisher;
   readonly holds: AppHolds;
+  readonly probes: MachineProbes;
+  readonly isRestrictedHost: boolean;
   /** Present for the file source of a cluster member. */
   readonly sites?: SharedSites | undefined;
   readonly log: Logger;
@@ -68,6 +76,8 @@ interface Deferred {
 }
 
 export class Reconciler {
+  /** The result of the last complete pass. */
+  lastPass: PassResult | null = null;
   readonly #options: ReconcilerOptions;
   readonly #declarations = new Map<string, readonly Declaration[]>();
   /** The units of the last successful read. Nothing is removed before the first one. */
@@ -86,7 +96,8 @@ export class Reconciler {
   readonly #deferred = new Map<string, Deferred>();
   /** Objects that are known to exist in the database. */
   readonly #verified = new Set<string>();
-  readonly #handover: MachineHandover;
+  readonly #retirement: MachineRetirement;
+  readonly #siteMachines: SiteMachines;
   readonly #policy: SourcePolicy;
   readonly #audit: ObjectAudit | null;
   /** The time at which a delayed write or removal needs another pass. */
@@ -94,25 +105,31 @@ export class Reconciler {
   #counts = { published: 0, removed: 0 };
   #running: Promise<void> | null = null;
   #isDirty = false;
+  #updates = 0;
+  /** The value of `#updates` at the start of the last complete pass. */
+  #appliedUpdates = 0;
   #isStopped = false;
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
-    this.#handover = new MachineHandover({
-      source: options.source,
-      read: (id) => options.publisher.backend.get("machines", id),
-      nowMs: () => performance.now(),
-    });
     this.#problemLog = new ProblemLog(options.source, options.log);
     this.#policy = options.policies[options.source];
     const warn = (text: string) =>
       options.log.warn?.("source-warning", text, { source: options.source });
+    const onChange = () => void (this.#isStopped || this.#schedule());
+    this.#retirement = new MachineRetirement({ ...options, warn, onChange });
+    this.#siteMachines = new SiteMachines(options.publisher);
     this.#audit = this.#policy.isAuthoritative ? new ObjectAudit(options.publisher, warn) : null;
     options.holds.watch((source) => {
       // A pass in progress may be about to hold an object because of the previous state.
       const mayBeWaiting = this.#hasHeldObjects || this.#running !== null;
       if (source !== options.source && mayBeWaiting && !this.#isStopped) void this.#schedule();
     });
+  }
+
+  /** True if `lastPass` reflects every update. */
+  get isCurrent(): boolean {
+    return this.#appliedUpdates === this.#updates;
   }
 
   /** Returns the units that have published objects, including those of an earlier process. */
@@ -131,6 +148,7 @@ export class Reconciler {
     const { units, changed, unread, problems, warnings, currentWarnings } = update;
     const { log, source } = this.#options;
     for (const warning of warnings) log.warn?.("source-warning", warning, { source });
+    this.#updates += 1;
     this.#sourceProblems = problems;
     this.#sourceWarnings = currentWarnings ?? this.#sourceWarnings;
     this.#appByMessage = update.appByMessage ?? this.#appByMessage;
@@ -158,6 +176,7 @@ export class Reconciler {
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#running;
+    this.#retirement.stop();
   }
 
   #schedule(): Promise<void> {
@@ -171,7 +190,10 @@ export class Reconciler {
       await sleep(COALESCE_MS);
       if (!this.#isDirty && performance.now() < this.#passDueMs) continue;
       [this.#isDirty, this.#passDueMs] = [false, Infinity];
-      await this.#pass();
+      await this.#pass().catch((error: unknown) => {
+        this.#delays = [`the published objects could not be read: ${errorText(error)}`];
+        if (!this.#isStopped) this.#report(this.#claimed().length, []);
+      });
     } while ((this.#isDirty || this.#passDueMs < Infinity) && !this.#isStopped);
     this.#running = null;
   }
@@ -179,11 +201,14 @@ export class Reconciler {
   async #pass(): Promise<void> {
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
     const [units, unread, declared] = [this.#units, this.#unread, new Map(this.#declarations)];
+    const updates = this.#updates;
     const state = { units, declarations: declared, addresses: this.#addresses };
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;
     const { wanted, conflicts, ignoredApps } = this.#collect(declarations);
+    conflicts.push(...(await this.#siteMachines.assign(wanted)));
     const objects = wanted.size;
+    const machines = [...wanted.values()].filter(({ kind }) => kind === "machines");
     this.#delays = [...(admission?.problems ?? [])];
     const shared = { wanted, ambiguous: ignoredApps, unread };
     const { obsolete, skippedApps } = await this.#shareSites(shared, () =>
@@ -203,11 +228,18 @@ export class Reconciler {
     const retention = this.#policy.isAuthoritative
       ? undefined
       : new HostnameRetention(this.#options.publisher, { ...state, declarations });
-    const loosened = await this.#findLoosened(obsolete.length > 0 ? changed("apps") : []);
-    await publish(changed("apps").filter((one) => !loosened.has(one)));
+    const plan = await this.#retirement.begin({
+      machines,
+      apps: obsolete.length > 0 ? changed("apps") : [],
+      declarations: declared,
+      obsolete: obsoleteOf("machines").map(({ id }) => id),
+    });
+    await remove(obsoleteOf("machines").filter(({ id }) => plan.evicted.has(id)));
+    const undelayed = () =>
+      changed("apps").filter(({ document }) => !plan.delayed.has(document.id));
+    await publish(undelayed().filter((one) => this.#retirement.mayWrite(plan, one)));
     if (unread !== null) {
-      const failed = changed("apps").filter((one) => !loosened.has(one));
-      const unpublished = [...failed, ...ignoredApps, ...skippedApps];
+      const unpublished = [...undelayed(), ...ignoredApps, ...skippedApps];
       this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
     }
     await this.#withdraw(this.#options.holds.closed);
@@ -215,12 +247,12 @@ export class Reconciler {
     await publish(changed("machines"));
     await publish(changed("hostnames"));
     await remove(obsoleteOf("hostnames"), retention);
-    const kept = await this.#findReplaced(wanted, obsoleteOf("machines"));
+    const kept = await this.#findReplaced(plan);
     if (kept !== null) {
       await remove(obsoleteOf("machines").filter(({ id }) => !kept.has(id)));
-      // A machine that still serves keeps the access rules under which it was published.
-      const waiting = new Set(kept.values());
-      await publish([...loosened].filter(({ document }) => !waiting.has(document.id)));
+      await publish(
+        plan.apps.filter((one) => !this.#has(one) && this.#retirement.mayWrite(plan, one)),
+      );
     }
     await remove(obsoleteOf("apps"));
     await this.#options.publisher.settleInherited().catch((error: unknown) => {
@@ -233,7 +265,11 @@ export class Reconciler {
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
     if (this.#counts.published + this.#counts.removed > 0) await this.#logUnusedRules(wanted);
-    if (!this.#isStopped) this.#report(objects, conflicts, admission);
+    if (this.#isStopped) return;
+    const messages = this.#report(objects, conflicts, admission);
+    const unpublished = new Set(machines.filter((one) => !this.#has(one)));
+    this.lastPass = { ...messages, machines, unpublished, kept, unread };
+    this.#appliedUpdates = updates;
   }
 
   /** Removes the objects that another host's definition of a site decides from `wanted` and from the obsolete ones. */
@@ -296,18 +332,9 @@ export class Reconciler {
   }
 
   /** Returns `Handovers.kept`, or null if it is unknown which machines can be removed. */
-  async #findReplaced(
-    wanted: ReadonlyMap<string, Wanted>,
-    obsolete: readonly Origin[],
-  ): Promise<ReadonlyMap<string, string> | null> {
-    const machines = [...wanted.values()].flatMap(({ kind, document }) =>
-      kind === "machines" ? (document as MachineDocument) : [],
-    );
+  async #findReplaced(plan: RetirementPlan): Promise<Handovers["kept"] | null> {
     try {
-      const { kept, problems, dueMs } = await this.#handover.review(
-        machines,
-        obsolete.map(({ id }) => id),
-      );
+      const { kept, problems, dueMs } = await this.#retirement.review(plan);
       this.#delays = this.#delays.concat(problems);
       this.#passDueMs = Math.min(this.#passDueMs, dueMs);
       return kept;
@@ -315,26 +342,6 @@ export class Reconciler {
       this.#delays.push(`machines could not be read, so none was removed: ${errorText(error)}`);
       return null;
     }
-  }
-
-  /** Returns the apps whose new definition only removes access rules. */
-  async #findLoosened(apps: readonly Wanted[]): Promise<Set<Wanted>> {
-    const loosened = new Set<Wanted>();
-    await this.#inBatches(apps, (app) => {
-      const { id, settings: after } = app.document as AppDocument;
-      const key = objectKey("apps", id);
-      return this.#attempt(
-        { key, digest: app.digest, label: `${key} could not be read` },
-        async () => {
-          const before = (await this.#options.publisher.backend.get("apps", id))?.settings;
-          const losesRule = missingRules(guardedRulesOf(before), after).length > 0;
-          if (losesRule && missingRules(guardedRulesOf(after), before).length === 0)
-            loosened.add(app);
-          return "waiting";
-        },
-      );
-    });
-    return loosened;
   }
 
   /** Merges all units. If two disagree about an object, the published version wins. */
@@ -482,7 +489,7 @@ export class Reconciler {
     await this.#attempt({ key, digest: "", label: `${key} was not removed` }, async () => {
       const reason = (await retention?.reasonToKeep(id)) ?? null;
       if (reason !== null) return reason === "reserved" ? "waiting" : "later";
-      if (kind === "apps" && (await this.#protectsRoutes(id))) {
+      if (kind === "apps" && (await protectsRoutes(publisher, id))) {
         this.#delays.push(
           `${key} is not removed, because it has access rules and a hostname or machine; remove` +
             " those too, or define the app without the rules to make it public",
@@ -499,13 +506,6 @@ export class Reconciler {
       }
       return "done";
     });
-  }
-
-  async #protectsRoutes(appId: string): Promise<boolean> {
-    const { backend, nodeId } = this.#options.publisher;
-    const app = await backend.get("apps", appId);
-    if (app?.nodeId !== nodeId || guardedRulesOf(app.settings).length === 0) return false;
-    return (await hasAny(backend, "hostnames", appId)) || hasAny(backend, "machines", appId);
   }
 
   async #verify(wanted: Wanted): Promise<void> {
@@ -551,10 +551,11 @@ export class Reconciler {
     }
   }
 
-  #report(objects: number, conflicts: readonly string[], admission?: Admission): void {
+  #report(objects: number, conflicts: readonly string[], admission?: Admission) {
     const { log, source, onPass } = this.#options;
     const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
-    const problems = new Set([...this.#sourceProblems, ...conflicts, ...failures, ...this.#delays]);
+    const errors = [...this.#sourceProblems, ...conflicts, ...failures];
+    const problems = new Set([...errors, ...this.#delays]);
     this.#problemLog.update(problems);
     const { published, removed } = this.#counts;
     if (published + removed > 0) {
@@ -566,6 +567,7 @@ export class Reconciler {
     const appByMessage = new Map([...this.#appByMessage, ...appByProblem]);
     const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#audit?.warnings ?? [])];
     onPass?.({ objects, problems: [...problems], warnings, appByMessage, remedyByMessage });
+    return { errors: [...errors, ...(admission?.problems ?? [])], appByMessage };
   }
 }
 

@@ -1,13 +1,17 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
 import { cloneSuffixOf } from "../../../replica/database/copied-name.ts";
 import { DASHBOARD_SERVICE } from "../monitoring/dashboard/service.ts";
+import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import { PROBLEMS_SERVICE } from "../monitoring/problems/service.ts";
 import type { ControlService } from "../service.ts";
 import { UPLINK_SERVICE } from "../hosts/uplink/agent/service.ts";
+import { HANDOVER_ROUTE, type HandoverReader } from "./handover-route.ts";
 
-export const SOURCES_SERVICE: ControlService = {
+export const SOURCES_SERVICE: ControlService<HandoverReader> = {
   name: "sources",
+  routes: [HANDOVER_ROUTE],
+  describe: () => import("./operations.ts"),
   async start({ config, stateFolder, cluster, replica, synced, log, metrics, find }) {
     const { files, docker, consul } = config.sources;
     const objects = find(OBJECTS_SERVICE);
@@ -25,21 +29,27 @@ export const SOURCES_SERVICE: ControlService = {
     const certifiedIp = config.uplink?.outbound_only
       ? "127.0.0.1"
       : find(UPLINK_SERVICE)?.identity?.ip;
-    return {
-      stop: await startSources({
-        config,
-        stateFolder,
-        addresses,
-        replica,
-        dashboard: find(DASHBOARD_SERVICE)?.site,
-        certifiedIp,
-        queries: find(UPLINK_SERVICE)?.apps,
-        synced,
-        publisher,
-        board,
-        log,
-        metrics,
-      }),
-    };
+    const runner = find(CHECKS_SERVICE)?.runner;
+    return await startSources({
+      config,
+      stateFolder,
+      addresses,
+      replica,
+      dashboard: find(DASHBOARD_SERVICE)?.site,
+      certifiedIp,
+      queries: find(UPLINK_SERVICE)?.apps,
+      synced,
+      publisher,
+      probes: {
+        checkPort: async (service) => (await runner?.checkPort(service, CONNECT_MS)) ?? null,
+        rejectionOf: (id) => find(UPLINK_SERVICE)?.rejectionOf(id),
+      },
+      board,
+      log,
+      metrics,
+    });
   },
 };
+
+/** Time in which a replacement must accept a connection. It allows for a lost SYN. */
+const CONNECT_MS = 2_000;

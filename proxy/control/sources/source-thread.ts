@@ -14,6 +14,7 @@ switch (settings.source) {
     const { path, env, defaults } = settings;
     const source = new FileSource(path, published, host.node, env, defaults);
     if (suspended !== null) source.resume(suspended);
+    source.onScanned = (scannedNs) => report({ scannedNs });
     report({ suspended: await source.run(report, idleMs) });
     break;
   }

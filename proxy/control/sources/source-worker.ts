@@ -49,10 +49,15 @@ export interface SourceWorkerData extends SourceThreadData {
   readonly suspended: SuspendedFiles | null;
 }
 
-export type SourceWorkerMessage = SourceMessage | { readonly suspended: SuspendedFiles };
+export type SourceWorkerMessage =
+  | SourceMessage
+  | { readonly suspended: SuspendedFiles }
+  | { readonly scannedNs: bigint };
 
 /** Emits `message`, `error` and `exit` like a `Worker`, but no `exit` for a thread that was only idle. */
 export class SourceWorker extends EventEmitter {
+  /** Every change to the files before this value of `process.hrtime.bigint()` has been emitted. */
+  scannedNs = 0n;
   readonly #data: SourceThreadData;
   readonly #timeout: IdleTimeout;
   #worker: Worker | null = null;
@@ -87,6 +92,7 @@ export class SourceWorker extends EventEmitter {
     let suspended: SuspendedFiles | null = null;
     this.#worker.on("message", (message: SourceWorkerMessage) => {
       if ("suspended" in message) suspended = message.suspended;
+      else if ("scannedNs" in message) this.scannedNs = message.scannedNs;
       else this.emit("message", message);
     });
     this.#worker.on("error", (error) => this.emit("error", error));
@@ -101,7 +107,9 @@ export class SourceWorker extends EventEmitter {
     this.#timeout.recordExpiry(performance.now());
     const { directory, dependencies, fingerprint, pendingUpdate } = suspended;
     const poll = async (): Promise<void> => {
+      const startedNs = process.hrtime.bigint();
       const current = await fingerprintDirectory(directory, dependencies);
+      if (current === fingerprint) this.scannedNs = startedNs;
       if (current === fingerprint || this.#isTerminated) return;
       this.emit("message", pendingUpdate);
       this.#start(suspended);

@@ -13,7 +13,7 @@ test("an object that the first sync deletes is published again at the next retry
   fs.writeFileSync(join(path, "a.json"), '{"id":"m","app":"shop","state":"started"}');
   const synced = Promise.withResolvers<void>();
   const intervals = vi.spyOn(globalThis, "setInterval");
-  const stop = await startSources({
+  const sources = await startSources({
     config: {
       sources: { files: { path, env: [] } },
       sites: {},
@@ -44,6 +44,6 @@ test("an object that the first sync deletes is published again at the next retry
     retry();
     await expect.poll(() => host.ids(), { timeout: 60_000 }).toEqual(["m"]);
   } finally {
-    await stop();
+    await sources.stop();
   }
 });

@@ -1,9 +1,13 @@
 /** Starts the configured sources, and connects each one's thread to the publisher. */
+import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { AppHolds } from "./app-holds.ts";
+import type { AppHandover, HandoverReader } from "./handover-route.ts";
+import { describeHandover } from "./handover-state.ts";
+import type { MachineProbes } from "./machine-retirement.ts";
 import { Reconciler } from "./reconciler.ts";
 import { MemberApps } from "./restricted/member-apps.ts";
 import { SharedSites } from "./sites/coordination/shared-sites.ts";
@@ -39,16 +43,21 @@ export interface SourcesOptions {
   /** Resolves when the replica has first caught up with its peers. */
   readonly synced: Promise<void>;
   readonly publisher: Publisher;
+  readonly probes: MachineProbes;
   readonly board: Pick<ProblemBoard, "setSource">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
 
+export interface RunningSources extends HandoverReader {
+  stop(): Promise<void>;
+}
+
 /**
- * Starts all configured sources, and resolves with a function that stops them. It waits for Docker's
+ * Starts all configured sources. It waits for Docker's
  * first update, because an edge must not route to addresses that have changed hands in its absence.
  */
-export async function startSources(options: SourcesOptions): Promise<() => Promise<void>> {
+export async function startSources(options: SourcesOptions): Promise<RunningSources> {
   const { sources, db, consul: agent } = options.config;
   const all: SourceSettings[] = [];
   if (sources.files)
@@ -74,7 +83,7 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
   if (options.queries && sources.docker?.app_settings)
     holds.set("docker", [{ apps: null, reason: null }]);
   const checked = Promise.withResolvers<void>();
-  const stops = all.map((settings) =>
+  const running = all.map((settings) =>
     startSource(settings, options, holds, () => {
       if (settings.source !== "docker") return;
       if (options.queries) holds.set("docker", []);
@@ -83,7 +92,17 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
   );
   using _limit = setTimeout(checked.resolve, FIRST_UPDATE_MS);
   if (sources.docker) await checked.promise;
-  return async () => void (await Promise.all(stops.map((stop) => stop())));
+  return {
+    stop: async () => void (await Promise.all(running.map((one) => one.stop()))),
+    async readHandover(appId) {
+      const parts = await Promise.all(running.map((one) => one.readHandover(appId)));
+      return {
+        pending: parts.some(({ pending }) => pending),
+        machines: parts.flatMap(({ machines }) => machines),
+        problems: parts.flatMap(({ problems }) => problems),
+      };
+    },
+  };
 }
 
 function startSource(
@@ -91,7 +110,7 @@ function startSource(
   options: SourcesOptions,
   holds: AppHolds,
   onApplied: () => void,
-): () => Promise<void> {
+): RunningSources {
   const { config, replica, certifiedIp, synced, publisher, board, log, metrics } = options;
   const { source } = settings;
   const address =
@@ -110,6 +129,8 @@ function startSource(
     sites: source === "files" ? createSharedSites(options) : undefined,
     publisher,
     holds,
+    probes: options.probes,
+    isRestrictedHost: config.uplink !== undefined,
     log,
     onPass: ({ objects, ...messages }) => {
       objectsGauge.set(objects);
@@ -146,11 +167,34 @@ function startSource(
     ticks += 1;
     void reconciler.retry({ shouldVerify: ticks % VERIFY_TICKS === 0 });
   }, RETRY_MS);
-  return async () => {
-    clearInterval(timer);
-    endRestarts();
-    await Promise.all([worker?.terminate(), reconciler.stop()]);
+  return {
+    async stop() {
+      clearInterval(timer);
+      endRestarts();
+      await Promise.all([worker?.terminate(), reconciler.stop()]);
+    },
+    readHandover: (appId) => readHandover(appId, { source, worker, reconciler, publisher }),
   };
+}
+
+/** Waits for the next scan and the pass that applies it, because the caller may have just edited a file. */
+async function readHandover(
+  appId: string,
+  running: {
+    source: SourceName;
+    worker: SourceWorker | undefined;
+    reconciler: Reconciler;
+    publisher: Publisher;
+  },
+): Promise<AppHandover> {
+  const { source, worker, reconciler, publisher } = running;
+  const [startedNs, deadlineMs] = [process.hrtime.bigint(), performance.now() + SCAN_WAIT_MS];
+  const isCurrent = (): boolean =>
+    source !== "files" || ((worker?.scannedNs ?? 0n) > startedNs && reconciler.isCurrent);
+  while (!isCurrent() && performance.now() < deadlineMs) await sleep(SCAN_POLL_MS);
+  const isBehind = !isCurrent();
+  const handover = await describeHandover(appId, { source, pass: reconciler.lastPass, publisher });
+  return { ...handover, pending: handover.pending || isBehind };
 }
 
 function createPolicies(
@@ -178,6 +222,9 @@ function createSharedSites(options: SourcesOptions): SharedSites | undefined {
 
 /** Time for which a restarted host waits for its peers before it changes sites without them. */
 const FIRST_SYNC_MS = 10_000;
+/** Maximum time for which a request waits for the watched directory. */
+const SCAN_WAIT_MS = 5_000;
+const SCAN_POLL_MS = 50;
 const RETRY_MS = 2_000;
 /** Maximum delay of startup. It exceeds the timeout of a request to Docker, which causes an update too. */
 const FIRST_UPDATE_MS = 8_000;

@@ -19,6 +19,7 @@ import {
 import type { CheckDefinition } from "./check-definition.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
 import type { CheckDefinitions } from "./check-definitions.ts";
+import { hasNewAddress } from "./checked-address.ts";
 import { storeError } from "../errors.ts";
 import { reservedName } from "../schema/own-tables.ts";
 import type { RowOwners } from "../change-stream/row-owners.ts";
@@ -123,6 +124,8 @@ export interface ServiceDocument {
   readonly via?: string;
   /** The stored address, if the publisher returns a DNS name in `address`. Ignored on write. */
   readonly resolvedAddress?: string;
+  /** True if `address` is only a new result of the same DNS name, so the checks keep their status. */
+  readonly isSameName?: boolean;
   readonly protocol: string;
   readonly softLimit: number;
   readonly hardLimit: number;
@@ -481,13 +484,15 @@ export class ObjectStore {
 
   /**
    * Returns the status to store for a check. A newly defined check starts as passing on a running
-   * machine, so that it does not interrupt service, and as critical otherwise.
+   * machine, so that it does not interrupt service, and as critical otherwise. A check whose service
+   * has a new address starts again as critical.
    */
-  #statusOf(machineId: string, check: CheckDocument, isRunning: boolean): string {
+  #statusOf(machine: MachineDocument, check: CheckDocument, isRunning: boolean): string {
     if (check.definition === undefined) return check.status;
+    if (hasNewAddress(machine, check, (sql) => this.#rows.prepare(sql))) return "critical";
     const sql =
       "SELECT status FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
-    const present = this.#rows.prepare(sql).pluck().get(machineId, check.service, check.name);
+    const present = this.#rows.prepare(sql).pluck().get(machine.id, check.service, check.name);
     return typeof present === "string" ? present : isRunning ? "passing" : "critical";
   }
 
@@ -506,7 +511,7 @@ export class ObjectStore {
     }));
     const checks = [...machine.checks, ...attributeRows(machine.services)].map((check) => ({
       key: [machine.id, check.service, check.name],
-      values: { node_id: nodeId, status: this.#statusOf(machine.id, check, isRunning) },
+      values: { node_id: nodeId, status: this.#statusOf(machine, check, isRunning) },
     }));
     if (machine.version !== undefined) {
       const values = { node_id: nodeId, status: machine.version };

@@ -31,6 +31,8 @@ export interface Claim {
   readonly digest: string;
   /** Identifies the process behind a machine, if the source knows it. */
   readonly instance?: string | undefined;
+  /** True if the source has cordoned a machine that it has replaced. */
+  readonly isDraining?: true | undefined;
 }
 
 export interface NamedService {

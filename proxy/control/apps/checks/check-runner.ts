@@ -290,8 +290,10 @@ export class CheckRunner {
     const statements = batch.flatMap(([id, status]): Statement[] => {
       const check = this.#checks.get(id);
       if (check === undefined) return [];
-      const { machineId, service, name } = check.defined;
-      return [{ sql: UPDATE, params: [status, stamp, machineId, service, name, status] }];
+      const { machineId, service, name, address } = check.defined;
+      const params = [status, stamp, machineId, service, name, status];
+      if (address === null) return [{ sql: UPDATE, params }];
+      return [{ sql: UPDATE + IF_ADDRESS, params: [...params, machineId, address] }];
     });
     if (statements.length > 0 && !(await this.#options.write(statements))) return false;
     this.#counts.written += statements.length;
@@ -338,7 +340,9 @@ export class CheckRunner {
     const replacedIds = machineIds.flatMap((id) => this.#checkIdsByMachine.get(id) ?? []);
     const loaded = stored.map((defined): [string, RunningCheck] => {
       const id = JSON.stringify([defined.machineId, defined.service, defined.name]);
-      const failure = this.#checks.get(id)?.failure ?? null;
+      const before = this.#checks.get(id);
+      if (before?.defined.address !== defined.address) this.#unwritten.delete(id);
+      const failure = before?.failure ?? null;
       return [id, { defined, question: probeOf(defined), failure }];
     });
     for (const id of machineIds) this.#checkIdsByMachine.delete(id);
@@ -360,12 +364,13 @@ export class CheckRunner {
 }
 
 function toKnown(id: string, { defined, question }: RunningCheck, nowMs: number): KnownCheck {
-  const { appId, definition, status, state, changedAtMs } = defined;
+  const { appId, definition, status, state, changedAtMs, address } = defined;
   return {
     id,
     appId,
     definition,
     revision: JSON.stringify([question, definition]),
+    address,
     isStarted: state === "started",
     // Clamp the start time, so that it is not in the future after the clock was set back.
     startedMs: nowMs - Math.max(0, Date.now() - changedAtMs),
@@ -389,6 +394,9 @@ function probeTcp({ host, port }: CheckProbe, signal: AbortSignal): Promise<stri
 const UPDATE =
   "UPDATE patina_checks SET status = ?, updated_at = ?" +
   " WHERE machine_id = ? AND service = ? AND name = ? AND status <> ?";
+/** Discards the result for an address that a write has replaced since the check was read. */
+const IF_ADDRESS =
+  " AND EXISTS (SELECT 1 FROM patina_services WHERE machine_id = ? AND address = ?)";
 /**
  * Interval between reloads after a burst. A platform may write constantly, and reading 1,000 checks takes
  * the store a few milliseconds.

@@ -231,7 +231,7 @@ export class Publisher {
     }
     const names = hasNames ? await this.#resolve(document as MachineDocument) : [];
     const { ready, records } = this.#mark(
-      hasNames ? withAddresses(document, names) : document,
+      hasNames ? withAddresses(document, names, this.#origins.get(key)?.names) : document,
       () => isDeclared,
     );
     if (isBlankOrigin({ kind, id, claim, names, ...records }) && !this.#origins.has(key))
@@ -364,10 +364,15 @@ export function usesDashboard(document: Document): boolean {
 function withAddresses<Written extends Document>(
   machine: Written,
   names: readonly NamedService[],
+  previous: readonly NamedService[] = [],
 ): Written {
   const services = (machine as MachineDocument).services.map((service) => {
     const name = names.find((one) => one.service === service.name);
-    return name === undefined ? service : { ...service, address: joinHostPort(name.ip, name.port) };
+    if (name === undefined) return service;
+    const isSameName = previous.some(
+      (one) => one.service === name.service && one.host === name.host && one.port === name.port,
+    );
+    return { ...service, address: joinHostPort(name.ip, name.port), isSameName };
   });
   return { ...machine, services };
 }

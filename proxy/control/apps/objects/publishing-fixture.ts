@@ -19,6 +19,8 @@ export class PublishingFixture implements AsyncDisposable {
   readonly logged: { event: string; msg: string }[] = [];
   /** The names of the hosts that have expired. */
   readonly expired = new Set<string>();
+  /** The addresses that accept no connection. */
+  readonly closed = new Set<string>();
   readonly base: ApiFixture;
   /** The warnings after the last pass of any source. */
   warnings: readonly string[] = [];
@@ -96,6 +98,10 @@ export class PublishingFixture implements AsyncDisposable {
         : createSourcePolicies(this.publisher, this.#holds),
       publisher: this.publisher,
       holds: this.#holds,
+      isRestrictedHost: this.#isRestrictedHost,
+      probes: {
+        checkPort: ({ address }) => Promise.resolve(this.closed.has(address) ? "refused" : null),
+      },
       sites:
         source === "files" && !this.#isRestrictedHost
           ? new SharedSites({

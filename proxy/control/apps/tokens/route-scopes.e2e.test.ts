@@ -18,6 +18,7 @@ const BOTH_SCOPES = [
   "GET /v1/apps/ after app limit",
   "GET /v1/apps/ID",
   "GET /v1/apps/ID/detail",
+  "GET /v1/apps/ID/handover",
   "GET /v1/apps/ID/machines after limit",
   "GET /v1/apps/ID/traffic",
   "GET /v1/history app before cursor limit since",

@@ -52,6 +52,8 @@ export interface SuspendedFiles {
 }
 
 export class FileSource {
+  /** Receives the start time of each scan of `run` that has found no change to report or confirm. */
+  onScanned: (startedNs: bigint) => void = () => undefined;
   readonly #directory: string;
   readonly #node: string | undefined;
   readonly #environment: Environment;
@@ -67,6 +69,8 @@ export class FileSource {
   #reported = "";
   #listingMs = 0;
   #isReadable = false;
+  /** False if the last scan has seen a change that the next one must confirm. */
+  #isSettled = true;
 
   /**
    * `published` lists the files whose objects an earlier process published. `node` names this host.
@@ -128,8 +132,10 @@ export class FileSource {
   async #awaitUpdate(limitMs: number): Promise<SourceUpdate | null> {
     const deadlineMs = performance.now() + limitMs;
     for (let scans = 0; scans < 2 || performance.now() < deadlineMs; scans += 1) {
+      const startedNs = process.hrtime.bigint();
       const update = this.scan();
       if (update !== null) return update;
+      if (this.#isSettled) this.onScanned(startedNs);
       await this.#pause();
     }
     return null;
@@ -146,6 +152,7 @@ export class FileSource {
     const skipped = new Set<string>();
     let listing: Map<string, string>;
     this.#isReadable = false;
+    this.#isSettled = true;
     try {
       listing = listDocumentFiles(this.#directory, (name) => void skipped.add(name));
     } catch (error) {
@@ -176,6 +183,7 @@ export class FileSource {
       if (previous.get(name) === fingerprint) this.#load(name, fingerprint, { changed, warnings });
       else isSettled = false;
     }
+    this.#isSettled = isSettled;
     const problems = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.problems ?? []);
     if (isSettled) problems.push(...this.#forgetDeleted(listing));
     const units = [...this.#known];

@@ -15,7 +15,7 @@ import type { Declaration, SourceName } from "../source-update.ts";
 
 const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 const LOGIN = { forward_auth: { app: "sso", path: "/check" } };
-const BACKEND = "here:site:shop:1";
+const BACKEND = "here:site:shop:549cf7cb";
 let host: PublishingFixture;
 let member: PublishingFixture;
 let stateFolder: string;
@@ -61,7 +61,19 @@ test("a site with a named backend is closed until the member has its default ser
   await writeSite({ backends: ["192.0.2.1:80", { name: "admin", address: "192.0.2.1:81" }] });
   await expectState([], "default_service");
   await member.base.backend.put("apps", { id: "shop", name: "", defaultService: "web" });
-  await expectState([BACKEND, "here:site:shop:2"]);
+  await expectState([BACKEND, "here:site:shop:a5bb45f1"].toSorted());
+});
+
+test("a replaced backend serves until the new one starts, unless an edit removes an access rule", async () => {
+  start("files");
+  await setOnMember(OFFICE);
+  await writeSite(OFFICE);
+  await expectState([BACKEND]);
+  host.closed.add("192.0.2.2:80");
+  await writeSite({ ...OFFICE, backends: "192.0.2.2:80" });
+  expect(await host.ids()).toHaveLength(2);
+  await writeSite({ backends: "192.0.2.2:80" });
+  expect(await host.ids()).toEqual([expect.not.stringContaining(BACKEND)]);
 });
 
 test("after a restart without a member, a confirmed site stays open until its rule changes", async () => {

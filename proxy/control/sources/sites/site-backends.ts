@@ -1,4 +1,5 @@
 /** Expands a list of backends to machines. A site, each of its `paths` and its auth server have such a list. */
+import { hash } from "node:crypto";
 import { isObject } from "#model/settings/setting-values.ts";
 import { isNamed, readServiceAddress } from "../../apps/objects/documents/service-address.ts";
 import { machineIdOf } from "../labels.ts";
@@ -13,6 +14,8 @@ interface BackendGroup {
   readonly services: readonly Fields[];
   /** The health check as it is written, or undefined. */
   readonly check?: unknown;
+  /** The `Host` of the checks, which must not depend on the published settings during a handover. */
+  readonly host?: string | null;
   /** The position of the backends in the site, and whether they are written as a list. */
   readonly path: Path;
   readonly isList: boolean;
@@ -40,19 +43,25 @@ export function servicesOf(backends: unknown, name = MAIN_SERVICE): Fields[] {
   });
 }
 
+/** A machine's ID follows from its service and address, so an edit never gives its state to another backend. */
 export function machinesOf(group: BackendGroup, { app, node }: SiteOwner): SiteObject[] {
-  const { name, services, check, path, isList } = group;
-  // Adding or removing a named backend must not give another service's address to a running machine.
-  const rankOf = (service: Fields): number => Number(service["name"] !== MAIN_SERVICE);
-  const numbered = services.toSorted((one, other) => rankOf(one) - rankOf(other));
+  const { name, services, check, host = null, path, isList } = group;
+  const keys = services.map(({ name: service, address }) =>
+    JSON.stringify([service, readServiceAddress(String(address))?.address]),
+  );
+  // An address can be listed several times.
+  const suffixOf = (at: number): string => {
+    const repeats = keys.slice(0, at).filter((key) => key === keys[at]).length;
+    return hash("sha256", `${keys[at]}${repeats}`).slice(0, 8);
+  };
   return services.map((service, at) => ({
     kind: "machines",
     value: {
-      id: machineIdOf(node, "site", `${name}:${numbered.indexOf(service) + 1}`),
+      id: machineIdOf(node, "site", `${name}:${suffixOf(at)}`),
       app,
       state: "started",
       services: [service],
-      checks: check === undefined ? [] : [checkOf(check, service)],
+      checks: check === undefined ? [] : [checkOf(check, service, host)],
     },
     sitePathOf: ([list, _at, ...rest]) =>
       list === "checks"
@@ -86,6 +95,20 @@ export function itemsOf(value: unknown): unknown[] {
   return items.map((item) => (typeof item === "string" ? item.trim() : item));
 }
 
-function checkOf(check: unknown, { name: service }: Fields): Fields {
-  return { name: "health", service, type: "http", ...(isObject(check) ? check : { path: check }) };
+function checkOf(check: unknown, { name: service }: Fields, host: string | null): Fields {
+  const own: Fields = isObject(check) ? check : { path: check };
+  const { type = "http", port, headers = {} } = own;
+  const needsHost =
+    host !== null &&
+    type === "http" &&
+    port === undefined &&
+    isObject(headers) &&
+    Object.keys(headers).every((key) => key.toLowerCase() !== "host");
+  return {
+    name: "health",
+    service,
+    type,
+    ...own,
+    ...(needsHost && { headers: { host, ...headers } }),
+  };
 }

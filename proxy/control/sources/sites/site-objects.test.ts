@@ -42,8 +42,12 @@ test("a site expands to an app, its hostnames and a started machine for each bac
     { id: "shop.test" },
     { id: "shop.test", appId: "shop.test" },
     { id: "b.test", appId: "shop.test" },
-    { ...machine, id: "one:site:shop.test:1", services: [{ address: "localhost:3000" }] },
-    { ...machine, id: "one:site:shop.test:2", services: [{ address: "web:81", protocol: "h2c" }] },
+    { ...machine, id: "one:site:shop.test:1a8b31af", services: [{ address: "localhost:3000" }] },
+    {
+      ...machine,
+      id: "one:site:shop.test:a5c2237f",
+      services: [{ address: "web:81", protocol: "h2c" }],
+    },
   ]);
 });
 
@@ -66,8 +70,12 @@ test("each of a site's paths gets a rule and a service, and other requests get t
     { defaultService: "web" },
     { tls: "internal" },
     { services: [{ name: "web" }], checks: [] },
-    { id: "one:site:a.test:path:api:v1:1", services: [{ name: service }], checks: [{ service }] },
-    { id: "one:site:a.test:path:api:v1:2", services: [{ address: "localhost:82" }] },
+    {
+      id: "one:site:a.test:path:api:v1:91863e32",
+      services: [{ name: service }],
+      checks: [{ service }],
+    },
+    { id: "one:site:a.test:path:api:v1:9c0e5048", services: [{ address: "localhost:82" }] },
   ]);
 });
 
@@ -95,7 +103,7 @@ test("an auth server's address becomes an app that accepts only the site's check
   // `rewrite_location` would turn a redirect to the sign-in page into one to the site.
   expect(authApp?.body).toEqual({ settings: { auth_from: ["a.test"], upstream_host: "sso.test" } });
   expect(machine?.declaration.document).toMatchObject({
-    id: "one:site:a.test:auth:1",
+    id: "one:site:a.test:auth:d52ce4a3",
     appId: "a.test:auth",
     services: [{ address: "sso.test:443", protocol: "https" }],
   });

@@ -77,6 +77,7 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     name: app,
     services: backends,
     check: site["check"],
+    host: "upstream_host" in own ? null : origin,
     path: ["backends"],
     isList: Array.isArray(site["backends"]),
   };

@@ -29,6 +29,8 @@ export interface KnownCheck {
    * consecutive results.
    */
   readonly revision: string;
+  /** The probed address. A check that is critical at a new address is treated like that of a new machine. */
+  readonly address?: string | null;
   /** Whether the machine is running. Only running machines are probed. */
   readonly isStarted: boolean;
   /** Time at which the machine was started, in monotonic milliseconds. It may be negative. */
@@ -189,6 +191,8 @@ export class CheckSchedule implements StateMachine<CheckInput, CheckOutput> {
     // If the check is queued, it is queued under its previous app.
     if (!isSame) this.#slots.withdraw(before.appId, check);
     check.known = known;
+    const hasMoved = before.address !== known.address;
+    if (hasMoved) check.isBeingWritten = false;
     if (!check.isBeingWritten) check.status = known.status;
     if (!known.isStarted) {
       check.startedMs = Number.POSITIVE_INFINITY;
@@ -201,7 +205,8 @@ export class CheckSchedule implements StateMachine<CheckInput, CheckOutput> {
     // If the machine was already running when first seen, take its start time from the database.
     if (!before.isStarted)
       check.startedMs = Number.isNaN(check.startedMs) ? known.startedMs : nowMs;
-    if (before.isStarted && isSame) return;
+    else if (hasMoved && check.status !== "passing") check.startedMs = nowMs;
+    if (before.isStarted && isSame && !hasMoved) return;
     // A passing check can wait for its phase. Probe any other immediately, because its machine
     // receives no requests until it passes.
     this.#restart(check, check.status === "passing" ? nextPhaseAfter(check, nowMs) : nowMs);

@@ -8,7 +8,8 @@ import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { REPLICATION_MS } from "../../machine-handover.ts";
 import type { Wanted } from "../../source-update.ts";
-import { isSiteMachine, MACHINES_SAMPLED } from "./needed-machines.ts";
+import { isSiteMachine } from "../site-machines.ts";
+import { MACHINES_SAMPLED } from "./needed-machines.ts";
 import type { SitesReview } from "./site-states.ts";
 
 export class DefaultServices {

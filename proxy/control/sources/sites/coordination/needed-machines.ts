@@ -12,6 +12,7 @@ import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { REPLICATION_MS } from "../../machine-handover.ts";
 import type { Wanted } from "../../source-update.ts";
+import { isSiteMachine } from "../site-machines.ts";
 import { type ServiceUse, siteIdOf, useOf, usesAuthServer } from "./service-use.ts";
 import { isDeclaring } from "./site-role.ts";
 import { readSiteStates, settingsDigestOf } from "./site-states.ts";
@@ -109,10 +110,6 @@ export class NeededMachines {
     }
     return use === "fallback" ? null : { kind: "draining", siteId };
   }
-}
-
-export function isSiteMachine({ kind, id }: Pick<Origin, "kind" | "id">): boolean {
-  return kind === "machines" && id.includes(":site:");
 }
 
 function serviceKeysOf({ document }: Pick<Wanted, "document">): string[] {

@@ -175,7 +175,10 @@ test("a change to a host's backends does not apply its outdated settings", async
   await settle();
   b.write(1, { backends: "192.0.2.2:80" });
   expect(await settle()).toBe("2 2");
-  expect((await a.fixture.machine(`b:site:${app()}:1`))?.services[0]?.address).toBe("192.0.2.2:80");
+  const query = { appId: app(), nodeId: "b", after: "", limit: 10 };
+  expect(await a.fixture.base.backend.list("machines", query)).toMatchObject([
+    { services: [{ address: "192.0.2.2:80" }] },
+  ]);
 });
 
 test.each<[string, () => Promise<void> | void]>([

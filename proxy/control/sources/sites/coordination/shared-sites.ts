@@ -20,10 +20,11 @@ import type { AppDocument, StoredObject } from "../../../../../replica/store/wri
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import type { Wanted } from "../../source-update.ts";
+import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { DefaultServices } from "./default-services.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
-import { isSiteMachine, NeededMachines } from "./needed-machines.ts";
+import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
 import { formerOf, isDeclaring, roleOf } from "./site-role.ts";
 import {

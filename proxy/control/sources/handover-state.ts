@@ -1,0 +1,60 @@
+/** Describes the machines that one source publishes or replaces for an app, for `handover-route.ts`. */
+import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import type { AppHandover, SourceMachine } from "./handover-route.ts";
+import type { KeptMachine } from "./machine-handover.ts";
+import { authAppOf } from "./sites/auth-app.ts";
+import type { SourceName, UnreadUnit, Wanted } from "./source-update.ts";
+
+/** The state of a source after a pass of its reconciler. */
+export interface PassResult {
+  /** The declared machines. */
+  readonly machines: readonly Wanted[];
+  readonly unpublished: ReadonlySet<Wanted>;
+  readonly kept: ReadonlyMap<string, KeptMachine> | null;
+  readonly unread: readonly UnreadUnit[] | null;
+  /** The problems that keep declarations from being read or written. */
+  readonly errors: readonly string[];
+  readonly appByMessage: ReadonlyMap<string, string>;
+}
+
+/** Includes the machines of a site's auth server. */
+export async function describeHandover(
+  appId: string,
+  {
+    source,
+    pass,
+    publisher,
+  }: { source: SourceName; pass: PassResult | null; publisher: Publisher },
+): Promise<AppHandover> {
+  if (pass === null) return { pending: true, machines: [], problems: [] };
+  const apps = [appId, authAppOf(appId)];
+  const machines = new Map<string, SourceMachine>();
+  for (const one of pass.machines) {
+    const { id, appId: owner } = one.document as MachineDocument;
+    const state = pass.unpublished.has(one) ? "unpublished" : "declared";
+    if (apps.includes(owner)) machines.set(id, { id, source, unit: one.unit, state });
+  }
+  for (const app of apps) {
+    const query = { appId: app, nodeId: publisher.nodeId, after: "", limit: MACHINES_MAX };
+    for (const { id } of await publisher.backend.list("machines", query)) {
+      const claim = publisher.origins.get(objectKey("machines", id))?.claim;
+      if (claim?.source !== source || machines.has(id)) continue;
+      const { state = "waiting", reason } = pass.kept?.get(id) ?? {};
+      machines.set(id, { id, source, unit: claim.unit, state, reason });
+    }
+  }
+  const units = [...new Set(machines.values().map(({ unit }) => unit))];
+  const isRelevant = (text: string): boolean =>
+    pass.appByMessage.has(text)
+      ? pass.appByMessage.get(text) === appId
+      : units.some((unit) => text.startsWith(`${unit}:`) || text.includes(`/${unit}`));
+  const unreadable = (pass.unread ?? []).flatMap((one) => (one.apps ? [] : (one.reason ?? [])));
+  return {
+    pending: machines.values().some(({ state }) => state !== "declared"),
+    machines: [...machines.values()],
+    problems: [...pass.errors.filter(isRelevant), ...unreadable],
+  };
+}
+
+const MACHINES_MAX = 1_000;

@@ -1,0 +1,188 @@
+/** Tests edits of a site's backends with a real store and directory. The tests set the checks' results. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import type { DrainResult } from "../../apps/objects/drain/machine-drains.ts";
+import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
+import { FileSource } from "../files/file-source.ts";
+import { describeHandover } from "../handover-state.ts";
+import type { Reconciler } from "../reconciler.ts";
+
+const [OLD, NEW] = ["192.0.2.1:80", "192.0.2.2:80"];
+const OFFICE = { ip_allow: "10.0.0.0/8" };
+let host: PublishingFixture;
+let directory: string;
+let reconciler: Reconciler;
+
+beforeEach(async () => {
+  host = await PublishingFixture.start();
+  directory = mkdtempSync(join(tmpdir(), "patina-deploys-"));
+  reconciler = host.reconciler("files");
+});
+
+afterEach(async () => {
+  await host[Symbol.asyncDispose]();
+  rmSync(directory, { recursive: true });
+});
+
+test("a removed backend leaves immediately, and its cordon does not pass to the remaining one", async () => {
+  await edit({ backends: [OLD, NEW] });
+  const [id = "", other] = [await idOf(OLD), await idOf(NEW)];
+  await host.base.backend.act({ kind: "cordon", id, isCordoned: true });
+  await edit({ backends: NEW });
+  expect([await states(), await idOf(NEW)]).toEqual([{ [NEW]: "declared" }, other]);
+  expect(await host.machine(other ?? "")).not.toHaveProperty("cordonedAtMs");
+});
+
+test("a machine of 0.6 keeps its ID without a write, until its address is replaced", async () => {
+  const machine = { app: "shop", state: "started", services: [{ name: "web", address: OLD }] };
+  const file = { machines: [{ id: "here:site:shop:1", ...machine }] };
+  await edit({}, [], file);
+  const { updatedAtMs } = (await host.machine("here:site:shop:1")) ?? {};
+  await edit({ backends: [NEW, OLD] });
+  expect(await host.machine("here:site:shop:1")).toMatchObject({ updatedAtMs });
+  expect(await states()).toEqual({ [OLD]: "declared", [NEW]: "declared" });
+  await edit({ backends: "192.0.2.3:80" });
+  expect(await host.ids()).toEqual([expect.stringMatching(/:shop:[\da-f]{8}$/)]);
+});
+
+test.each([
+  ["backends", (address: string) => ({ backends: address })],
+  ["paths", (address: string) => ({ paths: { "/api": address } })],
+])("a replaced address in %s serves until the new one accepts a connection", async (_, site) => {
+  await edit(site(OLD));
+  host.closed.add(NEW);
+  await edit(site(NEW));
+  await restart(site(NEW));
+  expect(await states()).toEqual({ [OLD]: "waiting", [NEW]: "declared" });
+  host.closed.clear();
+  await expect.poll(states, { timeout: 60_000 }).toEqual({ [NEW]: "declared" });
+});
+
+test("a backend that another site shares serves until its replacement's check passes", async () => {
+  const others = [{ hostnames: "blog.test", backends: OLD }];
+  await edit({ backends: OLD }, others);
+  await edit({ backends: NEW, check: "/up" }, others);
+  expect(await states()).toEqual({ [OLD]: "waiting", [NEW]: "declared" });
+  await host.merge("UPDATE checks SET status = 'passing'");
+  await expect.poll(states, { timeout: 60_000 }).toEqual({ [NEW]: "declared" });
+});
+
+test("a replaced backend leaves immediately if the edit gives its address to another site", async () => {
+  await edit({ backends: OLD });
+  await edit({ backends: NEW, check: "/up" }, [{ hostnames: "blog.test", backends: OLD }]);
+  expect(await states()).toEqual({ [NEW]: "declared" });
+});
+
+test("a replaced backend is cordoned while it drains, and serves again if the edit is reverted", async () => {
+  const drained = Promise.withResolvers<DrainResult>();
+  await edit({ backends: OLD });
+  vi.spyOn(host.publisher.backend, "drain").mockReturnValue(drained.promise);
+  await edit({ backends: NEW });
+  await expect.poll(states, { timeout: 60_000 }).toEqual({ [OLD]: "draining", [NEW]: "declared" });
+  const id = (await idOf(OLD)) ?? "";
+  expect(await host.machine(id)).toHaveProperty("cordonedAtMs");
+  await restart({ backends: OLD });
+  await expect.poll(states, { timeout: 60_000 }).toEqual({ [OLD]: "declared" });
+  expect(await host.machine(id)).not.toHaveProperty("cordonedAtMs");
+});
+
+test.each([
+  ["removes a rule", {}, "waiting", "10.0.0.0/8"],
+  ["widens a rule", { ip_allow: "10.0.0.0/8, 192.0.2.0/24" }, "waiting", '["10.0.0.0/8"]'],
+  ["replaces a rule", { ip_allow: "192.0.2.0/24" }, undefined, "192.0.2.0/24"],
+  ["adds a rule", { ...OFFICE, ip_deny: "10.1.0.0/16" }, "waiting", "ip_deny"],
+])("an edit that also %s never exposes the old backend", async (_, rules, state, settings) => {
+  await edit({ backends: OLD, ...OFFICE });
+  await edit({ backends: NEW, check: "/up", ...rules });
+  expect([(await states())[OLD], await readSettings()]).toEqual([
+    state,
+    expect.stringContaining(settings),
+  ]);
+});
+
+test("an old origin receives its own Host until the new origin takes over", async () => {
+  host.dns.set("old.test", ["192.0.2.1"]).set("new.test", ["192.0.2.2"]);
+  await edit({ backends: "https://old.test" });
+  await edit({ backends: "https://new.test", check: "/up" });
+  expect(await readSettings()).toContain("old.test");
+  await host.merge("UPDATE checks SET status = 'passing'");
+  await expect.poll(readSettings, { timeout: 60_000 }).toContain("new.test");
+});
+
+test("a second file with the same site does not add its backends", async () => {
+  await edit({ backends: OLD });
+  const sites = [{ hostnames: "shop.test", app: "shop", backends: NEW }];
+  writeFileSync(join(directory, "copy.json"), JSON.stringify({ sites }));
+  await edit({ backends: OLD });
+  expect(await states()).toEqual({ [OLD]: "declared" });
+  expect(host.currentProblems).toEqual([expect.stringMatching(/^copy.json: the backends/)]);
+});
+
+test.each([
+  ["an address", "critical", OLD, NEW],
+  ["a name", "critical", "a.test:80", "b.test:80"],
+  ["only the IP address of a name", "passing", "a.test:80", "a.test:80"],
+])(
+  "a write that changes %s leaves a check that Patina runs %s",
+  async (_, status, before, after) => {
+    const checks = [
+      { name: "own", service: "web", type: "tcp" },
+      { name: "platform", service: "web", status: "passing" },
+    ];
+    const put = (address: string) =>
+      host.api.json("PUT", "/v1/machines/m", {
+        app: "shop",
+        state: "started",
+        services: [{ name: "web", address }],
+        checks,
+      });
+    host.dns.set("a.test", ["192.0.2.1"]).set("b.test", ["192.0.2.2"]);
+    await put(before);
+    await host.merge("UPDATE checks SET status = 'passing'");
+    host.dns.set("a.test", ["192.0.2.2"]);
+    await host.publisher.resolver.refresh("a.test");
+    await put(after);
+    expect(await host.machine("m")).toMatchObject({
+      services: [{ address: NEW }],
+      checks: [{ status }, { status: "passing" }],
+    });
+  },
+);
+
+async function edit(fields: object, others: object[] = [], file?: object): Promise<void> {
+  const sites = [{ hostnames: "shop.test", app: "shop", ...fields }, ...others];
+  writeFileSync(join(directory, "shop.json"), JSON.stringify(file ?? { sites }));
+  const source = new FileSource(directory, reconciler.publishedUnits(), "here");
+  for (const update of [source.scan(), source.scan()]) await reconciler.update(update!);
+}
+
+async function restart(fields: object): Promise<void> {
+  await host.restart();
+  reconciler = host.reconciler("files");
+  await edit(fields);
+}
+
+/** Returns the state that the API reports for each address of the site. */
+async function states(): Promise<Record<string, string>> {
+  await reconciler.retry();
+  const running = {
+    source: "files",
+    pass: reconciler.lastPass,
+    publisher: host.publisher,
+  } as const;
+  const found: Record<string, string> = {};
+  for (const { id, state } of (await describeHandover("shop", running)).machines)
+    found[(await host.machine(id))?.services[0]?.address ?? id] = state;
+  return found;
+}
+
+async function idOf(address: string): Promise<string | undefined> {
+  const all = await host.base.backend.list("machines", { appId: "shop", after: "", limit: 10 });
+  return all.find(({ services }) => services[0]?.address === address)?.id;
+}
+
+async function readSettings(): Promise<string | null | undefined> {
+  return (await host.base.backend.get("apps", "shop"))?.settings;
+}

@@ -1,0 +1,105 @@
+/**
+ * Matches the machines that sites declare with the published ones. A machine's ID follows from its address,
+ * except that a machine which version 0.6 has numbered by its position keeps that ID.
+ */
+import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { digestOf } from "../document-digest.ts";
+import type { Declaration, Wanted } from "../source-update.ts";
+
+export function isSiteMachine({ kind, id }: { kind: string; id: string }): boolean {
+  return kind === "machines" && id.includes(":site:");
+}
+
+/** The fields that identify a site's backend. */
+export interface Backend {
+  readonly id: string;
+  readonly appId: string;
+  readonly services: readonly { readonly name: string; readonly address: string }[];
+}
+
+/** Returns the ID under which each of the `declared` machines is already published, if that is another ID. */
+export function findPublishedIds(
+  declared: readonly Backend[],
+  published: readonly Backend[],
+): Map<string, string> {
+  const keyOf = ({ appId, services: [one] }: Backend) => `${appId}/${one?.name}/${one?.address}`;
+  const except = (all: readonly Backend[], others: readonly Backend[]): Backend[] => {
+    const ids = new Set(others.map(({ id }) => id));
+    return all.filter(({ id }) => !ids.has(id));
+  };
+  const unmatched = Map.groupBy(except(published, declared), keyOf);
+  const ids = new Map<string, string>();
+  for (const one of except(declared, published)) {
+    const match = unmatched.get(keyOf(one))?.shift();
+    if (match !== undefined) ids.set(one.id, match.id);
+  }
+  return ids;
+}
+
+export function withMachineId<One extends Declaration>(machine: One, id: string): One {
+  const document = { ...machine.document, id };
+  return { ...machine, document, digest: digestOf(document) };
+}
+
+export class SiteMachines {
+  readonly #publisher: Publisher;
+  /** Caches the published machines whose IDs are not declared, because every pass needs them. */
+  #undeclared = new Map<string, Backend>();
+
+  constructor(publisher: Publisher) {
+    this.#publisher = publisher;
+  }
+
+  /** Updates the sites' machines in `wanted`, and returns the conflicts. Rejects if the store cannot be read. */
+  async assign(wanted: Map<string, Wanted>): Promise<string[]> {
+    const conflicts = this.#dropDuplicates(wanted);
+    const { origins, backend } = this.#publisher;
+    const unclaimed = machinesIn(wanted).filter((one) => !origins.get(keyIn(one))?.claim);
+    const undeclared = new Map<string, Backend>();
+    for (const [key, origin] of unclaimed.length > 0 ? origins : []) {
+      if (origin.claim?.source !== "files" || !isSiteMachine(origin) || wanted.has(key)) continue;
+      const stored = this.#undeclared.get(key) ?? (await backend.get("machines", origin.id));
+      if (stored !== null) undeclared.set(key, stored);
+    }
+    this.#undeclared = undeclared;
+    const documents = unclaimed.map(({ document }) => document as MachineDocument);
+    const ids = findPublishedIds(documents, [...undeclared.values()]);
+    for (const one of unclaimed) {
+      const id = ids.get(one.document.id);
+      if (id === undefined) continue;
+      wanted.delete(keyIn(one));
+      wanted.set(objectKey("machines", id), withMachineId(one, id));
+    }
+    return conflicts;
+  }
+
+  /** Of two files that define the same site, only the published one contributes backends. */
+  #dropDuplicates(wanted: Map<string, Wanted>): string[] {
+    const conflicts = new Set<string>();
+    const claimedUnit = (one: Wanted) => this.#publisher.origins.get(keyIn(one))?.claim?.unit;
+    for (const [site, all] of Map.groupBy(machinesIn(wanted), (one) => one.site)) {
+      const appUnit = wanted.get(objectKey("apps", site ?? ""))?.unit;
+      const used = (
+        all.find((one) => claimedUnit(one) === one.unit) ??
+        all.find(({ unit }) => unit === appUnit) ??
+        all[0]
+      )?.unit;
+      for (const one of all.filter(({ unit }) => unit !== used)) {
+        wanted.delete(keyIn(one));
+        conflicts.add(
+          `${one.unit}: the backends of the site ${site} are ignored, because ${used} defines it too; remove one of the two`,
+        );
+      }
+    }
+    return [...conflicts];
+  }
+}
+
+function machinesIn(wanted: ReadonlyMap<string, Wanted>): Wanted[] {
+  return [...wanted.values()].filter(({ kind, site }) => kind === "machines" && site !== undefined);
+}
+
+function keyIn({ kind, document }: Wanted): string {
+  return objectKey(kind, document.id);
+}

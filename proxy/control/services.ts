@@ -64,6 +64,7 @@ export const SERVICES: readonly ServiceEntry[] = [
     load: async () => (await import("./monitoring/usage/service.ts")).USAGE_SERVICE,
   },
   { load: async () => (await import("./monitoring/requests/service.ts")).REQUESTS_SERVICE },
+  { load: async () => (await import("./sources/handover-route.ts")).HANDOVER_SERVICE },
   { load: async () => (await import("./apps/regions/service.ts")).REGIONS_SERVICE },
   { load: async () => (await import("./monitoring/problems/service.ts")).PROBLEMS_SERVICE },
   { load: async () => (await import("./monitoring/diagnosis/service.ts")).DIAGNOSIS_SERVICE },

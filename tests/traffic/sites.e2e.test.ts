@@ -129,6 +129,39 @@ test("explain --strict exits with an error only if a step fails", async () => {
   expect(await codeOf("down.test", "--probe", "--strict", "--json")).toBe(15);
 });
 
+test("the API reports an edit of a backend as pending until the new one listens, and no request fails", async () => {
+  const [port = 0] = await freePorts(1);
+  const readHandover = async () =>
+    JSON.parse((await send(api, "/v1/apps/blue.test/handover", { headers: ADMIN })).body) as {
+      pending: boolean;
+    };
+  writeSites("blue", [{ hostnames: "blue.test", backends: backend }]);
+  await until("the site is served", async () => (await upload("blue.test", 1)) === 200);
+  writeSites("blue", [{ hostnames: "blue.test", backends: `127.0.0.1:${port}` }]);
+  expect(await readHandover()).toMatchObject({
+    pending: true,
+    machines: [{ state: "declared" }, { state: "waiting", source: "files", unit: "blue.json" }],
+  });
+  for (let count = 0; count < 10; count += 1) expect(await upload("blue.test", 1)).toBe(200);
+  await using next = createServer((incoming, response) =>
+    incoming.resume().on("end", () => response.writeHead(201).end()),
+  );
+  await once(next.listen(port, "127.0.0.1"), "listening");
+  await until("the handover has finished", async () => !(await readHandover()).pending);
+  expect(await upload("blue.test", 1)).toBe(201);
+});
+
+test("patina apply replaces the backend of a site whose address has changed", async () => {
+  const path = join(certificates.folder, "applied.json");
+  const applyWith = async (backends: unknown) => {
+    writeFileSync(path, JSON.stringify({ sites: [{ hostnames: "applied.test", backends }] }));
+    return (await patina("apply", path)).stdout;
+  };
+  const [, id] = /^\+ machine (.*)$/m.exec(await applyWith(closed)) ?? [];
+  expect(await applyWith(backend)).toContain(`- machine ${id}`);
+  expect(await applyWith(backend)).toBe("0 created, 0 changed, 3 unchanged\n");
+});
+
 test("status and explain name a file that is ignored because of its extension", async () => {
   for (const name of ["blog.conf", "ca.pem"]) writeFileSync(join(sites, name), "");
   await until("the file is reported", async () =>

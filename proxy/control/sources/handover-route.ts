@@ -1,7 +1,7 @@
 /** `GET /v1/apps/{id}/handover`, which reports whether this host's sources are still replacing an app's machines. */
 import { PatinaError } from "#base/errors.ts";
 import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
-import type { ServiceRoute } from "../service.ts";
+import type { ControlService, ServiceRoute } from "../service.ts";
 import type { SourceName } from "./source-update.ts";
 
 export interface SourceMachine {
@@ -23,18 +23,23 @@ export interface HandoverReader {
   readHandover(appId: string): Promise<AppHandover>;
 }
 
-export const HANDOVER_ROUTE: ServiceRoute<HandoverReader> = {
+/** The sources start after the API, and then set `sources`. */
+interface HandoverState {
+  sources?: HandoverReader;
+}
+
+const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
   method: "GET",
   path: "/v1/apps/{id}/handover",
   allow: { read: [], app: [] },
   // The wait must not use up the limit of the other requests for apps.
   pool: "apps/handover",
-  async handle(request, sources) {
+  async handle(request, { sources }) {
     const { token, response } = request;
     const appId = pathParameter(request, "id", "the id");
     if (token?.scope === "app" && token.app !== appId)
       throw new PatinaError("TOKEN_SCOPE", `the token can only read the app ${token.app}`);
-    const handover = await sources.readHandover(appId);
+    const handover = (await sources?.readHandover(appId)) ?? STARTING;
     // The messages can quote other apps' parts of the operator's files.
     const problems =
       token?.scope === "app" ? handover.problems.slice(0, 1).map(() => HIDDEN) : handover.problems;
@@ -42,4 +47,13 @@ export const HANDOVER_ROUTE: ServiceRoute<HandoverReader> = {
   },
 };
 
+export const HANDOVER_SERVICE: ControlService<HandoverState> = {
+  name: "handover",
+  routes: [HANDOVER_ROUTE],
+  describe: () => import("./operations.ts"),
+  start: ({ config: { sources }, cluster }) =>
+    cluster !== "global" && (sources.files ?? sources.docker ?? sources.consul) ? {} : null,
+};
+
+export const STARTING: AppHandover = { pending: true, machines: [], problems: [] };
 const HIDDEN = "a source of this app has a problem, which patina status shows to the operator";

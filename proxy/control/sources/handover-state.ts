@@ -1,7 +1,7 @@
 /** Describes the machines that one source publishes or replaces for an app, for `handover-route.ts`. */
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
-import type { AppHandover, SourceMachine } from "./handover-route.ts";
+import { type AppHandover, type SourceMachine, STARTING } from "./handover-route.ts";
 import type { KeptMachine } from "./machine-handover.ts";
 import { authAppOf } from "./sites/auth-app.ts";
 import type { SourceName, UnreadUnit, Wanted } from "./source-update.ts";
@@ -27,7 +27,7 @@ export async function describeHandover(
     publisher,
   }: { source: SourceName; pass: PassResult | null; publisher: Publisher },
 ): Promise<AppHandover> {
-  if (pass === null) return { pending: true, machines: [], problems: [] };
+  if (pass === null) return STARTING;
   const apps = [appId, authAppOf(appId)];
   const machines = new Map<string, SourceMachine>();
   for (const one of pass.machines) {

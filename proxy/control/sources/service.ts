@@ -6,12 +6,10 @@ import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import { PROBLEMS_SERVICE } from "../monitoring/problems/service.ts";
 import type { ControlService } from "../service.ts";
 import { UPLINK_SERVICE } from "../hosts/uplink/agent/service.ts";
-import { HANDOVER_ROUTE, type HandoverReader } from "./handover-route.ts";
+import { HANDOVER_SERVICE } from "./handover-route.ts";
 
-export const SOURCES_SERVICE: ControlService<HandoverReader> = {
+export const SOURCES_SERVICE: ControlService = {
   name: "sources",
-  routes: [HANDOVER_ROUTE],
-  describe: () => import("./operations.ts"),
   async start({ config, stateFolder, cluster, replica, synced, log, metrics, find }) {
     const { files, docker, consul } = config.sources;
     const objects = find(OBJECTS_SERVICE);
@@ -30,7 +28,7 @@ export const SOURCES_SERVICE: ControlService<HandoverReader> = {
       ? "127.0.0.1"
       : find(UPLINK_SERVICE)?.identity?.ip;
     const runner = find(CHECKS_SERVICE)?.runner;
-    return await startSources({
+    const sources = await startSources({
       config,
       stateFolder,
       addresses,
@@ -48,6 +46,9 @@ export const SOURCES_SERVICE: ControlService<HandoverReader> = {
       log,
       metrics,
     });
+    const handover = find(HANDOVER_SERVICE);
+    if (handover !== null) handover.sources = sources;
+    return sources;
   },
 };
 

@@ -282,7 +282,7 @@ test("a changed site causes no problem if the host that owns its app has the sam
   expect(host.problems).toEqual([]);
 });
 
-test("the name of an HTTPS backend is stored with its machine until the address has none", async () => {
+test("the name of an HTTPS backend is stored with its machine, unless the address has none", async () => {
   host.dns.set("origin.test", ["192.0.2.1"]);
   await host.publisher.resolver.resolve("origin.test");
   write("a.yaml", "sites: [{hostnames: a.test, backends: 'https://origin.test', check: /}]");
@@ -294,8 +294,8 @@ test("the name of an HTTPS backend is stored with its machine until the address 
   });
   expect(await host.base.store.readChecks()).toMatchObject([service]);
   write("a.yaml", "sites: [{hostnames: a.test, backends: 'https://192.0.2.1'}]");
-  await settle();
-  expect((await host.machine(id))?.services[0]).not.toHaveProperty("serverName");
+  const [replacement = ""] = await settle();
+  expect((await host.machine(replacement))?.services[0]).not.toHaveProperty("serverName");
 });
 
 function startSource(): void {

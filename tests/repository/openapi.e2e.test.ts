@@ -283,7 +283,8 @@ async function readTraffic(): Promise<void> {
   const failed = async () => (await call("GET /v1/requests?kind=failed&app=broken")).requests;
   await until("the request is recorded", async () => (await failed()).length > 0);
   await call(`GET /v1/requests/{${(await failed())[0].id}}`);
-  for (const view of ["detail", "machines", "traffic"]) await call(`GET /v1/apps/{shop}/${view}`);
+  for (const view of ["detail", "handover", "machines", "traffic"])
+    await call(`GET /v1/apps/{shop}/${view}`);
   for (const path of ["whoami", "search?q=sh", "usage", "metrics/apps?app=shop", "history"])
     await call(`GET /v1/${path}`);
   for (const path of ["search?q=sh&quick=true", "search?after=", "regions?limit=1"])

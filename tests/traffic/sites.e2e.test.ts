@@ -132,7 +132,7 @@ test("explain --strict exits with an error only if a step fails", async () => {
 test("the API reports an edit of a backend as pending until the new one listens, and no request fails", async () => {
   const [port = 0] = await freePorts(1);
   const readHandover = async () =>
-    JSON.parse((await send(api, "/v1/apps/blue.test/handover", { headers: ADMIN })).body) as {
+    JSON.parse((await send(api, "/v1/apps/blue.test/handover", { headers: ADMIN })).text) as {
       pending: boolean;
     };
   writeSites("blue", [{ hostnames: "blue.test", backends: backend }]);

@@ -51,7 +51,7 @@ export async function matchBackends(
 async function listSourceMachines(api: ApiOptions, app: string): Promise<string[]> {
   const path = `/v1/apps/${encodeURIComponent(app)}/handover`;
   const response = await callApi(api, { method: "GET", path });
-  // A host without sources does not have the route.
+  // A host of 0.6 does not have the route.
   if (response.status === 404) return await response.text().then(() => []);
   return (JSON.parse(await requireSuccess(response)) as AppHandover).machines.map(({ id }) => id);
 }

@@ -23,9 +23,9 @@ export interface HandoverReader {
   readHandover(appId: string): Promise<AppHandover>;
 }
 
-/** The sources start after the API, and then set `sources`. */
+/** The sources start after the API, and then replace `sources`. */
 interface HandoverState {
-  sources?: HandoverReader;
+  sources: HandoverReader;
 }
 
 const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
@@ -39,7 +39,7 @@ const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
     const appId = pathParameter(request, "id", "the id");
     if (token?.scope === "app" && token.app !== appId)
       throw new PatinaError("TOKEN_SCOPE", `the token can only read the app ${token.app}`);
-    const handover = (await sources?.readHandover(appId)) ?? STARTING;
+    const handover = await sources.readHandover(appId);
     // The messages can quote other apps' parts of the operator's files.
     const problems =
       token?.scope === "app" ? handover.problems.slice(0, 1).map(() => HIDDEN) : handover.problems;
@@ -51,8 +51,11 @@ export const HANDOVER_SERVICE: ControlService<HandoverState> = {
   name: "handover",
   routes: [HANDOVER_ROUTE],
   describe: () => import("./operations.ts"),
-  start: ({ config: { sources }, cluster }) =>
-    cluster !== "global" && (sources.files ?? sources.docker ?? sources.consul) ? {} : null,
+  start({ config: { sources }, cluster }) {
+    const hasSources = cluster !== "global" && (sources.files ?? sources.docker ?? sources.consul);
+    const handover = { ...STARTING, pending: Boolean(hasSources) };
+    return { sources: { readHandover: () => Promise.resolve(handover) } };
+  },
 };
 
 export const STARTING: AppHandover = { pending: true, machines: [], problems: [] };

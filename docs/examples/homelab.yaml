@@ -1,6 +1,6 @@
 # The same five sites as the Caddyfile in this directory. They need these keys in patina.toml:
 # sources.files.env = ["GIT_BACKEND"]
-# acme.dns_providers = [{ provider = "cloudflare", zones = ["apps.example.com"], secret_env = "CLOUDFLARE_TOKEN" }]
+# acme.dns_providers = [{ provider = "cloudflare", zones = ["apps.example.com"], secret_file = "cloudflare.token" }]
 expand_env: true
 sites:
   - hostnames: shop.example.com

@@ -1,5 +1,12 @@
 /** Decides from the config how a hostname can get a certificate, or why it cannot. */
-import { isLetsEncrypt, isPublicName, isWithin, PRIVATE_ZONES } from "#base/net/public-names.ts";
+import {
+  isLetsEncrypt,
+  isPublicName,
+  isSuffixWildcard,
+  suffixWildcardText,
+  isWithin,
+  PRIVATE_ZONES,
+} from "#base/net/public-names.ts";
 import type { AcmeConfig, DnsProviderConfig } from "../config/acme-section.ts";
 
 /** The keys of `[acme]` that decide which names can be ordered. */
@@ -23,7 +30,17 @@ export function obstacleOf(hostname: string, policy: OrderPolicy): string | null
 
 /** Returns whether the edges can create a hostname's TXT record without a CNAME from its owner. */
 export function controlsZoneOf(hostname: string, policy: OrderPolicy): boolean {
-  return policy.dns_command !== undefined || providerOf(hostname, policy) !== undefined;
+  return policy.dns_command !== undefined || hasProvider(hostname, policy);
+}
+
+/** Returns whether a provider has a hostname's TXT record, which can be a zone by itself. */
+export function hasProvider(hostname: string, policy: OrderPolicy): boolean {
+  return providerOf(challengeNameOf(hostname), policy) !== undefined;
+}
+
+/** Returns the name that the CA looks up for DNS-01. A name and its wildcard share it. */
+export function challengeNameOf(hostname: string): string {
+  return `_acme-challenge.${hostname.replace(/^\*\./, "")}`;
 }
 
 /** Returns the provider with the closest zone that contains a name. */
@@ -34,9 +51,9 @@ export function providerOf(name: string, policy: OrderPolicy): DnsProviderConfig
   return matches.toSorted((one, other) => other.zone.length - one.zone.length)[0]?.provider;
 }
 
-/** Returns the challenge types for a hostname, in order of preference. */
+/** Returns the preferred challenge types of a hostname, in order. `chooseChallenges` adjusts them to its DNS records. */
 export function challengeTypesOf(hostname: string, config: AcmeConfig): AcmeConfig["challenges"] {
-  const needsDns = hostname.startsWith("*.") || providerOf(hostname, config) !== undefined;
+  const needsDns = hostname.startsWith("*.") || hasProvider(hostname, config);
   return needsDns ? ["dns-01"] : config.challenges;
 }
 
@@ -44,8 +61,7 @@ export function challengeTypesOf(hostname: string, config: AcmeConfig): AcmeConf
 export function internalObstacleOf(hostname: string, zones: readonly string[]): string | null {
   if (!isDnsName(hostname))
     return "the internal CA certifies only DNS names that are made of letters, digits and hyphens";
-  if (/^\*\.[^.]*$/.test(hostname))
-    return "clients reject a wildcard directly below a top-level domain; add a label, as in *.home.lan";
+  if (isSuffixWildcard(hostname)) return suffixWildcardText(hostname);
   if ([...PRIVATE_ZONES, ...zones].some((zone) => isWithin(hostname, zone))) return null;
   return "the internal CA certifies only private domains such as .lan and .internal; add the name or its domain to certificates.internal_zones";
 }

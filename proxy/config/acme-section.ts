@@ -145,14 +145,15 @@ export const acmeSection = z
       .default(["http-01", "tls-alpn-01"])
       .describe(
         "Challenge types in order of preference: `http-01`, `tls-alpn-01` or `dns-01`. After a" +
-          " failed validation, the next type is used. Wildcards and the zones of `dns_providers` always use `dns-01`.",
+          " failed validation, the next type is used. Wildcards always use `dns-01`, and names in the zones of `dns_providers` try it first.",
       ),
     dns_providers: z
       .array(dnsProvider)
       .default([])
       .describe(
         "List of DNS providers that create the TXT records for `dns-01`. Each has `provider`" +
-          " (`cloudflare` or `rfc2136`), `zones`, and `secret_file` or `secret_env`. For `rfc2136`, add" +
+          " (`cloudflare` or `rfc2136`), `zones`, and `secret_file`. `secret_env` names an environment variable instead, which only a restart" +
+          " reads again. For `rfc2136`, add" +
           " `server`, and optionally `key_name` and `algorithm`; see docs/guides/automatic-https.md#wildcards.",
       ),
     dns_command: z

@@ -8,6 +8,7 @@
 import { X509Certificate } from "node:crypto";
 import { rootCertificates } from "node:tls";
 import { domainToASCII } from "node:url";
+import { isSuffixWildcard, suffixWildcardText } from "#base/net/public-names.ts";
 import type { FileReader } from "#base/file-watch.ts";
 import { certificatesIn, keyIn } from "./pem-files.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
@@ -66,6 +67,7 @@ export function warningsOf(leaf: X509Certificate, chain: readonly X509Certificat
     ...(leaf.subjectAltName === undefined ? [COMMON_NAME_ONLY] : []),
     ...(leaf.raw.includes(MUST_STAPLE) ? [STAPLING_REQUIRED] : []),
     ...(isIncomplete(chain) ? [CHAIN_INCOMPLETE] : []),
+    ...namesOf(leaf).filter(isSuffixWildcard).map(suffixWildcardText),
   ];
 }
 

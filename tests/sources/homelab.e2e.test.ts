@@ -95,7 +95,7 @@ async function startEdge(): Promise<void> {
   platform = await Platform.create("--secure", ...flags);
   stack.defer(() => platform[Symbol.asyncDispose]());
   await platform.stopSigner("first");
-  const bind = await startBind({ "example.com": ["* A 127.0.0.1"] });
+  const bind = await startBind({ "example.com": ["* A 127.0.0.1", "*.apps A 127.0.0.1"] });
   stack.defer(() => bind.stop());
   const httpPort = splitHostPort(platform.config("first").proxy.http).port;
   const pebble = await startPebble({ httpPort, tlsPort: httpsPort }, { dnsServer: bind.address });

@@ -110,6 +110,8 @@ test("patina check warns about sites and DNS providers that cannot get a certifi
   const hostnames = [
     { id: "*.own.org" },
     { id: "*.other.org" },
+    { id: "*.delegated.org" },
+    { id: "*.home.arpa", tls: "internal" },
     { id: "**.deep.org" },
     { id: "bank.org", tls: "internal" },
   ];
@@ -118,7 +120,11 @@ test("patina check warns about sites and DNS providers that cannot get a certifi
     JSON.stringify({ hostnames: hostnames.map((one) => ({ ...one, app: "one" })) }),
   );
   const providers = JSON.stringify([
-    { provider: "cloudflare", zones: ["own.org"], secret_env: "UNSET_TOKEN" },
+    {
+      provider: "cloudflare",
+      zones: ["own.org", "_acme-challenge.delegated.org"],
+      secret_env: "UNSET_TOKEN",
+    },
   ]);
   const { stderr } = await patina(
     "check",
@@ -131,7 +137,8 @@ test("patina check warns about sites and DNS providers that cannot get a certifi
   expect(stderr).toContain("*.other.org is in no zone of acme.dns_providers");
   expect(stderr).toMatch(/\*\*\.deep\.org gets no certificate.*set tls: off/);
   expect(stderr).toMatch(/bank\.org gets no certificate.*internal_zones/);
-  expect(stderr).not.toContain("*.own.org");
+  expect(stderr).toMatch(/\*\.home\.arpa gets no certificate.*as in \*\.lab\.home\.arpa/);
+  expect(stderr).not.toMatch(/\*\.(?:own|delegated)\.org/);
 });
 
 function patina(...words: string[]) {

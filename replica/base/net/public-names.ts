@@ -10,6 +10,19 @@ export function isWithin(name: string, domain: string): boolean {
   return name === domain || name.endsWith(`.${domain}`);
 }
 
+/**
+ * Returns whether a name is a wildcard directly below a public suffix, which Chromium rejects. Instead of the
+ * Public Suffix List, it knows top-level domains, those below `.arpa`, and the usual ones such as `co.uk`.
+ */
+export function isSuffixWildcard(name: string): boolean {
+  return /^\*\.(?:[^.]+(?:\.arpa)?|(?:ac|co|com|edu|gov|net|org)\.[a-z]{2})$/.test(name);
+}
+
+export function suffixWildcardText(wildcard: string): string {
+  const suffix = wildcard.slice(2);
+  return `browsers reject a wildcard directly below ${suffix}; add a label, as in *.lab.${suffix}`;
+}
+
 /** Returns whether an ACME directory URL belongs to Let's Encrypt, which certifies only public names. */
 export function isLetsEncrypt(directory: string): boolean {
   return URL.parse(directory)?.hostname.endsWith(".api.letsencrypt.org") === true;

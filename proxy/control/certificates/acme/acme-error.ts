@@ -37,6 +37,15 @@ export class AcmeError extends Error {
     };
   }
 
+  /** Returns a copy of a failed validation that also explains why DNS-01 was not used. */
+  after({ failure: dns, message }: AcmeError): AcmeError {
+    const { scope, cause, reason } = this.failure;
+    // The schedule leaves a hostname to another edge if this one lacks the secret.
+    return new AcmeError(scope, dns.isOutage ? dns.cause : cause, `${dns.reason}; ${reason}`, {
+      logText: `${message}; ${this.message}`,
+    });
+  }
+
   /** Returns a copy of this error that applies to all hostnames. */
   forAllHostnames(): AcmeError {
     const { cause, reason, retryAfterMs, isOutage } = this.failure;

@@ -1,4 +1,5 @@
 /** Tests that one app's hostnames use up neither the account's orders nor an edge's slots. */
+import { APP_LIMIT_REASON } from "./core/app-budgets.ts";
 import { expect, test } from "vitest";
 import { DAY, failure, Fleet, HOUR, MINUTE } from "./fleet-fixture.ts";
 
@@ -31,6 +32,9 @@ test.each([1, 7, 40])(
     fleet.run(100_000);
     const states = Object.groupBy(hostnames, (one) => fleet.factsOf(one).status?.state ?? "");
     expect([states["active"]?.length, states["rate-limited"]?.length]).toEqual([100, 200]);
+    expect(fleet.factsOf(states["rate-limited"]?.[0] ?? "").status?.reason).toContain(
+      APP_LIMIT_REASON,
+    );
     expect(bankStateAfter(fleet, 12_000)).toBe("active");
   },
 );

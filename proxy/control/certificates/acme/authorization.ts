@@ -16,14 +16,19 @@ export interface AuthorizationRequest {
   /** The first of these that the CA offers is used. */
   readonly challengeTypes: readonly ChallengeType[];
   readonly challenges: Pick<Challenges, "present">;
+  /** True if no validation of the hostname has failed. */
+  readonly isFirst: boolean;
+  /** Called if the TXT record cannot be created, before the next type is used. */
+  onDnsFailure(error: AcmeError): void;
 }
 
 /** Resolves when the authorization at `url` is valid. Rejects with `AcmeError`. */
 export async function authorize(
   session: Session,
   url: string,
-  { hostname, challengeTypes, challenges }: AuthorizationRequest,
+  request: AuthorizationRequest,
 ): Promise<void> {
+  const { hostname, challengeTypes, challenges, isFirst } = request;
   const resource = resourceAt(url);
   const first = await read(session, resource);
   if (first.status === "valid") return;
@@ -41,18 +46,20 @@ export async function authorize(
   const { token = "" } = chosen;
   if (!TOKEN.test(token)) throw unavailable("the CA returned an invalid challenge token");
   const { client, account } = session;
+  const others = challengeTypes.filter((one) => !started && one !== type && offered(one));
   const challenge: Challenge = {
     type,
     hostname,
     token,
     keyAuthorization: keyAuthorization(account.key, token),
+    hasFallback: isFirst && others.length > 0,
   };
   // After a failed attempt, step-ca leaves the challenge pending until the client requests another.
   const isStalled = (value: AuthorizationResource): boolean =>
     value.challenges.some(
       (one) => one.type === type && one.status === "pending" && Boolean(one.error?.type),
     );
-  await challenges.present(challenge, async () => {
+  const validate = async (): Promise<void> => {
     for (let attempt = 1; ; attempt += 1) {
       if (attempt > 1 || chosen.status === "pending") await start(session, resource, chosen.url);
       const last = await pollWhile(session, resource, (one) => isPending(one) && !isStalled(one));
@@ -63,7 +70,16 @@ export async function authorize(
       const { timeoutMs, signal } = client.options;
       await sleep(timeoutMs / 10, undefined, { signal });
     }
-  });
+  };
+  try {
+    await challenges.present(challenge, validate);
+  } catch (error) {
+    // These causes precede the validation, so the authorization is still pending.
+    const isDnsFailure = error instanceof AcmeError && error.failure.cause.startsWith("dns-");
+    if (!isDnsFailure || others.length === 0) throw error;
+    request.onDnsFailure(error);
+    await authorize(session, url, { ...request, challengeTypes: others });
+  }
 }
 
 /** Returns the error of an authorization that has failed, and otherwise null. */

@@ -13,6 +13,8 @@ export interface Challenge {
   readonly hostname: string;
   readonly token: string;
   readonly keyAuthorization: string;
+  /** True if another type should be used instead of a long wait for DNS. */
+  readonly hasFallback?: boolean;
 }
 
 interface ChallengesOptions {
@@ -42,7 +44,7 @@ export class Challenges {
    */
   async present(challenge: Challenge, validate: () => Promise<void>): Promise<void> {
     const { config, dns, signal } = this.#options;
-    const { type, hostname, keyAuthorization } = challenge;
+    const { type, hostname, keyAuthorization, hasFallback } = challenge;
     const before = this.#pending.get(hostname);
     const isPresent = before?.type === type && before.keyAuthorization === keyAuthorization;
     if (isPresent) this.#stopTimer(hostname);
@@ -50,7 +52,7 @@ export class Challenges {
     this.#pending.set(hostname, challenge);
     try {
       if (type === "dns-01" && !isPresent)
-        await dns.add(hostname, sha256(keyAuthorization).toString("base64url"));
+        await dns.add(hostname, sha256(keyAuthorization).toString("base64url"), hasFallback);
       await validate();
     } catch (error) {
       // The issuer withdraws the challenge earlier if it does not retain the order.

@@ -8,7 +8,7 @@ import {
 } from "../../../certificates/certificate-obstacles.ts";
 import type { AcmeConfig } from "../../../config/acme-section.ts";
 import { addressTest } from "../../../sockets/address-list.ts";
-import { AcmeError } from "./acme-error.ts";
+import { chooseChallenges } from "./challenge-choice.ts";
 import type { DnsProblem, DnsRecords, DnsTask } from "./core/types.ts";
 import type { DnsChallenges } from "./dns/dns-challenges.ts";
 import type { DnsLookup } from "./dns/dns-lookup.ts";
@@ -50,9 +50,12 @@ export class DnsCheck {
       try {
         // A provider needs no address, so a name on a private network can have a public certificate.
         if (providerOf(await dnsChallenges.locate(hostname), config) !== undefined) return null;
-      } catch (error) {
+      } catch {
+        const { types, dnsError } = await chooseChallenges(hostname, this.#options);
         // The order reports the platform's own failures.
-        return error instanceof AcmeError && !error.failure.isOutage ? error.failure : null;
+        return types.length > 0 || dnsError === null || dnsError.failure.isOutage
+          ? null
+          : dnsError.failure;
       }
     }
     if (!config.check_dns || (await this.#checkAddresses(hostname, "cached")) === null) return null;
@@ -83,9 +86,11 @@ export class DnsCheck {
   async #readRecords({ hostname, needsCaa }: DnsTask): Promise<DnsRecords> {
     const { config, lookup } = this.#options;
     const name = hostname.replace(/^\*\./, "");
-    const usesOnlyDns = this.#usesOnlyDns(hostname);
-    const isUnverified = !config.check_dns && !usesOnlyDns;
+    let isUnverified = !config.check_dns && !this.#usesOnlyDns(hostname);
     try {
+      const { types } = await chooseChallenges(hostname, this.#options);
+      const usesOnlyDns = types.every((type) => type === "dns-01");
+      isUnverified ||= !config.check_dns && !usesOnlyDns && !types.includes("dns-01");
       const addresses = usesOnlyDns ? [] : await lookup.addresses(name, "current");
       // A private CA may use the same resolver as this edge.
       const cached = usesOnlyDns ? [] : await lookup.addresses(name, "cached");
@@ -93,7 +98,7 @@ export class DnsCheck {
         ? (await lookup.resolve(`_acme-challenge.${name}`, "TXT", "current")).name
         : "";
       return {
-        fingerprint: [addresses, cached, alias].join(" "),
+        fingerprint: [addresses, cached, alias, types].join(" "),
         caa: needsCaa ? await this.#readCaa(name) : null,
         unverified: isUnverified ? addresses.join(", ") : null,
         isLocal: addresses.length > 0 && addresses.every(isInterfaceAddress),

@@ -64,7 +64,16 @@ function createIssuer(keys: Keys, served: Set<Challenges>) {
   const isPublished = async (names: readonly string[]) => names.some((name) => published.has(name));
   /** Each call returns the instance of a new process on the same host. */
   const startDnsChallenges = () =>
-    new DnsChallenges({ config, node: "edge-1", lookup, isPublished, stateFolder, signal, log });
+    new DnsChallenges({
+      config,
+      node: "edge-1",
+      lookup,
+      store,
+      isPublished,
+      stateFolder,
+      signal,
+      log,
+    });
   const dnsChallenges = startDnsChallenges();
   const dnsCheck = new DnsCheck({ config, lookup, dnsChallenges });
   const checkDns = (hostname: string, purpose: DnsTask["purpose"] = "check") =>
@@ -72,7 +81,7 @@ function createIssuer(keys: Keys, served: Set<Challenges>) {
   const queryEdges = () => Promise.resolve(null);
   const challenges = new Challenges({ config, dns: dnsChallenges, queryEdges, signal });
   served.add(challenges);
-  const issuer = new Issuer({ config, store, challenges, dnsChallenges, signal, log });
+  const issuer = new Issuer({ config, store, challenges, lookup, dnsChallenges, signal, log });
   const order = (hostname: string, task: Partial<OrderTask> = {}) =>
     issuer.order({
       kind: "order",

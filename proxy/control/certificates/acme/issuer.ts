@@ -5,22 +5,19 @@ import { readStrictPem } from "#base/net/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isEarlyCertificate } from "../../../certificates/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { challengeTypesOf, obstacleOf } from "../../../certificates/certificate-obstacles.ts";
+import { obstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import type { CertificateStore } from "../../../certificates/certificate-store.ts";
-import type { AcmeConfig } from "../../../config/acme-section.ts";
 import { AcmeClient } from "./acme-client.ts";
 import { AcmeError, unusable } from "./acme-error.ts";
+import { type ChoiceOptions, chooseChallenges } from "./challenge-choice.ts";
 import type { Challenges } from "./challenges.ts";
 import type { OrderResult, OrderTask, RenewalInfo } from "./core/types.ts";
-import type { DnsChallenges } from "./dns/dns-challenges.ts";
 import { Order, type OrderRequest } from "./order.ts";
 import { type KeyedChain, renewalIdOf } from "./x509.ts";
 
-interface IssuerOptions {
-  readonly config: AcmeConfig;
+interface IssuerOptions extends ChoiceOptions {
   readonly store: CertificateStore;
   readonly challenges: Pick<Challenges, "present" | "withdraw">;
-  readonly dnsChallenges: Pick<DnsChallenges, "locate">;
   readonly signal: AbortSignal;
   readonly log: Logger;
 }
@@ -63,7 +60,7 @@ export class Issuer {
     const order = previous?.state === "resumable" ? previous : new Order(client, config.retry_ms);
     this.#unfinished.delete(keyOf(ca, hostname));
     try {
-      const issued = await this.#runWithRetries(order, await this.#requestOf(client, task));
+      const issued = await this.#obtain(order, client, task);
       await this.#store(hostname, issued, fields.ca);
       for (const other of this.#clients.keys()) this.#unfinished.delete(keyOf(other, hostname));
       log.info?.("acme-issued", `obtained a certificate for ${hostname}`, fields);
@@ -100,24 +97,33 @@ export class Issuer {
     }
   }
 
-  async #requestOf(
+  async #obtain(
+    order: Order,
     client: AcmeClient,
     { hostname, failedValidations, mayReplace }: OrderTask,
-  ): Promise<OrderRequest> {
-    const { config, challenges, dnsChallenges } = this.#options;
+  ): Promise<KeyedChain> {
+    const { config, challenges } = this.#options;
     const obstacle = obstacleOf(hostname, config);
     if (obstacle !== null) throw new AcmeError("hostname", "unsupported", obstacle);
-    const types = challengeTypesOf(hostname, config);
+    const choice = await chooseChallenges(hostname, this.#options);
+    const { types } = choice;
+    let { dnsError } = choice;
     // An edge that cannot create the record must not spend an order.
-    if (types.every((type) => type === "dns-01")) await dnsChallenges.locate(hostname);
+    if (dnsError !== null && types.length === 0) throw dnsError;
     const first = failedValidations % types.length;
     const current = mayReplace ? await this.#current(hostname) : null;
-    return {
+    const issued = await this.#runWithRetries(order, {
       hostname,
       challengeTypes: [...types.slice(first), ...types.slice(0, first)],
       replaces: current?.client === client ? current.renewalId : null,
       challenges,
-    };
+      isFirst: failedValidations === 0,
+      onDnsFailure: (error) => void (dnsError = error),
+    }).catch((error: unknown) => {
+      const isValidation = error instanceof AcmeError && error.failure.scope === "hostname";
+      throw isValidation && dnsError !== null ? error.after(dnsError) : error;
+    });
+    return issued;
   }
 
   /** Retries within seconds, so that a brief failure neither changes the status nor causes a fallback. */

@@ -74,12 +74,27 @@ test("a second edge writes nothing, and no write contains a readable key", async
   expect(JSON.stringify(writes)).not.toContain(account!.key.split("\n")[1]);
 });
 
-test.each(["bank.org", "nas", "*.lan", "10.0.0.1"])("%s gets no certificate", async (hostname) => {
-  const { writes, edgeWith, publish } = createCluster();
-  publish(hostname);
-  await edgeWith().maintain(hostname);
-  expect(writes).toEqual([]);
+test("an existing certificate of *.home.arpa is renewed", async () => {
+  const { store, edgeWith, publish } = createCluster();
+  publish("first.lan");
+  publish("*.home.arpa");
+  await edgeWith().maintain("first.lan");
+  const { name, certificate } = (await store.getInternalRoot())!;
+  const { key } = (await store.getAccount(name))!;
+  const leaf = await signLeaf({ certificate, key }, "*.home.arpa", Date.now() - 80 * 86_400_000);
+  await store.putCertificate("*.home.arpa", "acme", leaf, { ca: name });
+  expect(await edgeWith().inspect(["*.home.arpa"])).toMatchObject([{ action: "issue" }]);
 });
+
+test.each(["bank.org", "nas", "*.lan", "*.home.arpa", "10.0.0.1"])(
+  "%s gets no certificate",
+  async (hostname) => {
+    const { writes, edgeWith, publish } = createCluster();
+    publish(hostname);
+    await edgeWith().maintain(hostname);
+    expect(writes).toEqual([]);
+  },
+);
 
 test("a certificate stays while only its hostname's row is missing", async () => {
   const { database, edgeWith, publish, leafOf } = createCluster();

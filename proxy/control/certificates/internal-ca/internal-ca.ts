@@ -7,7 +7,7 @@
  */
 import { randomBytes } from "node:crypto";
 import type { Logger } from "#base/logger.ts";
-import { PRIVATE_ZONES } from "#base/net/public-names.ts";
+import { isSuffixWildcard, PRIVATE_ZONES } from "#base/net/public-names.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import { internalObstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import type { CertificateStore, InternalRoot } from "../../../certificates/certificate-store.ts";
@@ -58,7 +58,9 @@ export class InternalCa {
       if (tls?.mode === "internal" && app === undefined) return plan(null);
       // A leftover certificate would hide a wildcard, or delay one from a public CA.
       if (tls?.mode !== "internal" || tls.app !== app) return plan(hasOwn ? "remove" : null);
-      if (internalObstacleOf(hostname, zones) !== null) return plan(null);
+      // Some clients accept such a wildcard, so an existing certificate keeps being renewed.
+      const checked = hasOwn && isSuffixWildcard(hostname) ? hostname.slice(2) : hostname;
+      if (internalObstacleOf(checked, zones) !== null) return plan(null);
       if (leaf === null || root === null || leaf.ca !== root.name) return plan("issue");
       const isDue = Date.now() >= (leaf.notBeforeMs + 2 * leaf.notAfterMs) / 3;
       const isRequested = (record("renewal")?.at ?? 0) > leaf.at;

@@ -1,10 +1,11 @@
 /** Checks the certificate that the HTTPS listener has for a name, and finds out why there is none. */
 import { X509Certificate } from "node:crypto";
 import { errorText } from "#base/errors.ts";
-import { isPublicName } from "#base/net/public-names.ts";
+import { isPublicName, isSuffixWildcard, suffixWildcardText } from "#base/net/public-names.ts";
 import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import { internalObstacleOf, obstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import { INTERNAL_CA_NAME, parseRecord, SOURCES } from "../../../certificates/records.ts";
+import { namesOf } from "../../../tls/certificate-files.ts";
 import { type DiagnosedEdge, failed, note, ok, type Step } from "./steps.ts";
 
 interface StoredState {
@@ -22,7 +23,7 @@ export async function certificateStep(edge: DiagnosedEdge, name: string): Promis
     const [chain, state] = (await withinLimit(checking, WAIT_MS, null)) ?? [];
     if (state === undefined)
       return note("certificate", "not checked, because the database does not respond");
-    return chain ? describeChain(chain, state) : describeAbsence(edge, name, state);
+    return chain ? describeChain(chain, name, state) : describeAbsence(edge, name, state);
   } catch (error) {
     return note("certificate", `not checked: ${errorText(error)}`);
   }
@@ -52,8 +53,9 @@ async function readState(
   };
 }
 
-function describeChain(chain: string, { order }: StoredState): Step {
-  const { issuer, subject, validFromDate: from, validToDate: until } = new X509Certificate(chain);
+function describeChain(chain: string, name: string, { order }: StoredState): Step {
+  const leaf = new X509Certificate(chain);
+  const { issuer, subject, validFromDate: from, validToDate: until } = leaf;
   const suffix = order === null ? "" : `; ${order}`;
   if (until.getTime() <= Date.now())
     return failed(
@@ -69,6 +71,9 @@ function describeChain(chain: string, { order }: StoredState): Step {
     );
   const text = `valid until ${until.toISOString()}, issued by ${issuer.replaceAll("\n", ", ")}${suffix}`;
   if (issuer === subject) return note("certificate", `self-signed, so browsers reject it; ${text}`);
+  const wildcard = name.replace(/^[^.]*/, "*");
+  if (isSuffixWildcard(wildcard) && !namesOf(leaf).includes(name))
+    return note("certificate", `${suffixWildcardText(wildcard)}; ${text}`);
   if (issuer.includes(INTERNAL_CA_NAME))
     return ok("certificate", `${text}; clients must trust the output of \`patina certs root\``);
   if (issuer.includes("(STAGING)"))

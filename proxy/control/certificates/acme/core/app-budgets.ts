@@ -98,6 +98,8 @@ interface Share {
 }
 
 /** The period of Let's Encrypt's limit on new orders. */
-const PERIOD_MS = 3 * 3_600_000;
+export const PERIOD_MS = 3 * 3_600_000;
+/** The beginning of the reason in the status of a hostname that waits for its app's budget. */
+export const APP_LIMIT_REASON = "the app has reached the platform's limit";
 const PRUNE_MS = 600_000;
 const RESPONSES_MAX = 4_096;

@@ -48,7 +48,7 @@ export async function startBind(
   const options = `options {
     directory "${join(directory, "run")}"; pid-file none; session-keyfile none;
     listen-on port ${port} { 127.0.0.1; }; listen-on-v6 { none; };
-    recursion yes; notify no; dnssec-validation no;
+    recursion yes; notify no; check-names primary ignore; dnssec-validation no;
   };`;
   const root = `zone "." { type primary; file "${write("root.zone", ZONE_HEAD.join("\n"))}"; };`;
   const config = [options, "controls { };", root, `include "${keyFile}";`, ...statements].join(

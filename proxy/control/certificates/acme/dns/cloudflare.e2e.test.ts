@@ -18,6 +18,7 @@ const ZONES = [
 
 async function startApi(intercept?: (method: string, response: ServerResponse) => unknown) {
   const records: Item[] = [];
+  const searched: (string | null)[] = [];
   const serve = async (request: IncomingMessage, response: ServerResponse) => {
     const { method = "", url = "", headers } = request;
     const { pathname, searchParams: query } = new URL(url, "http://api.test");
@@ -29,9 +30,12 @@ async function startApi(intercept?: (method: string, response: ServerResponse) =
       const result_info = { page, per_page: size, total_pages: Math.ceil(found.length / size) };
       return succeed(found.slice((page - 1) * size, page * size), { result_info });
     };
+    if (pathname === "/zones") searched.push(query.get("name"));
     if (intercept?.(method, response)) return;
     if (headers.authorization !== `Bearer ${TOKEN}`)
       fail(response, 403, 9109, "Invalid access token");
+    else if (pathname === "/zones" && query.get("name")?.endsWith(".shop.test"))
+      fail(response, 403, 0, "Actor requires permission 'com.cloudflare.api.account.zone.list'");
     else if (pathname === "/zones") list(ZONES);
     else if (!pathname.startsWith("/zones/zone1/dns_records"))
       fail(response, 404, 7003, "No route");
@@ -54,7 +58,7 @@ async function startApi(intercept?: (method: string, response: ServerResponse) =
   await once(server.listen(0, "127.0.0.1"), "listening");
   onTestFinished(() => void server.close());
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  return { records, url, client: new Cloudflare(TOKEN, url) };
+  return { records, searched, url, client: new Cloudflare(TOKEN, ["shop.test"], url) };
 }
 
 function fail(response: ServerResponse, status: number, code: number, message: string, more = {}) {
@@ -69,6 +73,18 @@ test("add creates one quoted record in the closest active zone, even if it is re
   expect(records).toMatchObject([
     { type: "TXT", name: RECORD.name, content: '"-value_1"', ttl: 60 },
   ]);
+});
+
+test.each([
+  [["shop.test"], ["shop.test"]],
+  [
+    ["shop.test", "apps.shop.test", "other.test"],
+    ["apps.shop.test", "shop.test"],
+  ],
+])("with the zones %j and a token for one zone, add searches for %j", async (zones, expected) => {
+  const { url, records, searched } = await startApi();
+  await new Cloudflare(TOKEN, zones, url).add(RECORD, signal);
+  expect([searched, records.length]).toEqual([expected, 1]);
 });
 
 test("remove finds its record on a later page, and keeps the other values", async () => {
@@ -93,7 +109,7 @@ test("remove succeeds if another client has deleted the record in the meantime",
 
 test("a wrong token or an invisible zone is reported with the necessary permissions", async () => {
   const { client, url } = await startApi();
-  await expect(new Cloudflare("wrong", url).add(RECORD, signal)).rejects.toThrow(
+  await expect(new Cloudflare("wrong", ["shop.test"], url).add(RECORD, signal)).rejects.toThrow(
     /403: Invalid access token \(9109\); .*Zone Read and DNS Edit/,
   );
   await expect(client.add({ ...RECORD, name: "a.other.test" }, signal)).rejects.toThrow(
@@ -134,7 +150,7 @@ test.each<[string, (response: ServerResponse) => unknown, object]>([
 });
 
 test("a secret that is not only a token is rejected without being quoted", () => {
-  expect(() => new Cloudflare("CF_API_TOKEN=abc")).toThrow(
+  expect(() => new Cloudflare("CF_API_TOKEN=abc", [])).toThrow(
     /^the secret must be only the API token[^=]*$/,
   );
 });

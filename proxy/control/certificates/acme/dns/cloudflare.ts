@@ -3,6 +3,7 @@ import type { IncomingMessage } from "node:http";
 import { z } from "zod";
 import { errorText } from "#base/errors.ts";
 import { createOutboundAgent, transportFor } from "#base/net/outbound.ts";
+import { isWithin } from "#base/net/public-names.ts";
 import { parseJson, readBody, readRetryAfter } from "../ca-connection.ts";
 import type { DnsProvider, TxtRecord } from "./dns-provider.ts";
 
@@ -11,9 +12,11 @@ export class CloudflareError extends Error {
   override readonly name = "CloudflareError";
   /** The value of `Retry-After`, or 0. */
   readonly retryAfterMs: number;
+  readonly status: number;
 
-  constructor(message: string, retryAfterMs: number) {
+  constructor(message: string, status: number, retryAfterMs: number) {
     super(message);
+    this.status = status;
     this.retryAfterMs = retryAfterMs;
   }
 }
@@ -29,13 +32,19 @@ interface Call {
 
 export class Cloudflare implements DnsProvider {
   readonly #token: string;
+  readonly #zones: readonly string[];
   readonly #apiUrl: string;
 
   /** Throws if `token` cannot be an API token. */
-  constructor(token: string, apiUrl = "https://api.cloudflare.com/client/v4") {
+  constructor(
+    token: string,
+    zones: readonly string[],
+    apiUrl = "https://api.cloudflare.com/client/v4",
+  ) {
     if (!/^[\w.~+/-]+$/.test(token))
       throw new Error("the secret must be only the API token, without a name, quotes or spaces");
     this.#token = token;
+    this.#zones = zones;
     this.#apiUrl = apiUrl;
   }
 
@@ -54,17 +63,29 @@ export class Cloudflare implements DnsProvider {
     }
   }
 
-  /** Finds the closest zone. A token can also see an inactive copy of a zone, in another account. */
+  /**
+   * Searches upwards from the closest configured zone, which may be only a part of a Cloudflare zone.
+   * A token for one zone can get 403 for any other name.
+   */
   async #findRecordsPath(name: string, signal: AbortSignal): Promise<string> {
-    const labels = name.replace(/^_acme-challenge\./, "").split(".");
+    const [start = name] = this.#zones
+      .filter((zone) => isWithin(name, zone))
+      .toSorted((one, other) => other.length - one.length);
+    const labels = start.split(".");
+    let denial: CloudflareError | undefined;
     for (let at = 0; at < labels.length - 1; at += 1) {
       const domain = labels.slice(at).join(".");
-      const zones = await this.#list("/zones", { name: domain }, signal);
+      const zones = await this.#list("/zones", { name: domain }, signal).catch((error: unknown) => {
+        if (!(error instanceof CloudflareError) || error.status !== 403) throw error;
+        denial ??= error;
+        return [];
+      });
+      // A token can also see an inactive copy of a zone, in another account.
       const matching = zones.filter((zone) => zone.name === domain);
       const zone = matching.find(({ status }) => status === "active") ?? matching[0];
       if (zone !== undefined) return `/zones/${zone.id}/dns_records`;
     }
-    throw new Error(`the Cloudflare token has no zone for ${name}; ${PERMISSIONS}`);
+    throw denial ?? new Error(`the Cloudflare token has no zone for ${name}; ${PERMISSIONS}`);
   }
 
   async #list(path: string, filter: Record<string, string>, signal: AbortSignal): Promise<Item[]> {
@@ -97,7 +118,7 @@ export class Cloudflare implements DnsProvider {
       .map(({ code, message }) => `: ${message.replaceAll(this.#token, "TOKEN")} (${code})`);
     const fix = status === 401 || status === 403 ? `; ${PERMISSIONS}` : "";
     const message = `Cloudflare responded with status ${status}${details.join("")}${fix}`;
-    throw new CloudflareError(message, retryAfterMs);
+    throw new CloudflareError(message, status, retryAfterMs);
   }
 
   async #send({ method, path, body, signal }: Call) {

@@ -5,8 +5,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { patternsCovering } from "#base/net/hostname-patterns.ts";
+import { isLetsEncrypt } from "#base/net/public-names.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { providerOf } from "../../../../certificates/certificate-obstacles.ts";
+import { challengeNameOf, providerOf } from "../../../../certificates/certificate-obstacles.ts";
+import type { CertificateStore } from "../../../../certificates/certificate-store.ts";
 import type { AcmeConfig, DnsProviderConfig } from "../../../../config/acme-section.ts";
 import { runCommand } from "../../../apps/autostart/run-command.ts";
 import { AcmeError } from "../acme-error.ts";
@@ -17,10 +20,11 @@ import { openProvider } from "./open-provider.ts";
 import { RecordJournal } from "./record-journal.ts";
 
 interface DnsChallengesOptions {
-  readonly config: Pick<AcmeConfig, "dns_command" | "dns_providers" | "timeout_ms">;
+  readonly config: Pick<AcmeConfig, "directory" | "dns_command" | "dns_providers" | "timeout_ms">;
   /** The name of this edge. */
   readonly node: string;
   readonly lookup: DnsLookup;
+  readonly store: Pick<CertificateStore, "get">;
   /** Returns whether any of the names is a published hostname. */
   readonly isPublished: (names: readonly string[]) => Promise<boolean>;
   readonly stateFolder: string;
@@ -41,63 +45,35 @@ export class DnsChallenges {
     this.#journal = new RecordJournal(options.stateFolder);
   }
 
-  /** Returns the name of a hostname's record. Rejects with `AcmeError` if this edge cannot create it. */
+  /** Returns the name of a hostname's record. Rejects with `AcmeError` if this edge cannot or must not create it. */
   async locate(hostname: string): Promise<string> {
-    const { config, lookup } = this.#options;
-    const own = `_acme-challenge.${hostname.replace(/^\*\./, "")}`;
-    if (config.dns_providers.length === 0) return own;
-    const { name } = await lookup.resolve(own, "TXT", "current").catch((error: unknown) => {
-      const reason = `the DNS lookup failed: ${errorText(error)}`;
-      throw new AcmeError("hostname", "dns-lookup", reason);
-    });
+    const { config } = this.#options;
+    const own = challengeNameOf(hostname);
+    const { name, isSiteAddress } = await this.#followAliases(own);
     const provider = providerOf(name, config);
     const isForeign = providerOf(own, config) === undefined;
-    if (provider === undefined) {
-      // The command follows CNAMEs by itself.
-      if (config.dns_command !== undefined && isForeign) return own;
-      if (config.dns_command !== undefined) return name;
+    if (provider === undefined && config.dns_command === undefined) {
       const reason =
-        `DNS validation needs a TXT record at ${name}, which is in no zone of acme.dns_providers;` +
-        ` add its zone, or point a CNAME at ${own} to one of those zones`;
+        `DNS validation needs a TXT record at ${isSiteAddress ? own : name}, which is in no zone of` +
+        ` acme.dns_providers; add its zone, or point a CNAME at ${own} to one of those zones`;
       throw new AcmeError("hostname", "dns-zone", reason);
     }
-    if (isForeign) await this.#checkDelegation(name, provider);
-    await this.#open(provider);
-    return name;
+    if (provider !== undefined && isForeign)
+      await this.#checkDelegation(name, provider, isSiteAddress);
+    else if (name === own || isSiteAddress) await this.#checkWildcards(hostname);
+    if (provider !== undefined) await this.#open(provider, name);
+    // The command follows CNAMEs by itself.
+    return provider === undefined && isForeign ? own : name;
   }
 
-  /** Resolves when the CA can see the record. Rejects with `AcmeError`, after which `remove` is still needed. */
-  async add(hostname: string, value: string): Promise<void> {
-    const { config, signal, log } = this.#options;
+  /**
+   * Resolves when the CA can see the record. Rejects with `AcmeError`, after which `remove` is still needed.
+   * With `hasFallback`, it waits only briefly for the authoritative servers.
+   */
+  async add(hostname: string, value: string, hasFallback = false): Promise<void> {
     const record = { name: await this.locate(hostname), value };
-    this.#active.set(hostname, record);
-    await this.#removals.get(value);
-    // A full disk must not prevent a renewal.
-    await this.#journal.add(record).catch((error: unknown) => {
-      const text = `cannot note ${record.name} on disk, so a crash would leave it in DNS: ${errorText(error)}`;
-      log.warn?.("acme-dns-cleanup-failed", text);
-    });
-    const provider = providerOf(record.name, config);
-    if (provider === undefined) {
-      if (await this.#runCommand("present", record)) return;
-      throw new AcmeError(
-        "hostname",
-        "dns-command",
-        "the platform could not create the TXT record",
-      );
-    }
-    const client = await this.#open(provider);
-    try {
-      await client.add(record, AbortSignal.any([signal, AbortSignal.timeout(config.timeout_ms)]));
-    } catch (error) {
-      const reason = `the platform could not create the TXT record ${record.name}: ${errorText(error)}`;
-      const retryAfterMs = error instanceof CloudflareError ? error.retryAfterMs : 0;
-      throw new AcmeError("hostname", "dns-provider", reason, { isOutage: true, retryAfterMs });
-    }
-    await this.#awaitPropagation(record);
-    // Cloudflare's servers are anycast, so the CA reaches other instances than this edge.
-    if (provider.provider === "cloudflare")
-      await sleep(config.timeout_ms / 6, undefined, { signal });
+    await this.#create(hostname, record, hasFallback ? 1 : STEP_TIMEOUTS);
+    await this.#awaitCacheExpiry(hostname, record.name);
   }
 
   /** Removes a hostname's record, if it has one. It also works while the edge is stopping. Never rejects. */
@@ -122,30 +98,120 @@ export class DnsChallenges {
   }
 
   /**
-   * A customer's CNAME chooses where the record is created. At or below a name that a wildcard A record
-   * covers, any record would hide that wildcard (RFC 4592), and make another customer's site unreachable.
+   * Follows CNAMEs. A wildcard's CNAME is not a delegation, and a TXT record takes priority over it, so it is
+   * followed only if no provider can create that record. It then leads to the address of a site.
    */
-  async #checkDelegation(name: string, { zones }: DnsProviderConfig): Promise<void> {
+  async #followAliases(own: string): Promise<{ name: string; isSiteAddress: boolean }> {
+    const { config, lookup } = this.#options;
+    let isSiteAddress = false;
+    if (config.dns_providers.length === 0) return { name: own, isSiteAddress };
+    const isFinal = async (name: string, target: string): Promise<boolean> => {
+      if (!(await lookup.isWildcardAlias(name, target))) return false;
+      if (providerOf(name, config) !== undefined) return true;
+      isSiteAddress = true;
+      return false;
+    };
+    const { name } = await lookup
+      .resolve(own, "TXT", "current", isFinal)
+      .catch((error: unknown) => {
+        const reason = `the DNS lookup failed: ${errorText(error)}`;
+        throw new AcmeError("hostname", "dns-lookup", reason);
+      });
+    return { name, isSiteAddress };
+  }
+
+  /** Rejects if a record below a hostname would hide the wildcard record from which it gets its address. */
+  async #checkWildcards(hostname: string): Promise<void> {
+    const { lookup, store } = this.#options;
+    const domain = hostname.replace(/^\*\./, "");
+    if ((await this.#findHiddenNames(domain)).length === 0) return;
+    // Cloudflare's standard name servers keep applying a wildcard to a name that has only records below it.
+    const { servers } = await lookup.findZone(domain);
+    if (servers.some((server) => server.endsWith(".ns.cloudflare.com"))) return;
+    // An expired certificate would do more harm.
+    const { acme, status } = await store.get(hostname);
+    const isExpiring = acme !== null && Date.now() > 0.1 * acme.notBeforeMs + 0.9 * acme.notAfterMs;
+    if (isExpiring && status !== null && status.state !== "active") return;
+    const reason =
+      `${hostname} gets its address from a wildcard record, which the TXT record of DNS validation would` +
+      ` hide from visitors; add an A, AAAA or CNAME record for ${hostname}`;
+    throw new AcmeError("hostname", "dns-wildcard", reason);
+  }
+
+  /** A customer's CNAME chooses where the record is created, which must not make any site unreachable. */
+  async #checkDelegation(
+    name: string,
+    { zones }: DnsProviderConfig,
+    isSiteAddress: boolean,
+  ): Promise<void> {
     const ancestors = name.split(".").map((_, at, labels) => labels.slice(at).join("."));
     const inner = ancestors.slice(
       0,
       ancestors.findIndex((one) => zones.includes(one)),
     );
-    const isPlain = /^[\w-]{1,63}(?:\.[\w-]{1,63})*$/.test(name);
-    if (isPlain && !(await this.#options.isPublished(inner))) return;
-    const reason = `the CNAME of _acme-challenge leads to ${name}, which cannot be used; choose another target`;
+    if (/^[\w-]{1,63}(?:\.[\w-]{1,63})*$/.test(name)) {
+      const top = (await this.#findHiddenNames(name)).at(-1);
+      // No site uses a name that starts with an underscore.
+      const hidden = top === undefined || top.startsWith("_") ? [] : [top, `*.${top}`, `**.${top}`];
+      const sites = [...inner, ...hidden, ...patternsCovering(hidden[0] ?? "")];
+      if (!(isSiteAddress && hidden.length > 0) && !(await this.#options.isPublished(sites)))
+        return;
+    }
+    const reason =
+      `the CNAME of _acme-challenge leads to ${name}, where a TXT record could hide a site;` +
+      " choose another target, such as a name that starts with an underscore";
     throw new AcmeError("hostname", "dns-zone", reason);
   }
 
-  #open(provider: DnsProviderConfig): Promise<DnsProvider> {
-    return openProvider(provider).catch((error: unknown) => {
+  #findHiddenNames(name: string): Promise<string[]> {
+    // A server that rejects the probe, or a firewall that blocks it, must not prevent every renewal.
+    return this.#options.lookup.findWildcardMatches(name).catch(() => []);
+  }
+
+  async #create(hostname: string, record: TxtRecord, timeoutsMax: number): Promise<void> {
+    const { config, signal, log } = this.#options;
+    this.#active.set(hostname, record);
+    await this.#removals.get(record.value);
+    // A full disk must not prevent a renewal.
+    await this.#journal.add(record).catch((error: unknown) => {
+      const text = `cannot note ${record.name} on disk, so a crash would leave it in DNS: ${errorText(error)}`;
+      log.warn?.("acme-dns-cleanup-failed", text);
+    });
+    const provider = providerOf(record.name, config);
+    if (provider === undefined) {
+      if (await this.#runCommand("present", record)) return;
+      throw new AcmeError(
+        "hostname",
+        "dns-command",
+        "the platform could not create the TXT record",
+      );
+    }
+    const client = await this.#open(provider, record.name);
+    try {
+      await client.add(record, AbortSignal.any([signal, AbortSignal.timeout(config.timeout_ms)]));
+    } catch (error) {
+      const reason = `the platform could not create the TXT record ${record.name}: ${errorText(error)}`;
+      const retryAfterMs = error instanceof CloudflareError ? error.retryAfterMs : 0;
+      throw new AcmeError("hostname", "dns-provider", reason, { isOutage: true, retryAfterMs });
+    }
+    await this.#awaitPropagation(record, timeoutsMax);
+    // Cloudflare's servers are anycast, so the CA reaches other instances than this edge.
+    if (provider.provider === "cloudflare")
+      await sleep(config.timeout_ms / 6, undefined, { signal });
+  }
+
+  async #open(provider: DnsProviderConfig, name: string): Promise<DnsProvider> {
+    // A configured zone can have child zones at the same provider.
+    const { zone } = await this.#options.lookup.findZone(name);
+    const zones = provider.zones.concat(zone ?? []);
+    return await openProvider({ ...provider, zones }).catch((error: unknown) => {
       const reason = `the edge ${this.#options.node} has no usable secret for the DNS provider of ${provider.zones[0]}; run patina check there`;
       const logText = `the DNS provider of ${provider.zones[0]} is unusable: ${errorText(error)}`;
       throw new AcmeError("hostname", "dns-secret", reason, { isOutage: true, logText });
     });
   }
 
-  async #awaitPropagation({ name, value }: TxtRecord): Promise<void> {
+  async #awaitPropagation({ name, value }: TxtRecord, timeoutsMax: number): Promise<void> {
     const { config, lookup, signal } = this.#options;
     const startMs = performance.now();
     for (let round = 1; ; round += 1) {
@@ -153,7 +219,7 @@ export class DnsChallenges {
       const timeouts = (performance.now() - startMs) / config.timeout_ms;
       // If this edge cannot reach the servers, the CA still may.
       if (lagging === null ? timeouts >= BLIND_TIMEOUTS : lagging.length === 0) return;
-      if (lagging !== null && timeouts >= STEP_TIMEOUTS) {
+      if (lagging !== null && timeouts >= timeoutsMax) {
         const reason =
           `the TXT record ${name} has not reached ${lagging.join(", ")}; if that is an internal DNS` +
           " server, set acme.dns_servers to a public resolver";
@@ -161,6 +227,21 @@ export class DnsChallenges {
       }
       await sleep((Math.min(round, 10) * config.timeout_ms) / 60, undefined, { signal });
     }
+  }
+
+  /**
+   * The CA's resolver may have cached the record during the validation of another hostname that shares it.
+   * That order can run on any edge, so this one waits until every copy without the new value has expired.
+   */
+  async #awaitCacheExpiry(hostname: string, name: string): Promise<void> {
+    const { config, lookup, isPublished, signal } = this.#options;
+    const sibling = hostname.startsWith("*.") ? hostname.slice(2) : `*.${hostname}`;
+    if (name === challengeNameOf(hostname) && !(await isPublished([sibling]))) return;
+    const ttlSecs = await lookup.readTxtTtl(name).catch(() => LETS_ENCRYPT_TTL_SECS);
+    const ttlMaxSecs = isLetsEncrypt(config.directory) ? LETS_ENCRYPT_TTL_SECS : Infinity;
+    // Resolvers count in whole seconds.
+    const waitMs = (Math.min(ttlSecs, ttlMaxSecs) + 1) * 1_000;
+    await sleep(Math.min(waitMs, STEP_TIMEOUTS * config.timeout_ms), undefined, { signal });
   }
 
   #removeOnce(record: TxtRecord): Promise<void> {
@@ -179,7 +260,9 @@ export class DnsChallenges {
     const { config } = this.#options;
     const provider = providerOf(record.name, config);
     if (provider !== undefined)
-      await (await this.#open(provider)).remove(record, AbortSignal.timeout(config.timeout_ms));
+      await (
+        await this.#open(provider, record.name)
+      ).remove(record, AbortSignal.timeout(config.timeout_ms));
     else if (config.dns_command === undefined) throw new Error("its zone is no longer configured");
     else if (!(await this.#runCommand("cleanup", record))) return;
     await this.#journal.delete(record);
@@ -206,5 +289,7 @@ export class DnsChallenges {
 const STEP_TIMEOUTS = 10;
 /** Wait for a record whose servers cannot be queried, in the same unit. */
 const BLIND_TIMEOUTS = 2;
+/** The resolvers of Let's Encrypt cache a record for at most this long. */
+const LETS_ENCRYPT_TTL_SECS = 60;
 /** Time for which the removal of a record is retried. */
 const RETENTION_MS = 7 * DAY_MS;

@@ -45,11 +45,12 @@ export class DnsLookup {
     return found.flat().toSorted();
   }
 
-  /** Follows CNAMEs, and returns the name at the end of the chain with its records as text. */
+  /** Follows CNAMEs until `isFinal` accepts one, and returns the last name with its records as text. */
   async resolve(
     name: string,
     type: RecordType,
     view: DnsView,
+    isFinal?: (name: string, target: string) => Promise<boolean>,
   ): Promise<{ name: string; values: string[] }> {
     let packet: DecodedPacket | undefined;
     for (let current = name, hops = 0; hops <= HOPS_MAX; hops += 1) {
@@ -58,11 +59,44 @@ export class DnsLookup {
       if (packet === undefined || isIncluded !== true)
         packet = await this.#query(current, type, view);
       const [alias] = valuesOf(packet.answers, current, "CNAME");
-      if (alias === undefined)
+      if (alias === undefined || (await isFinal?.(current, alias)))
         return { name: current, values: valuesOf(packet.answers, current, type) };
       current = alias;
     }
     throw new Error(`the CNAMEs of ${name} form a loop, or a chain of more than ${HOPS_MAX}`);
+  }
+
+  /** Returns whether a name's CNAME comes from a wildcard, which then also matches the names below it. */
+  async isWildcardAlias(name: string, target: string): Promise<boolean> {
+    const { answers } = await this.#query(`_.${name}`, "TXT", "current");
+    return valuesOf(answers, `_.${name}`, "CNAME").includes(target);
+  }
+
+  /**
+   * Returns a name and its ancestors, as far as they get their addresses only from a wildcard. A record
+   * at or below such a name makes it exist, and the wildcard then stops matching (RFC 4592 section 2.2).
+   */
+  async findWildcardMatches(name: string): Promise<string[]> {
+    const { zone } = await this.findZone(name);
+    const matches: string[] = [];
+    for (let current = name; ; current = current.slice(current.indexOf(".") + 1)) {
+      // If `current` exists, no wildcard matches this name, not even `*.current`.
+      const probe = `_.*.${current}`;
+      const packets = await Promise.all(
+        (["A", "AAAA"] as const).map((type) => this.#query(probe, type, "current")),
+      );
+      if (!packets.some(({ answers }) => answers?.some((one) => isOf(one, probe)))) return matches;
+      // The apex exists, so this server does not follow the RFC, and the probe proves nothing.
+      if (current === zone || current.split(".").length <= 2) return [];
+      matches.push(current);
+    }
+  }
+
+  /** Returns the TTL of a name's TXT records in seconds, or 0 if it has none. */
+  async readTxtTtl(name: string): Promise<number> {
+    const { name: last } = await this.resolve(name, "TXT", "current");
+    const { answers = [] } = await this.#query(last, "TXT", "current");
+    return Math.max(0, ...answers.map((one) => (one.type === "TXT" ? (one.ttl ?? 0) : 0)));
   }
 
   /** Returns the authoritative servers that lack a TXT value, or null if none of them responds. */
@@ -72,6 +106,22 @@ export class DnsLookup {
     return [...responses].flatMap(([server, { answers }]) =>
       valuesOf(answers, name, "TXT").includes(value) ? [] : server,
     );
+  }
+
+  /** Returns the closest zone that the resolvers know below the top-level domain, and its name servers. */
+  async findZone(name: string): Promise<{ zone: string | null; servers: string[] }> {
+    // A query for a challenge's own name would make the resolver cache its absence.
+    const labels = name.replace(/^(?:[_*][^.]*\.)+/, "").split(".");
+    for (let at = 0; at < labels.length - 1; at += 1) {
+      const zone = labels.slice(at).join(".");
+      // Some forwarders reject NS queries. The caller's own query reports any other failure.
+      const servers = await this.#memoize(`NS ${zone}`, async () =>
+        valuesOf((await this.#query(zone, "NS", "cached")).answers, zone, "NS"),
+      ).catch(() => null);
+      if (servers === null) break;
+      if (servers.length > 0) return { zone, servers };
+    }
+    return { zone: null, servers: [] };
   }
 
   async #query(name: string, type: RecordType, view: DnsView): Promise<DecodedPacket> {
@@ -88,7 +138,7 @@ export class DnsLookup {
     serversMax: number,
   ): Promise<Responses> {
     const responses: Responses = new Map();
-    let servers = await this.#findServers(name);
+    let { servers } = await this.findZone(name);
     for (let referrals = 0; referrals <= REFERRALS_MAX && responses.size === 0; referrals += 1) {
       const chosen = servers.slice(0, serversMax);
       const results = await Promise.allSettled(
@@ -106,22 +156,6 @@ export class DnsLookup {
       }
     }
     return responses;
-  }
-
-  /** Returns the name servers of the closest zone that the resolvers know, below the top-level domain. */
-  async #findServers(name: string): Promise<string[]> {
-    // A query for a challenge's own name would make the resolver cache its absence.
-    const labels = name.replace(/^_[^.]*\./, "").split(".");
-    for (let at = 0; at < labels.length - 1; at += 1) {
-      const zone = labels.slice(at).join(".");
-      // Some forwarders reject NS queries. The caller's own query reports any other failure.
-      const servers = await this.#memoize(`NS ${zone}`, async () =>
-        valuesOf((await this.#query(zone, "NS", "cached")).answers, zone, "NS"),
-      ).catch(() => null);
-      if (servers === null) break;
-      if (servers.length > 0) return servers;
-    }
-    return [];
   }
 
   /** Returns one IPv4 and one IPv6 address. A server that is also a configured resolver has that port. */

@@ -7,5 +7,7 @@ import { Rfc2136 } from "./rfc2136.ts";
 /** Sends nothing. Rejects if the secret is missing or malformed, with a message that may contain a path. */
 export async function openProvider(config: DnsProviderConfig): Promise<DnsProvider> {
   const secret = await readSecret(config);
-  return config.provider === "cloudflare" ? new Cloudflare(secret) : new Rfc2136(config, secret);
+  return config.provider === "cloudflare"
+    ? new Cloudflare(secret, config.zones)
+    : new Rfc2136(config, secret);
 }

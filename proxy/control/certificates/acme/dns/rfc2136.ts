@@ -84,6 +84,9 @@ export class Rfc2136 implements DnsProvider {
   async #findZone(name: string, signal: AbortSignal): Promise<string> {
     const response = await this.#send(encodeQuery(name, "SOA", false), signal);
     const { answers = [], authorities = [] } = response;
+    // A wildcard's CNAME leads the server to another zone.
+    if (answers.some(({ type }) => type === "CNAME") && name.includes("."))
+      return await this.#findZone(name.slice(name.indexOf(".") + 1), signal);
     const zone = [...answers, ...authorities]
       .find(({ type }) => type === "SOA")
       ?.name.toLowerCase();
@@ -162,8 +165,8 @@ const CLASS_ANY = 255;
 const ADDITIONAL_COUNT_OFFSET = 10;
 /** Allowed difference between the clocks, as RFC 8945 section 10 recommends. */
 const FUDGE_SECS = 300;
-/** A CA that caches a value must not use it for the next order. */
-const TTL_SECS = 10;
+/** An order waits this long if another hostname shares its record. */
+const TTL_SECS = 5;
 const TSIG_ERRORS = new Map([
   [16, "the secret is wrong (BADSIG)"],
   [17, "the server knows no key with this name and algorithm (BADKEY)"],

@@ -23,6 +23,11 @@ export class CertificateAdvice {
     return this.#config.acme?.default_tls === "auto";
   }
 
+  /** The value of `acme.app_orders_max`, or 0 if there is no limit. */
+  get appOrdersMax(): number {
+    return this.#config.acme?.app_orders_max ?? 0;
+  }
+
   /**
    * Returns the cause and the fix, or null if the hostname can get a certificate or is not meant to have one.
    * `tls` is null if the hostname leaves it to the default. The caller must consider existing certificates.

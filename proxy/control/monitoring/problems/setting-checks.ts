@@ -1,4 +1,5 @@
 /** Defines the queries that find app settings and hostname options which cannot work as they are. */
+import { isSuffixWildcard } from "#base/net/public-names.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
@@ -7,6 +8,7 @@ import type { CertificateAdvice } from "../../../certificates/certificate-advice
 import { parseRecord } from "../../../certificates/records.ts";
 import { withoutQueries } from "../../../certificates/status-reason.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { APP_LIMIT_REASON, PERIOD_MS } from "../../certificates/acme/core/app-budgets.ts";
 import { guardedRuleNames } from "../../apps/objects/documents/empty-rules.ts";
 
 /** The facts about an edge that decide whether a setting works. */
@@ -44,7 +46,9 @@ export function settingChecks(edge: EdgeFacts | null): SettingCheck[] {
     missingServices(edge),
     missingConsent(edge),
     ...(edge.hasAcme ? [] : [UNORDERED_CERTIFICATES]),
-    ...(edge.certificates ? [missingCertificates(edge.certificates)] : []),
+    ...(edge.certificates
+      ? [delayedOrders(edge.certificates), missingCertificates(edge.certificates)]
+      : []),
     ...(edge.existsElsewhere ? [unknownApps(edge.existsElsewhere)] : []),
   ];
 }
@@ -167,6 +171,26 @@ const UNORDERED_CERTIFICATES: SettingCheck = {
   }),
 };
 
+/** The statuses count the delayed orders of all edges, and an app's budget refills at a constant rate. */
+function delayedOrders({ appOrdersMax }: CertificateAdvice): SettingCheck {
+  return {
+    sql: (scope) => `
+      SELECT app.id, count(*) FROM (SELECT app_id AS id, node_id, hostname FROM patina_hostnames) AS app
+      JOIN patina_certificates AS status ON status.name = app.hostname AND status.kind = 'status'
+      WHERE ${scope} AND instr(${jsonIn("record")} ->> '$.reason', ${quote(APP_LIMIT_REASON)}) = 1
+      GROUP BY app.id`,
+    describe([app, count]) {
+      if (appOrdersMax === 0) return null;
+      const minutes = Math.ceil((Number(count) * PERIOD_MS) / appOrdersMax / 60_000);
+      const time = minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} hours`;
+      const message =
+        `The app ${app} has reached acme.app_orders_max (${appOrdersMax} orders in three hours), which delays` +
+        ` ${count} of its certificates for up to about ${time}; raise that limit if the CA allows more orders`;
+      return { message, namesOtherApp: false };
+    },
+  };
+}
+
 /** Finds the hostnames that cannot get a certificate, or whose order fails, before a visitor does. */
 function missingCertificates(advice: CertificateAdvice): SettingCheck {
   const recordOf = (kind: string) =>
@@ -196,7 +220,9 @@ function missingCertificates(advice: CertificateAdvice): SettingCheck {
       const reason = obstacle ?? failure;
       if (reason === null) return null;
       const effect = hasCertificate
-        ? "cannot get a new certificate"
+        ? mode === "internal" && isSuffixWildcard(hostname)
+          ? "has an unsuitable certificate"
+          : "cannot get a new certificate"
         : "has no certificate, so HTTPS fails";
       const message = `The hostname ${hostname} ${effect}: ${reason}`;
       return { message, namesOtherApp: false, group: obstacle ?? `order ${status?.state}` };

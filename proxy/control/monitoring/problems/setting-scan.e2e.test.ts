@@ -1,8 +1,11 @@
 /** Tests the warnings about settings that cannot work, on a real store and API. */
 import { expect, onTestFinished, test } from "vitest";
 import { mayCheck } from "../../../../routing/rules/app-consent.ts";
+import { type AdviceConfig, CertificateAdvice } from "../../../certificates/certificate-advice.ts";
+import { printRecord } from "../../../certificates/records.ts";
 import { makeCustomCertificate } from "../../../testing/custom-certificates.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
+import { APP_LIMIT_REASON } from "../../certificates/acme/core/app-budgets.ts";
 import type { EdgeFacts } from "./setting-checks.ts";
 import { SettingWatch } from "./setting-watch.ts";
 
@@ -190,6 +193,26 @@ test("hostnames with tls auto are a warning only on an edge without [acme]", asy
   expect(await scan(host, { hasAcme: false })).toMatchObject(warnings);
   expect(await scannerOf(host, { hasAcme: false }).ofApp("shop", 60_000)).toMatchObject(warnings);
   expect(await scan(host)).toEqual([]);
+});
+
+test("an app whose orders wait for its budget is reported with the remaining time", async () => {
+  await using host = await PublishingFixture.start();
+  const reasons = { a: APP_LIMIT_REASON, b: APP_LIMIT_REASON, c: "rateLimited: too many" };
+  for (const [name, reason] of Object.entries(reasons)) {
+    await host.api.json("PUT", `/v1/hostnames/${name}.test`, { app: "shop", tls: "auto" });
+    const record = printRecord(1, { state: "rate-limited", reason });
+    await host.api.json("POST", "/v1/transactions", [
+      [
+        "INSERT INTO patina_certificates (name, kind, record) VALUES (?, 'status', ?)",
+        [`${name}.test`, record],
+      ],
+    ]);
+  }
+  const config = { acme: { app_orders_max: 10 }, proxy: { tls: { certificates: [] } } };
+  const certificates = new CertificateAdvice(config as unknown as AdviceConfig);
+  expect((await scan(host, { certificates })).map(({ message }) => message).join("\n")).toMatch(
+    /app shop has reached acme\.app_orders_max .* delays 2 of its certificates for up to about 36 min/,
+  );
 });
 
 const PATIENT = { timeout: 30_000 };

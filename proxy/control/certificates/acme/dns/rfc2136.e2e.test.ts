@@ -146,9 +146,9 @@ describe("with BIND and Pebble", needs("bind", "pebble"), () => {
   });
 
   test.each([
-    ["a missing secret", "own.shop.test", { secret_file: "/missing/tsig.key" }, true],
-    ["a zone without updates", "www.locked.test", {}, true],
-    ["a CNAME to another service", "acme-dns.shop.test", {}, false],
+    ["a missing secret", "own.shop.test", { secret_file: "/missing/tsig.key" }],
+    ["a zone without updates", "www.locked.test", {}],
+    ["a CNAME to another service", "acme-dns.shop.test", {}],
   ])("with %s, the same order uses HTTP-01", async (_, hostname, fields) => {
     const { order, checkDns } = platformWith(fields, { check_dns: true });
     expect((await checkDns(hostname)).problem).toBeNull();

@@ -5,7 +5,7 @@ import { assembleSafely } from "./certificate-input.ts";
 import type { CertificateStore, HostnameRecords } from "./certificate-store.ts";
 import { validityOf } from "./expiry-check.ts";
 import { parseLeaf } from "./certificate-checks.ts";
-import { SOURCES, type CertificateSource, type StoredCertificate } from "./records.ts";
+import { MOVED_CODES, SOURCES, type CertificateSource, type StoredCertificate } from "./records.ts";
 import { edgeKeyIdOf } from "./sealed-key.ts";
 import { withoutQueries } from "./status-reason.ts";
 
@@ -34,16 +34,19 @@ function viewOf(records: HostnameRecords): HostnameView {
     const record = records[source];
     return record === null ? [] : [certificateViewOf(source, record)];
   });
+  const problems = (status?.problems ?? []).map(({ code, message }) => ({ code, message }));
+  const hasMoved = records.acme !== null && problems.some(({ code }) => MOVED_CODES.includes(code));
   return {
     hostname,
     // The certificate that edges serve comes first.
     certificates: certificates.toSorted((one, other) => isExpired(one) - isExpired(other)),
     // Edges of version 0.1 store the CA's text unchanged, including an unpause link.
     status: status && {
-      state: status.state,
-      reason: withoutQueries(status.reason),
+      state: hasMoved ? "moved" : status.state,
+      reason: withoutQueries(status.reason) || problems.map(({ message }) => message).join(". "),
       since: status.at,
     },
+    dns: { subdomain: [], apex: [], problems },
     renewal_requested_at: renewalRequestedAtMs,
   };
 }

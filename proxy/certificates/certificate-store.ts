@@ -11,8 +11,10 @@ import type { TlsCertificate } from "../sockets/types.ts";
 import { checkCertificate } from "./certificate-checks.ts";
 import type { EdgeKey, EdgeKeyFile } from "./edge-keys.ts";
 import { edgeKeyError } from "./errors.ts";
+import { type HostnamePage, namesQuery } from "./hostname-list.ts";
 import {
   INTERNAL_CA_PREFIX,
+  IS_PRESENT,
   isObsolete,
   parseRecord,
   printRecord,
@@ -198,18 +200,12 @@ export class CertificateStore {
     return recordsOf(hostname, await this.#rows(`${SELECT} WHERE name = ?`, [hostname]));
   }
 
-  /** Returns up to `limit` hostnames that sort after `after` and have any record. */
-  async list(page: {
-    readonly after: string;
-    readonly limit: number;
-    readonly app?: string;
-  }): Promise<HostnameRecords[]> {
-    const params = [page.after, BigInt(page.limit)];
-    const rows = await (page.app === undefined
-      ? this.#rows(LIST, params)
-      : this.#rows(LIST_OF_APP, [page.app, ...params]));
+  /** Returns the records of a page of hostnames. A pending hostname may have none. */
+  async list(page: HostnamePage): Promise<HostnameRecords[]> {
+    const names = (await this.#options.query(namesQuery(page))).flat().map(String);
+    const rows = await this.#rows(RECORDS_OF_NAMES, [JSON.stringify(names)]);
     const byName = Map.groupBy(rows, ({ name }) => name);
-    return Array.from(byName, ([name, own]) => recordsOf(name, own));
+    return names.map((name) => recordsOf(name, byName.get(name) ?? []));
   }
 
   /** Sets a hostname's status, or removes it if `status` is null. */
@@ -218,6 +214,7 @@ export class CertificateStore {
       state: status.state,
       reason: status.reason.slice(0, REASON_MAX),
       ...(status.isTransient === true && { isTransient: true }),
+      ...((status.problems?.length ?? 0) > 0 && { problems: status.problems }),
     };
     return this.#put(hostname, "status", content);
   }
@@ -409,15 +406,7 @@ function sealedRecordOf({ kind, record }: RecordRow): RecordOf<SealedKind> | nul
 type SealedKind = CertificateSource | "account";
 
 const SELECT = "SELECT name, kind, record FROM patina_certificates";
-const IS_PRESENT = `record NOT GLOB '*,"removed":true}'`;
-const LIST = `${SELECT} WHERE name IN (
-  SELECT DISTINCT name FROM patina_certificates
-  WHERE name > ? AND kind IN ('uploaded', 'acme', 'status') AND ${IS_PRESENT} ORDER BY name LIMIT ?
-) ORDER BY name`;
-const LIST_OF_APP = `${SELECT} WHERE name IN (
-  SELECT DISTINCT name FROM patina_hostnames CROSS JOIN patina_certificates ON name = hostname
-  WHERE app_id = ? AND +name > ? AND kind IN ('uploaded', 'acme', 'status') AND ${IS_PRESENT} ORDER BY name LIMIT ?
-) ORDER BY name`;
+const RECORDS_OF_NAMES = `${SELECT} WHERE name IN (SELECT value FROM json_each(?))`;
 const PAGE = `${SELECT} WHERE name IN (
   SELECT DISTINCT name FROM patina_certificates WHERE name > ? ORDER BY name LIMIT ?
 ) ORDER BY name`;

@@ -4,6 +4,7 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "../../replica/api/api-description.ts";
+import type { HostnamePage } from "./hostname-list.ts";
 
 export const CertificateView = z
   .object({
@@ -19,6 +20,18 @@ export const CertificateView = z
   .describe("A stored certificate as the API shows it. Times are in Unix milliseconds.");
 export type CertificateView = JsonOf<typeof CertificateView>;
 
+const DnsRecord = z.object({
+  type: z
+    .string()
+    .describe("`A`, `AAAA`, `CNAME`, or `ALIAS` for a CNAME that the DNS provider flattens."),
+  name: z.string(),
+  value: z.string(),
+});
+const DnsProblem = z.object({
+  code: z.string().describe("`missing`, `elsewhere`, `caa`, `lookup` or `delegation`."),
+  message: z.string(),
+});
+
 export const HostnameView = z.object({
   hostname: z.string(),
   certificates: z.array(CertificateView),
@@ -30,6 +43,11 @@ export const HostnameView = z.object({
     })
     .nullable()
     .describe("The progress of ACME, or null if it does not manage the hostname."),
+  dns: z.object({
+    subdomain: z.array(DnsRecord).describe("The records to create if the hostname is a subdomain."),
+    apex: z.array(DnsRecord).describe("The records to create if it is the apex of its zone."),
+    problems: z.array(DnsProblem).describe("The mistakes that the latest check has found."),
+  }),
   renewal_requested_at: z.number().nullable(),
 });
 export type HostnameView = JsonOf<typeof HostnameView>;
@@ -46,11 +64,7 @@ export interface Upload {
 }
 
 export interface CertificateBackend {
-  list(page: {
-    readonly after: string;
-    readonly limit: number;
-    readonly app?: string;
-  }): Promise<readonly HostnameView[]>;
+  list(page: HostnamePage): Promise<readonly HostnameView[]>;
   get(hostname: string): Promise<HostnameView>;
   put(hostname: string, upload: Upload): Promise<object>;
   /** Returns false if there was no such certificate. */

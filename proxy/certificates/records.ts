@@ -45,6 +45,8 @@ export interface HostnameStatus {
   readonly reason: string;
   /** True if the cause is not specific to the hostname, such as an outage of the CA. */
   readonly isTransient?: boolean | undefined;
+  /** The mistakes in the hostname's DNS records. An `active` hostname can have them too. */
+  readonly problems?: readonly { readonly code: string; readonly message: string }[] | undefined;
 }
 
 /** The contents of each kind of record, apart from `at`. */
@@ -83,6 +85,10 @@ export const CERTIFICATES_TABLE = "patina_certificates";
 export const INTERNAL_CA_PREFIX = "internal:";
 /** Start of the common name of the internal CA. */
 export const INTERNAL_CA_NAME = "Patina internal CA";
+/** The codes of the DNS problems that mean that visitors do not reach the platform. */
+export const MOVED_CODES: readonly string[] = ["missing", "elsewhere"];
+/** An SQL condition that excludes the markers of removed records. */
+export const IS_PRESENT = `record NOT GLOB '*,"removed":true}'`;
 /** The sources in order of priority. */
 export const SOURCES: readonly CertificateSource[] = ["uploaded", "acme"];
 
@@ -168,6 +174,11 @@ function isRoot(root: unknown): boolean {
   return isText(certificate) && Array.isArray(zones) && zones.every(isText) && isTime(createdAtMs);
 }
 
+function isProblem(problem: unknown): boolean {
+  const { code, message } = (problem ?? {}) as Fields;
+  return isText(code) && isText(message);
+}
+
 function isText(value: unknown): value is string {
   return typeof value === "string";
 }
@@ -179,7 +190,8 @@ function isTime(value: unknown): boolean {
 const IS_VALID: Readonly<Record<RecordKind, (fields: Fields) => boolean>> = {
   uploaded: isCertificate,
   acme: isCertificate,
-  status: ({ state, reason }) => isText(state) && isText(reason),
+  status: ({ state, reason, problems = [] }) =>
+    isText(state) && isText(reason) && Array.isArray(problems) && problems.every(isProblem),
   tls: ({ mode, app }) => isText(mode) && isText(app),
   renewal: () => true,
   account: ({ key, url, root }) =>

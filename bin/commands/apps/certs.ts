@@ -48,14 +48,18 @@ export async function add(paths: readonly string[], options: AddOptions): Promis
   });
 }
 
-export async function list(options: ObjectOptions): Promise<void> {
-  const certificates = await listObjects<HostnameView>(
+export async function list(options: ObjectOptions & { readonly state?: string }): Promise<void> {
+  const { state } = options;
+  const all = await listObjects<HostnameView>(
     apiTarget(options),
     KIND,
-    {},
+    { state },
     rowsMax(options),
   );
+  // Version 0.6 ignores the parameter.
+  const certificates = all.filter(({ status }) => state === undefined || status?.state === state);
   if (options.json === true) return printJson({ certificates });
+  if (certificates.length === 0 && state !== undefined) return remark(`no hostname is ${state}`);
   if (certificates.length === 0) return remark('there are no certificates; see "patina certs add"');
   const rows = certificates.map(({ hostname, certificates: [served], status }) => [
     hostname,
@@ -88,6 +92,7 @@ export async function show(hostname: string, options: ObjectOptions): Promise<vo
       ["hostname", view.hostname],
       ["ACME", statusText(view.status)],
       ...(requestedAt === null ? [] : [["renewal", `requested at ${minuteText(requestedAt)}`]]),
+      ...recordRows(view),
       ...certificates,
     ]),
   );
@@ -155,6 +160,17 @@ export async function reseal(
   if (unreadable.size === 0 || discards) return;
   const examples = [...unreadable].slice(0, EXAMPLES_MAX).join(", ");
   throw edgeKeyError(`this edge cannot decrypt the keys of ${examples}; restore the old edge key`);
+}
+
+/** Lists the DNS records that a hostname still needs. Version 0.6 does not report them. */
+function recordRows({ dns, status }: Partial<HostnameView>): string[][] {
+  if (dns === undefined || !status || (status.state === "active" && dns.problems.length === 0))
+    return [];
+  const isSame = JSON.stringify(dns.subdomain) === JSON.stringify(dns.apex);
+  const sets = isSame ? { DNS: dns.apex } : { DNS: dns.subdomain, "or at an apex": dns.apex };
+  return Object.entries(sets).flatMap(([label, records]) =>
+    records.map(({ name, type, value }, at) => [at === 0 ? label : "", `${name} ${type} ${value}`]),
+  );
 }
 
 /** The API reports the internal CA's certificates as `acme`, because they share its record. */

@@ -37,7 +37,7 @@ export async function requireSupported(
 export async function listObjects<Item extends object>(
   api: ApiOptions,
   kind: string,
-  { app, node }: { readonly app?: string | undefined; readonly node?: string | undefined } = {},
+  { app, node, state }: Partial<Record<"app" | "node" | "state", string | undefined>> = {},
   enough = Infinity,
 ): Promise<Item[]> {
   const items: Item[] = [];
@@ -46,6 +46,7 @@ export async function listObjects<Item extends object>(
     after: "",
     ...(app !== undefined && { app }),
     ...(node !== undefined && { node }),
+    ...(state !== undefined && { state }),
   });
   for (let after: string | null = ""; after !== null && items.length <= enough;) {
     query.set("after", after);

@@ -8,6 +8,7 @@ export function addCertsCommands(patina: Command): void {
   certs
     .command("list", { isDefault: true })
     .description("list hostnames with their certificate and status")
+    .option("--state <state>", "list only the hostnames in this state, such as failed")
     .action(async (_options, command: Command) => (await load()).list(command.optsWithGlobals()));
   certs
     .command("show")

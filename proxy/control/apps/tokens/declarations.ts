@@ -10,7 +10,8 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
       httpStatus: 403,
     },
     TOKEN_RATE: {
-      meaning: "the token has used its quota of writes per minute",
+      meaning:
+        "the token has used its quota of writes per minute, or its app that of early renewals",
       effect: "none",
       retryable: true,
       httpStatus: 429,

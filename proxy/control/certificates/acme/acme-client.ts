@@ -37,6 +37,7 @@ export class AcmeClient {
   readonly #nonces = new NoncePool(() => this.#newNonce());
   #directory: { readonly value: Directory; readonly untilMs: number } | null = null;
   #fetchingDirectory: Promise<Directory> | null = null;
+  #caaIdentities: readonly string[] | null = null;
   #opening: Promise<Account> | null = null;
   /** The account that the CA has deactivated, or does not know. */
   #lost: { readonly url: string; readonly isDeactivated: boolean } | null = null;
@@ -58,6 +59,16 @@ export class AcmeClient {
   /** Makes the next `open` contact the CA, which shows whether a failure was a general outage. */
   forgetDirectory(): void {
     this.#directory = null;
+  }
+
+  /** Returns the CA's names in CAA records, or an empty list if they are unknown. Never rejects. */
+  async caaIdentities(): Promise<readonly string[]> {
+    // The next order reports a CA that is unavailable.
+    this.#caaIdentities ??= await this.#getDirectory().then(
+      ({ meta }) => meta.caaIdentities,
+      () => null,
+    );
+    return this.#caaIdentities ?? [];
   }
 
   /** `replaces` is the renewal ID of the current certificate. */
@@ -191,8 +202,9 @@ const directorySchema = z.object({
     .object({
       externalAccountRequired: z.boolean().catch(false),
       profiles: z.record(z.string(), z.unknown()).catch({}),
+      caaIdentities: z.array(z.string().max(253)).catch([]),
     })
-    .catch({ externalAccountRequired: false, profiles: {} }),
+    .catch({ externalAccountRequired: false, profiles: {}, caaIdentities: [] }),
 });
 type Directory = z.infer<typeof directorySchema>;
 

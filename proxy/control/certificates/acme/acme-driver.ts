@@ -114,7 +114,8 @@ export class AcmeDriver {
       signal,
       log,
     });
-    this.#dns = new DnsCheck({ config, lookup, dnsChallenges });
+    const readCaaIdentities = () => this.#issuer.caaIdentities();
+    this.#dns = new DnsCheck({ config, lookup, dnsChallenges, readCaaIdentities });
     this.#link = new EdgeLink({
       direct: replica.direct,
       accept: (sender) => {

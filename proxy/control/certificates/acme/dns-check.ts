@@ -11,12 +11,15 @@ import { addressTest } from "../../../sockets/address-list.ts";
 import { chooseChallenges } from "./challenge-choice.ts";
 import type { DnsProblem, DnsRecords, DnsTask } from "./core/types.ts";
 import type { DnsChallenges } from "./dns/dns-challenges.ts";
-import type { DnsLookup } from "./dns/dns-lookup.ts";
+import type { DnsLookup, DnsView } from "./dns/dns-lookup.ts";
+import { caaObstacleOf, findCaa } from "./caa.ts";
 
 interface DnsCheckOptions {
   readonly config: AcmeConfig;
   readonly lookup: DnsLookup;
   readonly dnsChallenges: Pick<DnsChallenges, "locate">;
+  /** Returns the names of the configured CAs in CAA records, or an empty list if they are unknown. */
+  readonly readCaaIdentities?: () => Promise<readonly string[]>;
 }
 
 interface DnsResult {
@@ -39,12 +42,34 @@ export class DnsCheck {
     // A name that cannot be ordered gets that as its status, and not a DNS problem.
     if (obstacleOf(hostname, this.#options.config) !== null)
       return { problem: null, records: null };
-    const problem = purpose === "watch" ? null : await this.#findProblem(hostname);
-    const needsRecords = purpose !== "check" && problem === null;
+    const isSkipped =
+      purpose === "watch" || (purpose === "inspect" && !this.#options.config.check_dns);
+    const problem = isSkipped ? null : await this.#diagnose(task);
+    const needsRecords = (purpose === "watch" || purpose === "check-and-read") && problem === null;
     return { problem, records: needsRecords ? await this.#readRecords(task) : null };
   }
 
-  async #findProblem(hostname: string): Promise<DnsProblem | null> {
+  /** Returns all problems together, so that the hostname's owner can correct them in one step. */
+  async #diagnose({ hostname, purpose, hasCertificate }: DnsTask): Promise<DnsProblem | null> {
+    // A resolver can keep the records of a hostname that has moved away for a day or more.
+    const view = purpose === "inspect" ? "current" : "cached";
+    const problem = await this.#findProblem(hostname, view);
+    const findings =
+      problem === null
+        ? []
+        : [{ code: CODES[problem.cause] ?? problem.cause, message: problem.reason }];
+    // Only the CA may reject a renewal, because a mistake here would let a certificate expire.
+    const isRenewable = hasCertificate === true && purpose !== "inspect" && problem === null;
+    if (this.#options.config.check_dns && !isRenewable && findings[0]?.code !== "lookup") {
+      const message = await this.#checkCaa(hostname, view);
+      if (message !== null) findings.push({ code: "caa", message });
+    }
+    if (findings.length === 0) return null;
+    const cause = findings.map(({ code }) => code).join();
+    return { cause, reason: findings.map(({ message }) => message).join(". "), findings };
+  }
+
+  async #findProblem(hostname: string, view: DnsView): Promise<DnsProblem | null> {
     const { config, dnsChallenges } = this.#options;
     if (config.dns_providers.length > 0 && this.#usesOnlyDns(hostname)) {
       try {
@@ -58,12 +83,13 @@ export class DnsCheck {
           : dnsError.failure;
       }
     }
-    if (!config.check_dns || (await this.#checkAddresses(hostname, "cached")) === null) return null;
+    if (!config.check_dns) return null;
+    if (view === "cached" && (await this.#checkAddresses(hostname, view)) === null) return null;
     return await this.#checkAddresses(hostname, "current");
   }
 
   /** Returns null if the hostname has addresses and all of them are ours. The CA may use any of them. */
-  async #checkAddresses(hostname: string, view: "cached" | "current"): Promise<DnsProblem | null> {
+  async #checkAddresses(hostname: string, view: DnsView): Promise<DnsProblem | null> {
     let addresses: string[];
     try {
       addresses = await this.#options.lookup.addresses(
@@ -109,18 +135,21 @@ export class DnsCheck {
     }
   }
 
-  /** Returns the closest CAA records, which are the ones that apply (RFC 8659 section 3). */
   async #readCaa(name: string): Promise<string> {
-    const labels = name.split(".");
-    for (let at = 0; at < labels.length - 1; at += 1) {
-      const { values } = await this.#options.lookup.resolve(
-        labels.slice(at).join("."),
-        "CAA",
-        "current",
-      );
-      if (values.length > 0) return values.join();
-    }
-    return "";
+    return (await findCaa(this.#options.lookup, name, "current")).values.join();
+  }
+
+  /** Returns how a hostname's CAA records exclude all configured CAs, or null. */
+  async #checkCaa(hostname: string, view: DnsView): Promise<string | null> {
+    const { lookup, readCaaIdentities } = this.#options;
+    // The CA reports a failed lookup, if it also has one.
+    const records = await findCaa(lookup, hostname, view).catch(() => null);
+    if (records === null || records.values.length === 0) return null;
+    const identities = (await readCaaIdentities?.()) ?? [];
+    const obstacle = identities.length === 0 ? null : caaObstacleOf(hostname, records, identities);
+    return obstacle !== null && view === "cached"
+      ? await this.#checkCaa(hostname, "current")
+      : obstacle;
   }
 
   #usesOnlyDns(hostname: string): boolean {
@@ -128,5 +157,10 @@ export class DnsCheck {
   }
 }
 
+/** The codes that the API reports for the failures of `DnsChallenges.locate`. */
+const CODES: Readonly<Record<string, string>> = {
+  "dns-lookup": "lookup",
+  "dns-zone": "delegation",
+};
 /** A label that only a wildcard record is likely to match. */
 const WILDCARD_LABEL = "patina-wildcard-check";

@@ -7,6 +7,7 @@ import { EventQueue } from "../../../../replica/sim/event-queue.ts";
 import { EdgeRoster } from "./core/edge-roster.ts";
 import { OrderSchedule } from "./core/order-schedule.ts";
 import type {
+  DnsFinding,
   DnsRecords,
   DnsTask,
   HostnameFacts,
@@ -51,6 +52,7 @@ export class Fleet {
   respond: (order: SimOrder) => OrderResult = () => ({ kind: "issued" });
   durationMs: (order: SimOrder) => number = () => 5_000;
   pointsHere: (hostname: string) => boolean = () => true;
+  findingsOf: (hostname: string) => DnsFinding[] | null = () => null;
   recordsOf: (task: DnsTask) => DnsRecords | null = () => null;
   dnsMs: (hostname: string) => number = () => 50;
   renewalInfo: () => RenewalInfo | null = () => null;
@@ -198,9 +200,15 @@ export class Fleet {
         );
       }
       case "check-dns": {
-        const problem = this.pointsHere(hostname)
-          ? null
-          : { cause: "elsewhere", reason: `seen at ${this.nowMs}` };
+        const findings = this.findingsOf(hostname);
+        const problem =
+          this.pointsHere(hostname) && findings === null
+            ? null
+            : {
+                cause: "elsewhere",
+                reason: `seen at ${this.nowMs}`,
+                ...(findings && { findings }),
+              };
         const records = task.purpose === "check" ? null : this.recordsOf(task);
         return after(this.dnsMs(hostname), () =>
           schedule.dnsChecked(hostname, problem, this.nowMs, records),

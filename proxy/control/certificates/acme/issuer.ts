@@ -85,6 +85,12 @@ export class Issuer {
     }
   }
 
+  /** Returns the names of all CAs in CAA records, or an empty list if those of any CA are unknown. */
+  async caaIdentities(): Promise<string[]> {
+    const lists = await Promise.all(this.#clients.map((client) => client.caaIdentities()));
+    return lists.some(({ length }) => length === 0) ? [] : lists.flat();
+  }
+
   /** Returns the renewal window of a hostname's certificate, or null if it has none. Never rejects. */
   async renewalInfo(hostname: string): Promise<RenewalInfo | null> {
     try {

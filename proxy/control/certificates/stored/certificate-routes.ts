@@ -4,42 +4,44 @@
  *
  * | Request | Response |
  * |---|---|
- * | `GET /v1/certificates?after=&limit=` | 200 `{"certificates": [...], "next": hostname or null}` |
+ * | `GET /v1/certificates?after=&limit=&app=&state=` | 200 `{"certificates": [...], "next": hostname or null}` |
  * | `GET /v1/certificates/{hostname}` | 200 with a `HostnameView`; or 404 |
  * | `PUT /v1/certificates/{hostname}` | 200 `{"changed": true, "warnings": [...]}` |
  * | `DELETE /v1/certificates/{hostname}?source=` | 200 `{}`; or 404 |
- * | `POST /v1/certificates/{hostname}/renew` | 200 `{}`; or 404 |
+ * | `POST /v1/certificates/{hostname}/renew` | 200 `{}`; or 404, 429 |
  * | `GET /v1/certificates/-/root` | 200 `{"certificate", "zones"}`; or 404 |
  * | `POST /v1/certificates/-/reseal?after=&discard=` | 200 `{"resealed", "unreadable", "next"}` |
  */
 import { isObject } from "#model/settings/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../../apps/objects/documents/hostname.ts";
+import { countWrite } from "../../apps/tokens/write-quota.ts";
 import {
   pathParameter,
   sendJson,
   type ApiRequest,
 } from "../../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
-import type { ServiceRoute } from "../../service.ts";
+import type { ServiceRequest, ServiceRoute } from "../../service.ts";
+import type { HostnameViews } from "../domains/hostname-views.ts";
 
 export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
   {
     method: "GET",
     path: "/v1/certificates",
     acceptsTrailingSlash: true,
-    allow: { read: ["after", "limit", "app"] },
-    handle: withBackend(list),
+    allow: { read: ["after", "limit", "app", "state"], app: ["after", "limit", "app", "state"] },
+    handle: list,
   },
   {
     method: "GET",
     path: "/v1/certificates/{hostname}",
-    allow: { read: ["after", "limit"] },
-    handle: withBackend(get),
+    allow: { read: ["after", "limit"], app: [] },
+    handle: get,
   },
   { method: "PUT", path: "/v1/certificates/{hostname}", handle: withBackend(put) },
   { method: "DELETE", path: "/v1/certificates/{hostname}", handle: withBackend(remove) },
-  { method: "POST", path: "/v1/certificates/{hostname}/renew", handle: withBackend(renew) },
+  { method: "POST", path: "/v1/certificates/{hostname}/renew", allow: { app: [] }, handle: renew },
   {
     method: "GET",
     path: "/v1/certificates/-/root",
@@ -49,9 +51,10 @@ export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
   { method: "POST", path: "/v1/certificates/-/reseal", handle: withBackend(reseal) },
 ];
 
-interface CertificateState {
+export interface CertificateState {
   /** Returns the backend, and loads its code on first use. */
   backend(): Promise<CertificateBackend>;
+  views(): Promise<HostnameViews>;
   readonly completeness: { readonly isComplete: boolean; awaitComplete(): Promise<void> };
 }
 
@@ -69,6 +72,11 @@ function hostnameOf(request: ApiRequest): string {
   const hostname = readHostname(pathParameter(request, "hostname", "the hostname"));
   if (hostname === null) throw new HttpProblem(400, `the hostname must be ${HOSTNAME_FORM}`);
   return hostname;
+}
+
+/** Returns the app to which the request's token is confined. */
+function ownerOf({ token }: ServiceRequest): string | undefined {
+  return token?.scope === "app" ? token.app : undefined;
 }
 
 async function root({ response }: ApiRequest, backend: CertificateBackend): Promise<void> {
@@ -92,25 +100,28 @@ async function put(request: ApiRequest, backend: CertificateBackend): Promise<vo
   sendJson(request.response, 200, await backend.put(hostname, readUpload(value)));
 }
 
-async function get(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+async function get(request: ServiceRequest, state: CertificateState): Promise<void> {
   const { response } = request;
   const hostname = hostnameOf(request);
-  const view = await backend.get(hostname);
-  if (view.certificates.length > 0 || view.status !== null) return sendJson(response, 200, view);
-  sendJson(response, 404, { error: `${hostname} has no stored certificate` });
+  const view = await (await state.views()).get(hostname, ownerOf(request));
+  if (view !== null) return sendJson(response, 200, view);
+  const error = `${hostname} has no stored certificate; to order one, publish the hostname with tls: auto`;
+  sendJson(response, 404, { error });
 }
 
-async function list(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+async function list(request: ServiceRequest, service: CertificateState): Promise<void> {
   const after = request.url.searchParams.get("after") ?? "";
   const text = request.url.searchParams.get("limit") ?? String(LIST_MAX);
   const limit = Number(text);
   if (!/^\d+$/.test(text) || limit < 1 || limit > LIST_MAX) {
     throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIST_MAX}`);
   }
-  const app = request.url.searchParams.get("app");
-  const certificates = await backend.list({ after, limit, ...(app !== null && { app }) });
-  const next = certificates.length === limit ? certificates.at(-1)?.hostname : null;
-  sendJson(request.response, 200, { certificates, next });
+  const app = request.url.searchParams.get("app") ?? undefined;
+  const state = request.url.searchParams.get("state") ?? undefined;
+  if (state !== undefined && !STATES.some((one) => one === state))
+    throw new HttpProblem(400, `state: found ${state}; allowed: ${STATES.join(", ")}`);
+  const views = await service.views();
+  sendJson(request.response, 200, await views.list({ after, limit, app, state }, ownerOf(request)));
 }
 
 async function remove(
@@ -134,14 +145,21 @@ async function remove(
   sendJson(response, 404, { error: `${hostname} has no ${source} certificate` });
 }
 
-async function renew(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+async function renew(request: ServiceRequest, state: CertificateState): Promise<void> {
+  const { token } = request;
   const hostname = hostnameOf(request);
-  const { status, certificates } = await backend.get(hostname);
-  if (status === null && !certificates.some(({ source }) => source === "acme")) {
+  const views = await state.views();
+  const view = await views.get(hostname, ownerOf(request));
+  const isIssued = view?.certificates.some(({ source }) => source === "acme") === true;
+  if (!view?.status && !isIssued) {
     const error = `ACME does not manage ${hostname}; to renew an uploaded certificate, add its successor`;
     return sendJson(request.response, 404, { error });
   }
-  await backend.renew(hostname);
+  if (token?.scope === "app") {
+    countWrite(token, performance.now());
+    if (isIssued) views.countRenewal(token.app, Date.now());
+  }
+  await (await state.backend()).renew(hostname);
   sendJson(request.response, 200, {});
 }
 
@@ -164,5 +182,14 @@ function isOptionalText(value: unknown): value is string | undefined {
   return value === undefined || typeof value === "string";
 }
 
+export const STATES = [
+  "pending",
+  "waiting-for-dns",
+  "ordering",
+  "active",
+  "moved",
+  "rate-limited",
+  "failed",
+] as const;
 /** Each entry requires parsing a certificate, so a page blocks the replica thread for about 20 ms. */
 export const LIST_MAX = 100;

@@ -12,7 +12,7 @@ import {
   emptyObject,
   limitParameter,
 } from "../../apps/openapi/shared-schemas.ts";
-import { LIST_MAX } from "./certificate-routes.ts";
+import { LIST_MAX, STATES } from "./certificate-routes.ts";
 
 const file = z.string().describe("PEM text, or the base64 of a DER or PKCS #12 file.");
 const next = z.string().nullable();
@@ -22,13 +22,18 @@ export const SCHEMAS = { Certificate: CertificateView, HostnameCertificates: Hos
 export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/certificates": {
     id: "listCertificates",
-    summary: "List stored certificates by hostname",
-    query: { after, limit: limitParameter(LIST_MAX, LIST_MAX), app: appFilter },
+    summary: "List hostnames with their certificates and ACME status",
+    query: {
+      after,
+      limit: limitParameter(LIST_MAX, LIST_MAX),
+      app: appFilter,
+      state: z.enum(STATES).optional().describe("Lists only the hostnames in this state."),
+    },
     response: z.object({ certificates: z.array(HostnameView), next }),
   },
   "GET /v1/certificates/{hostname}": {
     id: "getCertificates",
-    summary: "Read a hostname's certificates and ACME status",
+    summary: "Read a hostname's certificates, ACME status and DNS records",
     response: HostnameView,
   },
   "PUT /v1/certificates/{hostname}": {

@@ -1,18 +1,20 @@
 /** Runs the replica's part of the certificate store, and serves the routes that manage certificates. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
+import { lazyImport } from "#base/lazy-import.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { every } from "#base/periodic-task.ts";
 import { CertificateService } from "../../../certificates/certificate-service.ts";
-import type { ControlService } from "../../service.ts";
-import { CERTIFICATE_ROUTES } from "./certificate-routes.ts";
+import type { ControlContext, ControlService } from "../../service.ts";
+import { CERTIFICATE_ROUTES, type CertificateState } from "./certificate-routes.ts";
 
-export const CERTIFICATES_SERVICE: ControlService<CertificateService> = {
+export const CERTIFICATES_SERVICE: ControlService<CertificateService & CertificateState> = {
   name: "certificates",
   routes: CERTIFICATE_ROUTES,
   needsMembership: true,
   describe: () => import("./operations.ts"),
-  async start({ config, mode, cluster, replica, synced, log }) {
+  async start(context) {
+    const { config, mode, cluster, replica, synced, log } = context;
     const certificates = new CertificateService({ config, mode, cluster, replica, log });
     await certificates.start(synced);
     const reportFailureTo = (action: string) => (error: unknown) => {
@@ -33,9 +35,32 @@ export const CERTIFICATES_SERVICE: ControlService<CertificateService> = {
       // The jitter keeps edges that have started together from writing the same deletes.
       void synced.then(() => every(EXPIRE_EVERY_MS * (1 - Math.random() / 2), forget, report));
     }
-    return certificates;
+    return Object.assign(certificates, { views: await openViews(context, certificates) });
   },
 };
+
+/** Returns a function that loads the views on first use, so that an idle host does without their code. */
+async function openViews(
+  { config, mode, replica }: ControlContext,
+  certificates: CertificateService,
+): Promise<CertificateState["views"]> {
+  const acme = mode === "edge" ? config.acme : undefined;
+  const query: typeof replica.query = (statement) => replica.query(statement);
+  const share = lazyImport(async () => {
+    const { sharePlatformSettings } = await import("../domains/platform-settings.ts");
+    return sharePlatformSettings({ direct: replica.direct, query }, acme);
+  });
+  // An edge must respond to other hosts, even if its own API is never used.
+  if (acme !== undefined) await share();
+  return lazyImport(async () => {
+    const { HostnameViews } = await import("../domains/hostname-views.ts");
+    return new HostnameViews({
+      backend: await certificates.backend(),
+      query,
+      readSettings: await share(),
+    });
+  });
+}
 
 async function removeExpiredUploads({ store }: CertificateService, days: number): Promise<void> {
   let after: string | null = "";

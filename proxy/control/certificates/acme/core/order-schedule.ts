@@ -23,6 +23,7 @@ import {
   requestedWaitMs,
   suggestedRenewalMs,
 } from "./delays.ts";
+import { DnsFindings } from "./dns-findings.ts";
 import { DnsWatch, doubtAbout } from "./dns-watch.ts";
 import { FairSlots } from "./fair-slots.ts";
 import { Rendezvous } from "./rendezvous.ts";
@@ -72,6 +73,7 @@ export class OrderSchedule {
   readonly #slots: Readonly<Record<RunningStep, FairSlots>>;
   readonly #budgets: AppBudgets;
   readonly #dnsWatch = new DnsWatch();
+  readonly #findings: DnsFindings;
   /** Number of hostnames whose DNS records are being checked repeatedly. */
   #waitingCount = 0;
   #edgeCount = 1;
@@ -83,9 +85,12 @@ export class OrderSchedule {
     this.#rendezvous = new Rendezvous([options.self]);
     this.#cas = Array.from({ length: options.caCount }, () => new CaBlocks(options.retryMs));
     this.#budgets = new AppBudgets(options.appOrdersMax);
+    this.#findings = new DnsFindings(options.retryMs);
     this.#slots = {
       asking: new FairSlots(128),
-      checking: new FairSlots(128),
+      // A new hostname whose DNS never responds occupies one of these for its first check.
+      checking: new FairSlots(2_048),
+      "checking-slowly": new FairSlots(256),
       watching: new FairSlots(128),
       ordering: new FairSlots(options.ordersMax),
       retrying: new FairSlots(options.ordersMax),
@@ -201,9 +206,11 @@ export class OrderSchedule {
     nowMs: number,
     records: DnsRecords | null = null,
   ): void {
-    const isWatching = this.#entries.get(hostname)?.step === "watching";
-    const entry = this.#finish(hostname, isWatching ? "watching" : "checking");
-    if (isWatching) {
+    const entry = this.#finish(hostname, this.#entries.get(hostname)?.lookup.step ?? "checking");
+    const { purpose, atMs } = entry.lookup;
+    entry.hasSlowDns = nowMs - atMs >= SLOW_LOOKUP_MS;
+    if (purpose === "inspect") return this.#inspected(entry, problem, nowMs);
+    if (purpose === "watch") {
       entry.watchAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
       if (records === null || entry.failingSinceMs === null) return;
       if (!this.#dnsWatch.observe(hostname, entry, records, nowMs)) return;
@@ -274,13 +281,16 @@ export class OrderSchedule {
       if (entry.waitingSinceMs === null) this.#reportFailure(entry, (blocks[0] as Block).failure);
       if (entry.lastCause === "caa") this.#watch(entry, nowMs);
     } else if (needsBudget(entry, ca, nowMs) && this.#budgets.isExhausted(facts.app, nowMs)) {
-      this.#waitForBudget(entry);
+      // The checks continue, so that the status stops reporting records that have been corrected.
+      if (entry.waitingSinceMs !== null && facts.status?.problems)
+        this.#lookUp(entry, "check", nowMs);
+      else this.#waitForBudget(entry);
     } else {
       // The first failure can occur while this hostname waits for a slot.
       const needsRecords = this.#dnsWatch.isActive || entry.failingSinceMs !== null;
-      if (entry.step === "ready" && (entry.hasRecords || !needsRecords))
+      if (entry.step === "ready" && (entry.lookup.purpose !== "check" || !needsRecords))
         this.#order(entry, ca, nowMs);
-      else this.#lookUp(entry, needsRecords ? "check-and-read" : "check");
+      else this.#lookUp(entry, needsRecords ? "check-and-read" : "check", nowMs);
     }
   }
 
@@ -288,19 +298,29 @@ export class OrderSchedule {
   #watch(entry: Entry, nowMs: number): void {
     const isResponsible = entry.ahead?.length === 0 || entry.lastCause !== null;
     const isBackingOff = entry.failingSinceMs !== null && entry.waitingSinceMs === null;
-    if (isResponsible && isBackingOff && nowMs >= entry.watchAtMs) this.#lookUp(entry, "watch");
+    if (isResponsible && isBackingOff && nowMs >= entry.watchAtMs)
+      this.#lookUp(entry, "watch", nowMs);
   }
 
-  #lookUp(entry: Entry, purpose: DnsTask["purpose"]): void {
+  #lookUp(entry: Entry, purpose: DnsTask["purpose"], nowMs: number): void {
     const { hostname } = entry.facts;
     const task: Task = {
       kind: "check-dns",
       hostname,
       purpose,
       needsCaa: entry.lastCause === "caa",
+      hasCertificate: hasUsableCertificate(entry, nowMs),
     };
-    if (this.#start(entry, purpose === "watch" ? "watching" : "checking", task))
-      entry.hasRecords = purpose !== "check";
+    const usual = purpose === "watch" || purpose === "inspect" ? "watching" : "checking";
+    const step = entry.hasSlowDns ? "checking-slowly" : usual;
+    if (this.#start(entry, step, task)) entry.lookup = { purpose, step, atMs: nowMs };
+  }
+
+  /** The state and the reason stay the same, because an edge of version 0.6 would restore them. */
+  #inspected(entry: Entry, problem: DnsProblem | null, nowMs: number): void {
+    const problems = problem?.findings ?? [];
+    if (this.#findings.inspected(entry, problems, nowMs))
+      this.#report(entry, { state: "active", reason: "", problems }, "", true);
   }
 
   #dueAtMs({ facts, suggestedAtMs }: Entry): number {
@@ -319,9 +339,14 @@ export class OrderSchedule {
     const cause = isSettled ? (status?.state ?? "") : String(status.at);
     if (isManaged) {
       this.#report(entry, { state: "active", reason: "" }, cause);
+      // A hostname that is published again reuses its certificate, wherever it points now.
+      if (status === null)
+        Object.assign(entry, { inspectedAtMs: -Infinity, writtenFindings: null });
       const task: Task = { kind: "fetch-renewal-info", hostname };
       if (nowMs >= entry.infoAtMs && this.#start(entry, "fetching", task))
         entry.infoAtMs = Infinity;
+      else if (status?.state === "active" && this.#findings.isInspectionDue(entry, nowMs))
+        this.#lookUp(entry, "inspect", nowMs);
       return;
     }
     this.#report(entry, null, cause);
@@ -333,11 +358,12 @@ export class OrderSchedule {
     this.#tasks.push({ kind: "remove-certificate", hostname });
   }
 
-  #waitForDns(entry: Entry, { cause, reason }: DnsProblem, nowMs: number): void {
+  #waitForDns(entry: Entry, { cause, reason, findings }: DnsProblem, nowMs: number): void {
     entry.failureOrigin = entry.facts.certificate === null ? null : "hostname";
     entry.waitingSinceMs ??= nowMs;
     entry.retryAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
-    this.#report(entry, { state: "waiting-for-dns", reason }, cause);
+    const isNew = findings !== undefined && this.#findings.admitWrite(entry, findings, nowMs);
+    this.#report(entry, { state: "waiting-for-dns", reason, problems: findings }, cause, isNew);
   }
 
   #dnsDelayMs({ waitingSinceMs, failingSinceMs }: Entry, nowMs: number): number {
@@ -382,8 +408,9 @@ export class OrderSchedule {
   #order(entry: Entry, ca: number, nowMs: number): void {
     const { facts, failedValidations, mayReplace, failingSinceMs, outageSinceMs } = entry;
     const { hostname, app, certificate, status } = facts;
-    // Retries have their own slots, so they delay no first order.
-    const step = (failingSinceMs ?? outageSinceMs) === null ? "ordering" : "retrying";
+    // Retries and hostnames whose lookup has failed have their own slots, so they delay no first order.
+    const isFresh = (failingSinceMs ?? outageSinceMs) === null && entry.records?.fingerprint !== null;
+    const step = isFresh ? "ordering" : "retrying";
     if (!this.#slots[step].isAvailable(app)) return;
     entry.isCharged = needsBudget(entry, ca, nowMs);
     if (entry.isCharged && !this.#obtainCredit(facts, nowMs)) return;
@@ -471,9 +498,9 @@ export class OrderSchedule {
     );
   }
 
-  #report({ facts, reporter }: Entry, status: Status | null, cause: string): void {
+  #report({ facts, reporter }: Entry, status: Status | null, cause: string, isNew = false): void {
     if (status !== null && !facts.isManaged) return;
-    if (!reporter.report(status, cause, facts.status)) return;
+    if (!reporter.report(status, cause, facts.status) && !isNew) return;
     this.#tasks.push({ kind: "set-status", hostname: facts.hostname, status });
   }
 }
@@ -487,5 +514,7 @@ function originOf({ scope, cause, isOutage }: OrderFailure): FailureOrigin {
 
 /** Spreads out the status writes when many hostnames are affected at the same time. One app has half. */
 const TASKS_PER_POLL_MAX = 200;
+/** The timeout of one DNS query. */
+const SLOW_LOOKUP_MS = 2_000;
 /** Minimum age of a certificate before it is renewed, in multiples of `retryMs`. */
 const RENEWAL_GAP_RETRIES = 10;

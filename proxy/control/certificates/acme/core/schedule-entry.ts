@@ -2,13 +2,16 @@
 import type { Prng } from "#base/prng.ts";
 import type { Block } from "./ca-blocks.ts";
 import { orderDelayMs, outageDelayMs } from "./delays.ts";
+import { type FindingsState, INSPECTION_RETRIES } from "./dns-findings.ts";
 import type { WatchState } from "./dns-watch.ts";
 import { StatusReporter } from "./status-reporter.ts";
-import type { FailureOrigin, HostnameFacts } from "./types.ts";
+import type { DnsTask, FailureOrigin, HostnameFacts } from "./types.ts";
 
-export type RunningStep = "asking" | "checking" | "watching" | "ordering" | "retrying" | "fetching";
+/** The steps that query DNS. A hostname whose last lookup was slow uses only `checking-slowly`. */
+export type LookupStep = "checking" | "watching" | "checking-slowly";
+export type RunningStep = LookupStep | "asking" | "ordering" | "retrying" | "fetching";
 
-export interface Entry extends CertificateState, WatchState {
+export interface Entry extends CertificateState, WatchState, FindingsState {
   facts: HostnameFacts;
   /** The candidates that rank above this edge, or null if it is not a candidate. */
   ahead: readonly string[] | null;
@@ -18,8 +21,13 @@ export interface Entry extends CertificateState, WatchState {
   runningApp: string;
   /** Whether the running order has spent a credit of that app. */
   isCharged: boolean;
-  /** Whether the latest DNS task has requested the records. */
-  hasRecords: boolean;
+  /** The latest DNS task. */
+  lookup: {
+    readonly purpose: DnsTask["purpose"];
+    readonly step: LookupStep;
+    readonly atMs: number;
+  };
+  hasSlowDns: boolean;
   /** A random number from 0 to 1, which spreads out the renewals and retries of hostnames. */
   readonly position: number;
   readonly reporter: StatusReporter;
@@ -28,7 +36,8 @@ export interface Entry extends CertificateState, WatchState {
 }
 
 /** State that starts over with each new certificate. */
-interface CertificateState extends Omit<WatchState, "records"> {
+interface CertificateState
+  extends Omit<WatchState, "records">, Pick<FindingsState, "writtenFindings"> {
   retryAtMs: number;
   /** Time of the next lookup during a backoff. */
   watchAtMs: number;
@@ -56,19 +65,23 @@ export function createEntry(
   { prng, retryMs }: { readonly prng: Prng; readonly retryMs: number },
   nowMs: number,
 ): Entry {
+  const { status } = facts;
+  const position = prng.next();
   const entry: Entry = {
     facts,
     ahead: null,
     step: "idle",
     runningApp: "",
     isCharged: false,
-    hasRecords: false,
+    lookup: { purpose: "check", step: "checking", atMs: 0 },
+    hasSlowDns: status?.problems?.some(({ code }) => code === "lookup") === true,
+    inspectedAtMs: nowMs - position * INSPECTION_RETRIES * retryMs,
+    isUnresolved: false,
     records: null,
-    position: prng.next(),
+    position,
     reporter: new StatusReporter(),
     ...newCertificateState(),
   };
-  const { status } = facts;
   if (status?.state === "waiting-for-dns") entry.waitingSinceMs = status.at;
   if (status?.state !== "failed" && status?.state !== "rate-limited") return entry;
   // Continue the backoff, or every restart of an edge would retry all failing hostnames.
@@ -85,6 +98,7 @@ export function newCertificateState(): CertificateState {
   return {
     retryAtMs: 0,
     watchAtMs: 0,
+    writtenFindings: null,
     rejected: null,
     lastCause: null,
     isPrompted: false,

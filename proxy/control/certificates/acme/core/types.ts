@@ -5,6 +5,13 @@ export interface Status {
   readonly reason: string;
   /** True if the cause is not specific to the hostname, so that an edge that takes over retries soon. */
   readonly isTransient?: boolean | undefined;
+  readonly problems?: readonly DnsFinding[] | undefined;
+}
+
+/** One mistake in a hostname's DNS records. */
+export interface DnsFinding {
+  readonly code: string;
+  readonly message: string;
 }
 
 export interface IssuedCertificate {
@@ -80,6 +87,7 @@ export interface OrderTask {
 export interface DnsProblem {
   readonly cause: string;
   readonly reason: string;
+  readonly findings?: readonly DnsFinding[];
 }
 
 /** The DNS records on which the validation of a hostname depends. */
@@ -97,9 +105,13 @@ export interface DnsRecords {
 export interface DnsTask {
   readonly kind: "check-dns";
   readonly hostname: string;
-  /** `check` needs a problem as its result, `watch` the records, and `check-and-read` both. */
-  readonly purpose: "check" | "check-and-read" | "watch";
+  /**
+   * `check` needs a problem as its result, `watch` the records, and `check-and-read` both. `inspect` needs
+   * the problem of a hostname that is not due for an order.
+   */
+  readonly purpose: "check" | "check-and-read" | "watch" | "inspect";
   readonly needsCaa: boolean;
+  readonly hasCertificate?: boolean;
 }
 
 /** Work for the driver. It reports the result of each of the first five kinds exactly once. */

@@ -25,11 +25,14 @@ export interface Bind {
 
 /**
  * `zones` has the lines of each zone's file, such as `* A 127.0.0.1`. The SOA and NS records are added, and
- * name this server. The zones in `readOnly` reject updates.
+ * name this server. The zones in `readOnly` reject updates, and the others accept those of the type `updatable`.
  */
 export async function startBind(
   zones: Readonly<Record<string, readonly string[]>>,
-  { readOnly = [] }: { readonly readOnly?: readonly string[] } = {},
+  {
+    readOnly = [],
+    updatable = "TXT",
+  }: { readonly readOnly?: readonly string[]; readonly updatable?: string } = {},
 ): Promise<Bind> {
   const [port] = await freePorts(1);
   const address = `127.0.0.1:${port}`;
@@ -42,7 +45,9 @@ export async function startBind(
   const keyFile = write("tsig.key", execFileSync("tsig-keygen", ["patina"], { encoding: "utf8" }));
   const statements = Object.entries(zones).map(([zone, lines]) => {
     const file = write(`${zone}.zone`, [...ZONE_HEAD, ...lines].join("\n"));
-    const policy = readOnly.includes(zone) ? "" : "update-policy { grant patina zonesub TXT; };";
+    const policy = readOnly.includes(zone)
+      ? ""
+      : `update-policy { grant patina zonesub ${updatable}; };`;
     return `zone "${zone}" { type primary; file "${file}"; ${policy} };`;
   });
   const options = `options {

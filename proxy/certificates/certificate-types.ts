@@ -28,7 +28,7 @@ const DnsRecord = z.object({
   value: z.string(),
 });
 const DnsProblem = z.object({
-  code: z.string().describe("`missing`, `elsewhere`, `caa`, `lookup` or `delegation`."),
+  code: z.string().describe("`missing`, `elsewhere`, `caa`, `lookup`, `delegation` or `wildcard`."),
   message: z.string(),
 });
 

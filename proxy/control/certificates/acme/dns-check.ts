@@ -161,6 +161,7 @@ export class DnsCheck {
 const CODES: Readonly<Record<string, string>> = {
   "dns-lookup": "lookup",
   "dns-zone": "delegation",
+  "dns-wildcard": "wildcard",
 };
 /** A label that only a wildcard record is likely to match. */
 const WILDCARD_LABEL = "patina-wildcard-check";

@@ -409,7 +409,8 @@ export class OrderSchedule {
     const { facts, failedValidations, mayReplace, failingSinceMs, outageSinceMs } = entry;
     const { hostname, app, certificate, status } = facts;
     // Retries and hostnames whose lookup has failed have their own slots, so they delay no first order.
-    const isFresh = (failingSinceMs ?? outageSinceMs) === null && entry.records?.fingerprint !== null;
+    const isFresh =
+      (failingSinceMs ?? outageSinceMs) === null && entry.records?.fingerprint !== null;
     const step = isFresh ? "ordering" : "retrying";
     if (!this.#slots[step].isAvailable(app)) return;
     entry.isCharged = needsBudget(entry, ca, nowMs);

@@ -54,6 +54,9 @@ jobs:
       contents: write
       id-token: write
       packages: write
+    env:
+      # GitHub offers attestations to a private repository only with Enterprise Cloud.
+      CAN_ATTEST: ${{ !github.event.repository.private || vars.ATTEST == 'true' }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -64,25 +67,26 @@ jobs:
           path: release
       - run: sha256sum --check SHA256SUMS
         working-directory: release
-      - uses: actions/attest-build-provenance@v3
+      - if: env.CAN_ATTEST == 'true'
+        uses: actions/attest-build-provenance@v3
         with:
           subject-checksums: release/SHA256SUMS
       - name: Name the image in lower case
         run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
-      - uses: docker/setup-qemu-action@v3
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
+      - uses: docker/setup-qemu-action@v4
+      - uses: docker/setup-buildx-action@v4
+      - uses: docker/login-action@v4
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ github.token }}
       - id: metadata
-        uses: docker/metadata-action@v5
+        uses: docker/metadata-action@v6
         with:
           images: ${{ env.IMAGE }}
           tags: type=semver,pattern={{version}}
       - id: image
-        uses: docker/build-push-action@v6
+        uses: docker/build-push-action@v7
         with:
           context: release
           file: deploy/Dockerfile
@@ -90,7 +94,8 @@ jobs:
           tags: ${{ steps.metadata.outputs.tags }}
           labels: ${{ steps.metadata.outputs.labels }}
           push: true
-      - uses: actions/attest-build-provenance@v3
+      - if: env.CAN_ATTEST == 'true'
+        uses: actions/attest-build-provenance@v3
         with:
           subject-name: ${{ env.IMAGE }}
           subject-digest: ${{ steps.image.outputs.digest }}

@@ -97,7 +97,9 @@ async function writePackages(npmVersion, one) {
   await assembleTree(tree, { tarball: join(target, `patina-${npmVersion}.tgz`), target: one });
   await writeArchive(tree, join(target, `patina-${name}-linux-${architecture}.tar.gz`));
   const source = { tree, root: join(scratch, "debian"), version, architecture };
-  await writeDebianPackage(join(target, `patina_${version}_${architecture}.deb`), source);
+  // GitHub replaces a prerelease's `~` in the name of an asset, which SHA256SUMS would then not match.
+  const file = `patina_${version.replaceAll("~", ".")}_${architecture}.deb`;
+  await writeDebianPackage(join(target, file), source);
   rmSync(scratch, { recursive: true });
 }
 

@@ -8,7 +8,7 @@ import Database from "better-sqlite3";
 import { afterAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
-import { readTokenFile } from "../../proxy/control/apps/tokens/token-documents.ts";
+import { readTokenFiles } from "../../proxy/control/apps/tokens/token-documents.ts";
 import { HostRegistry } from "../../proxy/control/hosts/enrollment/host-registry.ts";
 import { TokenStore } from "../../proxy/control/hosts/enrollment/join-tokens.ts";
 import { ContainerRecords } from "../../proxy/control/sources/docker/container-records.ts";
@@ -73,7 +73,7 @@ test.each(find("*/*/patina.db.table"))("the routing table %s loads", (file) => {
 
 test.each(find("*/*/patina.db.tokens"))("%s has all of its API tokens", (file) => {
   const content = readJson(file);
-  expect(readTokenFile(content)).toMatchObject({ value: content.tokens ?? content });
+  expect(readTokenFiles(content, {})).toMatchObject({ value: content.tokens ?? content });
 });
 
 test.each(find("*/*/patina.db.history"))("%s has all of its entries", async (file) => {

@@ -113,7 +113,7 @@ async function main(configPath: string): Promise<void> {
     if (beatFd !== null) {
       followCommands(process.stdin, commandsOf(app, { begin, begun, beatFd }), failed);
       // The supervisor has died. A new one needs the ports that this process still holds.
-      process.stdin.once("end", () => app.stopKeepingIdle());
+      process.stdin.once("end", () => app.supervisorStopping());
     }
     await begun;
     if (awaits === "takeOver") await app.warmStart.beforeUpgrade();
@@ -171,9 +171,10 @@ function commandsOf(
   const { begin, begun, beatFd } = parts;
   return {
     cover: () => app.cover(),
+    coverAll: () => app.coverAll(),
     substitute: () => app.substitute(),
     begin: async () => begin(),
-    closeIdle: async () => app.stopKeepingIdle(),
+    closeIdle: async () => app.supervisorStopping(),
     takeOver: async () => {
       await begun;
       await app.takeOver();

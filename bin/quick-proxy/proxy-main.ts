@@ -66,7 +66,7 @@ class QuickProxy {
     }
     process.on("SIGHUP", () => this.#stop(null));
     const code = await runSupervisor(config.value, path, {
-      listening: startListening(config.value.listen),
+      listening: startListening(config.value),
       logReader: {
         readLine: (line) => this.#follower.readLine(line.trimEnd()),
         readStream: (stream) => {

@@ -4,12 +4,14 @@
  */
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { isLoopbackHost } from "#base/net/host-port.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { ConnectionSlots, type ConnectionSlotsPlan } from "../upstream/core/connection-slots.ts";
 import { RateTable, type RateTablePlan } from "../../routing/rates/rate-table.ts";
 import { attachReader, type SharedTablePlan } from "../../routing/table/shared-table.ts";
 import type { TableReader } from "../../routing/table/table-reader.ts";
 import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
+import { withinLimit } from "../../watchdog/time-limit.ts";
 import { AccessLog } from "../access-log/access-log.ts";
 import { SESSION_CHANGED } from "../tcp/postgres-sessions.ts";
 import { WakingPicker, type WakingPickerOptions } from "./waking-picker.ts";
@@ -34,7 +36,7 @@ import { HOST_POLICIES } from "../tls/host-verifier.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { type ReloadingTls, watchGatewayTls, watchMachineTls } from "../tls/reloading-tls.ts";
-import type { StoredCertificateSource } from "../tls/tls-acceptor.ts";
+import { type StoredCertificateSource, TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { routerHealthOf } from "./health-reports.ts";
 import { TableRouter, type TableRouterOptions } from "../upstream/table-router.ts";
 import { RequestMeters } from "../usage/request-meter.ts";
@@ -131,6 +133,8 @@ export class DataPlane {
   /** Whether an upgrade has handed over to another process, which accepts the new connections. */
   #hasSuccessor = false;
   #isDraining = false;
+  /** Set once the supervisor is stopping. See `LastDrainUpdate`. */
+  #passed: readonly string[] | null = null;
   readonly #stale: MetricGauge;
   readonly #listeners: HttpListener[] = [];
   readonly #http3: Http3Service | undefined;
@@ -256,26 +260,33 @@ export class DataPlane {
     this.#options.log.info?.("listening", where, { bootMs, sockets: this.#engine.sockets.name });
   }
 
-  /** Serves HTTP/3 with the HTTPS listener's settings. Call `listen` first. See `Http3Service.start`. */
+  /**
+   * Serves HTTP/3 with the HTTPS listener's settings. Before `listen`, it refuses all connections, which
+   * the kernel does not do for a UDP socket. See `Http3Service.start`.
+   */
   async listenForHttp3(socket: Http3Socket, steer = (): void => undefined): Promise<void> {
     const { log, metrics } = this.#options;
-    const [https, acceptor, engine] = [
-      this.#prepared?.[1],
-      this.#listeners[1]?.acceptor,
-      this.#engine,
-    ];
-    assert(https !== undefined && !!acceptor, "HTTP/3 starts after the HTTPS listener");
+    const engine = this.#engine;
+    const https = this.#prepared?.[1];
+    assert(https?.tls !== undefined, "HTTP/3 needs a prepared HTTPS listener");
     if (engine.sockets.name !== "native") {
       throw new PatinaError("LISTEN_FAILED", "it needs the sockets addon, which is not in use");
     }
-    const port = this.#listeners[1]?.address.port ?? 0;
-    await this.#http3?.start({ ...https, ...socket, port, engine, acceptor, log, metrics }, steer);
+    const listener = this.#listeners[1];
+    const refuses = listener === undefined;
+    const acceptor =
+      listener?.acceptor ?? new TlsAcceptor({ ...https.tls, sockets: engine.sockets });
+    if (refuses) acceptor.close();
+    const port = listener?.address.port ?? 0;
+    const options = { ...https, ...socket, port, engine, acceptor, log, metrics, refuses };
+    await this.#http3?.start(options, steer);
   }
 
   /** Applies an update from another thread. */
   handleUpdate(update: PlaneUpdate): void {
     if (update.kind === "bound") return this.#own.bound(update);
     if (update.kind === "tookOver") return this.#http3?.takeOver();
+    if (update.kind === "lastDrain") return void (this.#passed = update.passed);
     if (update.kind === "keepIdle") {
       this.#hasSuccessor = update.keepsIdle;
       if (this.#isDraining && !update.keepsIdle) this.#waker.stop();
@@ -305,17 +316,21 @@ export class DataPlane {
     // A client that reconnects after a GOAWAY must reach the successor, because it retries only a few times.
     if (this.#hasSuccessor) this.#stopAccepting();
     else this.#waker.stop();
+    const endMs = performance.now() + deadlineMs;
     const waitMs = Math.min(this.#options.config.proxy.drain_wait_ms, deadlineMs);
     // The engine does not count the connections that are still in their TLS handshake.
     const mayHaveHandshakes = this.#hasSuccessor && this.#listeners.some((one) => one.acceptor);
-    const isQuiet = this.#engine.connectionCount === 0 && !mayHaveHandshakes;
     const isAccepting = !this.#hasSuccessor;
+    // An idle thread must not shut down the sockets that it shares with a busy one.
+    const hasClients =
+      this.#engine.connectionCount > 0 || (isAccepting && this.#limits.connections.count > 0);
+    const isQuiet = !hasClients && !mayHaveHandshakes;
     if (!isQuiet) await new Promise((resolve) => setTimeout(resolve, waitMs));
-    if (isAccepting) this.#stopAccepting();
-    const waitedMs = isQuiet ? 0 : waitMs;
-    const keptMs = Math.max(0, deadlineMs * KEEP_IDLE_SHARE - waitedMs);
+    if (isAccepting) await this.#closeListeners(waitMs);
+    const leftMs = Math.max(0, endMs - performance.now());
+    const keptMs = Math.max(0, leftMs - deadlineMs * (1 - KEEP_IDLE_SHARE));
     const timer = setTimeout(() => this.#engine.keepIdle(false), keptMs);
-    const abortedCount = await this.#engine.drain(deadlineMs - waitedMs);
+    const abortedCount = await this.#engine.drain(leftMs, this.#awaitHandshakes(leftMs));
     clearTimeout(timer);
     this.#http3?.close();
     for (const listener of this.#listeners) await listener.close();
@@ -330,10 +345,32 @@ export class DataPlane {
     return abortedCount;
   }
 
+  /** Stops accepting. If the supervisor is stopping, clients would otherwise wait in its sockets in vain. */
+  async #closeListeners(waitMs: number): Promise<void> {
+    if (this.#passed !== null) {
+      const isLocal = this.#listeners.every(({ address }) => isLoopbackHost(address.address));
+      await this.#engine.sockets.refuse?.(
+        this.#passed,
+        isLocal ? 0 : Math.min(waitMs, TCP_HANDSHAKE_MS),
+      );
+    }
+    this.#stopAccepting();
+  }
+
+  /** Waits for the connections that the engine does not know yet, because they are in a TLS handshake. */
+  #awaitHandshakes(limitMs: number): Promise<unknown> {
+    const all = [
+      ...this.#listeners.map(({ arrivals }) => arrivals),
+      ...(this.#tcpListeners?.arrivals ?? []),
+    ];
+    const closed = Promise.all(all.map((arrivals) => arrivals.whenClosed()));
+    return withinLimit(closed, Math.min(limitMs, TLS_HANDSHAKE_MS), null);
+  }
+
   #stopAccepting(): void {
     for (const listener of this.#listeners) listener.stop();
     this.#tcpListeners?.stop();
-    this.#http3?.stop();
+    this.#http3?.stop({ refuses: this.#passed?.includes("https") === false });
   }
 
   /** Returns undefined if `[proxy.tcp]` enables nothing. */
@@ -449,3 +486,7 @@ function viaNameOf({ proxy, replica }: PatinaConfig): string {
  * for their last requests.
  */
 const KEEP_IDLE_SHARE = 2 / 3;
+/** Longer than the round-trip time of nearly all clients. On loopback, a handshake takes no time. */
+const TCP_HANDSHAKE_MS = 250;
+/** Allows for a few round trips and a retransmission. */
+const TLS_HANDSHAKE_MS = 2_000;

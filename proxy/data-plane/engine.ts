@@ -272,15 +272,17 @@ export class Engine implements ListenerEngine {
   /**
    * Closes idle connections, sends WebSockets a close frame (1001), and finishes requests in flight
    * with `Connection: close`. Connections that are still open after `deadlineMs` are aborted.
-   * Resolves with their number once all are closed.
+   * Resolves with their number once all are closed. Until `arrivals` resolves, more can be added.
    */
-  async drain(deadlineMs: number): Promise<number> {
+  async drain(deadlineMs: number, arrivals?: Promise<unknown>): Promise<number> {
+    const endMs = performance.now() + deadlineMs;
     this.#parts.isDraining = true;
     this.#parts.isClosing = true;
     this.#parts.deadlines.each((connection) => connection.drain());
+    if (arrivals !== undefined) await arrivals;
     if (this.connectionCount > 0) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, deadlineMs);
+        const timer = setTimeout(resolve, Math.max(0, endMs - performance.now()));
         this.#whenEmpty = () => {
           clearTimeout(timer);
           resolve();

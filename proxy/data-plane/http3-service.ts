@@ -20,10 +20,11 @@ export class Http3Service {
 
   /**
    * Starts the listener, unless `stop` is called first. `steer` runs just before that, and must
-   * direct packets to the socket. Rejects if the addon or the socket cannot be used.
+   * direct packets to the socket. Rejects if the addon or the socket cannot be used. With `refuses`, the
+   * listener refuses all connections until the next call replaces it.
    */
   async start(
-    options: Http3Socket & Omit<Http3ListenerOptions, "binding">,
+    options: Http3Socket & Omit<Http3ListenerOptions, "binding"> & { readonly refuses: boolean },
     steer: () => void,
   ): Promise<void> {
     // An edge without HTTP/3 never loads these modules.
@@ -31,11 +32,13 @@ export class Http3Service {
     const { Http3Listener } = await import("../http3/http3-listener.ts");
     if (this.#isStopped) return;
     steer();
+    this.#listener?.close();
     this.#listener = new Http3Listener({
       ...options,
       binding: loadHttp3Binding(options.addonPath),
     });
-    this.isListening = true;
+    if (options.refuses) this.#listener.refuse();
+    this.isListening = !options.refuses;
   }
 
   /** Sets `isTakingOver` for a limited time. Call it when the previous process starts to drain. */
@@ -44,11 +47,12 @@ export class Http3Service {
     setTimeout(() => (this.isTakingOver = false), TAKEOVER_MS).unref();
   }
 
-  /** Rejects new connections, and keeps serving the open ones. */
-  stop(): void {
+  /** Refuses or ignores new connections, and keeps serving the open ones. */
+  stop({ refuses }: { readonly refuses: boolean }): void {
     this.#isStopped = true;
     this.isListening = false;
-    this.#listener?.stop();
+    if (refuses) this.#listener?.refuse();
+    else this.#listener?.stop();
   }
 
   /** Closes the remaining connections. Call it after the engine has drained. */

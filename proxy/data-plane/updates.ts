@@ -79,5 +79,17 @@ interface TookOverUpdate {
   readonly kind: "tookOver";
 }
 
+/** Reports that the supervisor is stopping, so no later process accepts from its sockets. */
+interface LastDrainUpdate {
+  readonly kind: "lastDrain";
+  /** Names of the listeners whose sockets belong to the service manager, and must stay open. */
+  readonly passed: readonly string[];
+}
+
 /** An update for every data plane. */
-export type PlaneUpdate = ListenerBound | ReloadUpdate | KeepIdleUpdate | TookOverUpdate;
+export type PlaneUpdate =
+  | ListenerBound
+  | ReloadUpdate
+  | KeepIdleUpdate
+  | TookOverUpdate
+  | LastDrainUpdate;

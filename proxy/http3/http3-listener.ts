@@ -95,6 +95,11 @@ export class Http3Listener {
     this.#endpoint.calls.stopAccepting();
   }
 
+  /** Like `stop`, but responds to new clients with CONNECTION_REFUSED, so that they try another address. */
+  refuse(): void {
+    this.#isStopped = true;
+  }
+
   /** Closes all connections and stops reading. */
   close(): void {
     clearInterval(this.#timer);

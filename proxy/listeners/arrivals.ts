@@ -82,6 +82,13 @@ export class Arrivals {
     });
   }
 
+  /** Resolves when the current connections that started with a handshake have closed. */
+  async whenClosed(): Promise<void> {
+    const closed = (socket: HandleSocket) =>
+      new Promise<void>((done) => socket.on("close", () => done()));
+    await Promise.all([...this.#early].map(closed));
+  }
+
   /** Closes the connections that are still in a handshake. Call it after the engine has closed its own. */
   close(): void {
     for (const socket of this.#early) socket.destroy();

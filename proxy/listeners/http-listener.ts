@@ -50,6 +50,7 @@ export interface HttpListener {
   readonly address: AddressInfo;
   /** Null for plain HTTP. */
   readonly acceptor: TlsAcceptor | null;
+  readonly arrivals: Pick<Arrivals, "whenClosed">;
   /**
    * Stops accepting connections, but keeps existing ones. An inherited socket stays open in the
    * supervisor.
@@ -112,6 +113,7 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
   const address = server.address() as AddressInfo;
   const closed = new Promise<void>((resolve) => server.once("close", () => resolve()));
   const stopAccepting = engine.sockets.accept(server, {
+    name: options.name ?? (tls ? "https" : "http"),
     // Delay the first ACK only for plain HTTP, where the engine can detect an incomplete request.
     delaysAck: acceptor === null && preface === undefined,
     onConnection: (handle) =>
@@ -125,6 +127,7 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
   return {
     address,
     acceptor,
+    arrivals,
     stop,
     drain: async (deadlineMs) => {
       stop();

@@ -33,9 +33,9 @@ interface TcpListenerOptions {
 export class TcpListeners {
   /** The bound addresses, in the order of `tcpPlacesOf`. */
   readonly places: Place[] = [];
+  readonly arrivals: Arrivals[] = [];
   readonly #options: TcpListenerOptions;
   readonly #stops: (() => void)[] = [];
-  readonly #arrivals: Arrivals[] = [];
 
   constructor(options: TcpListenerOptions) {
     this.#options = options;
@@ -64,7 +64,7 @@ export class TcpListeners {
   /** Closes the connections that are still in a handshake. */
   close(): void {
     this.stop();
-    for (const arrivals of this.#arrivals) arrivals.close();
+    for (const arrivals of this.arrivals) arrivals.close();
   }
 
   async #accept(place: Place, fd: number | undefined, options: AcceptOptions): Promise<Place> {
@@ -94,8 +94,9 @@ export class TcpListeners {
       if (admit(socket, address, rules.admission) === null) socket.destroy();
       else serve({ socket, named, side }, first);
     });
-    this.#arrivals.push(arrivals);
+    this.arrivals.push(arrivals);
     return {
+      name: "tcp",
       onConnection: (handle) =>
         arrivals.arrive(new HandleSocket(handle, side.onread), hasHandshake),
       onAcceptError: (errno) => rules.admission?.onRefused("all", getSystemErrorName(errno)),

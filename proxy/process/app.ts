@@ -20,7 +20,7 @@ import { Components } from "./components.ts";
 import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./core/lifecycle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { HealthHandover } from "./health-handover.ts";
-import type { InheritedFds } from "./inherited-fds.ts";
+import { type InheritedFds, reservePorts } from "./inherited-fds.ts";
 import type { ReplicaThreads } from "./replicas/replica-threads.ts";
 import { markRetired } from "./retired-processes.ts";
 import { sharedAddon } from "./shared-addon.ts";
@@ -92,6 +92,10 @@ export class App {
     this.#markIfCovering();
   }
 
+  coverAll(): Promise<void> {
+    return this.#run(this.#lifecycle.coverAll());
+  }
+
   substitute(): Promise<void> {
     return this.#run(this.#lifecycle.substitute());
   }
@@ -129,8 +133,10 @@ export class App {
     return this.#run(this.#lifecycle.stop());
   }
 
-  /** Makes a current or later drain close idle connections as usual, even after `handOver`. */
-  stopKeepingIdle(): void {
+  /** Makes a current or later drain refuse new connections and close idle ones, even after `handOver`. */
+  supervisorStopping(): void {
+    const { passed } = this.#options.fds;
+    if (passed !== null) this.#components?.router.sendToDataPlanes({ kind: "lastDrain", passed });
     this.#components?.router.setHasSuccessor(false);
     this.#healthRetired.resolve();
   }
@@ -196,10 +202,7 @@ export class App {
         return components.createTable();
       case "loadTableFile":
       case "loadFirstTable":
-        return table?.loadFirst({ isFileOnly: step === "loadTableFile" }).then((first) => {
-          this.#firstTable = first;
-          this.#lifecycle.firstTableLoaded(first);
-        });
+        return this.#loadFirstTable(components, { isFileOnly: step === "loadTableFile" });
       case "awaitTable":
         return table?.caughtUp({ orHeld: true });
       case "startSavingTable":
@@ -218,8 +221,15 @@ export class App {
       case "markStale":
         return plane?.setStale(true);
       case "enableRouting":
+        planes.send({ kind: "ready" });
         return plane?.setReady();
+      case "refuseVisitors":
+        reservePorts(this.#options.fds, true);
+        return status.refusing();
+      case "awaitClusterData":
+        return status.awaitClusterData();
       case "listen":
+        reservePorts(this.#options.fds, false);
         return plane?.listen({ sinceMs });
       case "listenForHttp3":
         return components.listenForHttp3();
@@ -332,6 +342,18 @@ export class App {
     this.#components = components;
     void components.status.caughtUp.then(this.#options.onCaughtUp);
     this.#healthPort = components.watchdog.started;
+  }
+
+  async #loadFirstTable({ table }: Components, options: { isFileOnly: boolean }): Promise<void> {
+    if (table === null) return;
+    const { config, mode } = this.#options.effective;
+    const load = () => table.loadFirst(options);
+    const mayBeNew = mode === "edge" && this.#lifecycle.phase === "active";
+    const { first, isNew } = mayBeNew
+      ? await (await import("./new-edge.ts")).loadAndClassify(config, load)
+      : { first: await load(), isNew: false };
+    this.#firstTable = first;
+    this.#lifecycle.firstTableLoaded(first, { isNew });
   }
 
   /** Binds the health port, unless the old process has passed its socket and keeps serving on it. */

@@ -116,6 +116,7 @@ export class Components {
     const awaitsEndpoints = isServing && mode === "edge" && config.sources.kubernetes !== undefined;
     this.status = new ServingStatus(this, {
       mode,
+      usesCorrosion: config.replica.engine === "corrosion",
       awaitsEndpoints,
       awaitsSync: isServing,
       log,
@@ -170,7 +171,8 @@ export class Components {
   get http3Status(): Http3Status | null {
     const { config, mode } = this.#options.effective;
     if (mode === "agent") return null;
-    return this.#http3?.status ?? { state: config.proxy.http3 ? "starting" : "off" };
+    const status = this.#plane?.address ? this.#http3?.status : undefined;
+    return status ?? { state: config.proxy.http3 ? "starting" : "off" };
   }
 
   /** Starts an agent's table thread. */
@@ -224,12 +226,12 @@ export class Components {
     this.#startCertificateThread()?.activate();
   }
 
-  /** Starts HTTP/3 on the main thread, if it is enabled. A failure is only logged. */
+  /** Starts HTTP/3 on the main thread, if it is enabled. A failure is only logged. See `DataPlane`. */
   async listenForHttp3(): Promise<void> {
     const { effective, fds, log } = this.#options;
     if (!effective.config.proxy.http3 || this.#plane === null) return;
     const { Http3Steering } = await import("./http3-steering.ts");
-    this.#http3 = new Http3Steering({ effective, grant: fds.http3, log });
+    this.#http3 ??= new Http3Steering({ effective, grant: fds.http3, log });
     await this.#http3.start(this.#plane);
   }
 
@@ -277,9 +279,10 @@ export class Components {
         spare: spare && { ...spare, http3 },
       });
     }
+    const steering = this.#http3;
     void this.planes.listening().then(() => {
       // After a handover, new connections belong to the next process.
-      this.#http3?.includeAllThreads({ isActive: this.#options.isActive() });
+      steering?.includeAllThreads({ isActive: this.#options.isActive() });
     });
   }
 

@@ -98,6 +98,7 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
   }
   const supervisor: SupervisorConfig = {
     listen: listenOf(config, mode),
+    readyFiles: mode === "edge" ? readyFilesOf(config) : undefined,
     hasHttp3: mode === "edge" && config.proxy.http3,
     nodePath: process.execPath,
     edgeEntry: fileURLToPath(new URL("../edge-main.ts", import.meta.url)),
@@ -154,6 +155,13 @@ export function listenOf(config: PatinaConfig, mode: Mode): SupervisorConfig["li
     tls.addr === undefined ? [] : [{ name: "https", ...splitHostPort(tls.addr), sockets }];
   const tcp = tcpPlacesOf(config.proxy).map((place) => ({ name: "tcp", ...place, openings: 1 }));
   return [{ name: "http", ...splitHostPort(http), sockets }, ...https, ...tcp, ...api];
+}
+
+/** See `SupervisorConfig.readyFiles`. */
+function readyFilesOf({ db, global, gossip, replica }: PatinaConfig): string[] | undefined {
+  const hasPeers = gossip.bootstrap.length > 0 || (global?.gossip.bootstrap.length ?? 0) > 0;
+  // Importing `tableFileOf` would load the routing table's code into every thread and command.
+  return hasPeers || replica.engine === "corrosion" ? [db.path, `${db.path}.table`] : undefined;
 }
 
 /** Returns the TCP addresses of `[global]`, which the edge process binds itself. */

@@ -2,7 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import type { Http3Grant } from "../../watchdog/supervisor/http3-sockets.ts";
 import type { ListenFds } from "../data-plane/data-plane.ts";
-import { duplicateFd } from "./shared-addon.ts";
+import { duplicateFd, sharedAddon } from "./shared-addon.ts";
 
 /**
  * The sockets and the pipe inherited from the supervisor. Fields are null or empty without a
@@ -26,6 +26,8 @@ export interface InheritedFds {
   readonly api: readonly number[];
   /** Duplicates of each listener's sockets except the first, for use by replacement threads. */
   readonly spares: { readonly http?: readonly number[]; readonly https?: readonly number[] };
+  /** Names of the listeners whose sockets belong to the service manager. Null under a supervisor of 0.6. */
+  readonly passed: readonly string[] | null;
 }
 
 /** Parses the value of `PATINA_FDS`. */
@@ -40,6 +42,7 @@ export function inheritedFds(text: string | undefined): InheritedFds {
     tcp: fds.tcp ?? [],
     api: fds.api ?? [],
     spares: fds.spares ?? {},
+    passed: fds.passed ?? null,
   };
 }
 
@@ -52,6 +55,11 @@ export function lendFds<Fd extends number | null>(
 ): { readonly fds: (Fd | number)[]; readonly isLast: boolean } {
   const lent = fds.map((fd) => (fd === null ? fd : (duplicateFd(fd) ?? fd)));
   return { fds: lent, isLast: lent.some((fd, at) => fd !== null && fd === fds[at]) };
+}
+
+/** Sets whether the visitors' sockets keep other servers off their ports while they do not listen. */
+export function reservePorts({ http, https, tcp }: InheritedFds, isReserved: boolean): void {
+  for (const fd of [...http, ...https, ...tcp]) sharedAddon()?.reservePort(fd, isReserved ? 1 : 0);
 }
 
 /** Hands out the API's descriptors to successive replicas, and copies of the last one. */

@@ -63,6 +63,7 @@ export const ADDON_SOURCES = [
   "poller.h",
   "poller.c",
   "bridge.c",
+  "listener.c",
   "scheduler.c",
   "tcp-state.c",
   "tls.h",

@@ -60,6 +60,12 @@ export class Readiness {
     return this.#staleness?.hasOwnRoutes === true;
   }
 
+  /** Reports why the process is not ready yet. */
+  starting(reason: string, details: ReadyState["details"] = {}): void {
+    this.#state = { isReady: false, reason, details };
+    this.#update();
+  }
+
   /** Marks the process as ready to serve. `details` are included in the response body. */
   ready(reason: string, details: ReadyState["details"] = {}): void {
     this.#state = { isReady: true, reason, details };

@@ -4,7 +4,7 @@
  *
  * A restarted edge serves as soon as it has loaded its last known routing table, which it reports as
  * stale. It passes `/readyz` after a bounded wait for its first sync. A new edge has no such table. It
- * becomes ready when it has caught up with a peer, or has found that there is no peer.
+ * listens and becomes ready when it has caught up with a peer, or has found that there is no peer.
  */
 import { setCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
@@ -55,6 +55,8 @@ interface StatusSubscribers {
 
 interface ServingStatusOptions {
   readonly mode: EffectiveConfig["mode"];
+  /** Whether the rows come from a Corrosion agent instead of peers. */
+  readonly usesCorrosion?: boolean;
   /** Whether `/readyz` fails until the Kubernetes source has checked the saved endpoints. */
   readonly awaitsEndpoints: boolean;
   /** Whether `/readyz` waits for the first sync although there is a last known routing table. */
@@ -74,6 +76,10 @@ export class ServingStatus {
   readonly #readiness: Readiness;
   readonly #firstSync = new FirstSync();
   readonly #startupFinished = Promise.withResolvers<void>();
+  /** Resolves when the routing table has the rows of the regional replica's first sync. */
+  readonly #synced = Promise.withResolvers<void>();
+  /** The wait for the global cluster's data, if a new edge has made it before it listens. */
+  #globalKnown: Promise<void> | undefined;
   /** Whether the routing table has caught up since the replica was last opened. */
   #hasCaughtUp = false;
 
@@ -95,6 +101,28 @@ export class ServingStatus {
   /** Allows the routing table to be reported as current, which must not happen before HTTP is up. */
   startupFinished(): void {
     this.#startupFinished.resolve();
+  }
+
+  /** Reports that this edge is new, and does not accept visitors until `awaitClusterData` has resolved. */
+  refusing(): void {
+    this.#reportWait(this.#options.usesCorrosion === true ? WAITS.corrosion : WAITS.regional);
+  }
+
+  /** Resolves when only `startupFinished` keeps a new edge from being ready. */
+  async awaitClusterData(): Promise<void> {
+    await this.#synced.promise;
+    const { global } = this.#subscribers;
+    if (global !== null) this.#reportWait(WAITS.global);
+    await (this.#globalKnown = global?.known());
+    setCondition(this.#options.log, "edge-waiting", null);
+    this.#readiness.starting("starting");
+  }
+
+  #reportWait({ reason, hint }: (typeof WAITS)[keyof typeof WAITS]): void {
+    const text = `this new edge is ${reason}, and does not accept visitors until then; ${hint}`;
+    this.#options.log.info?.("edge-waiting", text);
+    setCondition(this.#options.log, "edge-waiting", text);
+    this.#readiness.starting(reason, { hint });
   }
 
   /** Reports the edge as ready, with a routing table that may be out of date. */
@@ -176,12 +204,13 @@ export class ServingStatus {
     if (table === null || replica.threads === null) return;
     if (!(await table.caughtUp())) return;
     dns?.setReady();
+    this.#synced.resolve();
     await this.#startupFinished.promise;
     this.#setCaughtUp(true);
     this.#firstCatchUp.resolve();
     this.#firstSync.caughtUp();
     this.#options.log.info?.("table-current", "the routing table has caught up with the database");
-    await global?.known();
+    await (this.#globalKnown ?? global?.known());
     this.#setReady("caught up", { table: "current" });
     // Without a saved routing table, a restart would load the database, including a row that caused
     // a stall.
@@ -218,6 +247,21 @@ export class ServingStatus {
   }
 }
 
+/** The data that a new edge waits for, and the operator's options. */
+const WAITS = {
+  regional: {
+    reason: "waiting for the cluster's data",
+    hint: "if no peer has the data, start one that does, or run: patina sync accept-loss --yes",
+  },
+  corrosion: {
+    reason: "waiting for the data of the Corrosion agent",
+    hint: "check that the agent in replica.corrosion is running",
+  },
+  global: {
+    reason: "waiting for the global cluster's data",
+    hint: "the wait ends after 10 seconds without a peer that has the data",
+  },
+} as const;
 /** A reachable peer responds within a few round trips. Old routes are better than a long outage. */
 const RESTART_LIMITS = { idleMs: 3_000, limitMs: 30_000 };
 /** The source has shorter limits, but it runs only if the replica can be opened. */

@@ -10,7 +10,9 @@ import type { Readable } from "node:stream";
 export interface CommandHandlers {
   /** Accepts connections alongside the active process, which has stalled. */
   cover(): Promise<void>;
-  /** Extends `cover` to the sockets of all threads, because the active process has died but cannot exit. */
+  /** Extends `cover` to the TCP sockets of all threads, because the whole active process is unresponsive. */
+  coverAll(): Promise<void>;
+  /** Extends `cover` to all sockets, because the active process has died but cannot exit. */
   substitute(): Promise<void>;
   /** Starts serving in place of the active process, which has exited. */
   begin(): Promise<void>;
@@ -20,7 +22,7 @@ export interface CommandHandlers {
   resume(): Promise<void>;
   /** Makes the new process of an upgrade the active one. */
   takeOver(): Promise<void>;
-  /** The supervisor is stopping, so a drain must not wait for idle connections. */
+  /** The supervisor is stopping, so a drain must refuse new connections and not wait for idle ones. */
   closeIdle(): Promise<void>;
 }
 
@@ -39,6 +41,7 @@ export function followCommands(
 
 const COMMANDS = [
   "cover",
+  "coverAll",
   "substitute",
   "begin",
   "handOver",

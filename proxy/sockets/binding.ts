@@ -18,6 +18,12 @@ export interface Binding extends TcpState {
   openTls(state: Int32Array, output: Uint8Array): TlsCalls;
   /** Returns a close-on-exec copy of a file descriptor, or a negative errno. */
   duplicateFd(fd: number): number;
+  /** Sets whether a socket that does not listen yet keeps other servers off its port. Clear it to listen. */
+  reservePort(fd: number, isReserved: 0 | 1): void;
+  /** Makes a listening socket drop SYNs, but finish the handshakes in progress. Returns 0 if it cannot. */
+  dropHandshakes(fd: number): number;
+  /** Makes a listening socket refuse connections in all processes, and resets those in its accept queue. */
+  shutDownListener(fd: number): void;
   /** Starts an incremental, compacting garbage collection of this thread's heap. */
   shrinkHeap(): void;
   /** Calls `malloc_trim` to return the free pages of all threads to the operating system. */
@@ -41,8 +47,8 @@ export interface Binding extends TcpState {
  */
 export interface PollerCalls {
   /**
-   * Duplicates a listening descriptor and returns the copy, which is reported as long as
-   * connections are pending.
+   * Listens on a bound descriptor and returns a copy, which is reported as long as connections are
+   * pending.
    */
   listen(fd: number, delaysAck: 0 | 1): number;
   stopListening(fd: number): void;
@@ -87,7 +93,7 @@ export interface PollerCalls {
    * the functions that opened it. If `hasFrames` is set, the bridge tracks the machine's WebSocket frames
    * from the cursor in `state`. Set `hasUnread` if epoll has reported bytes that were not read.
    */
-  startRelay(
+  startBridge(
     client: number,
     clientTls: TlsCalls | null,
     machine: number,
@@ -100,9 +106,9 @@ export interface PollerCalls {
    * Removes a socket from its bridge and writes its `BRIDGE_STATE` fields. Returns the bytes that it has not
    * accepted yet, which are already encrypted if it uses TLS.
    */
-  stopRelay(fd: number, state: Float64Array): Buffer | undefined;
+  stopBridge(fd: number, state: Float64Array): Buffer | undefined;
   /** Returns a bridged socket with an uncollected byte count, which it moves to `state`, or -1. */
-  nextRelayed(state: Float64Array): number;
+  nextBridged(state: Float64Array): number;
 }
 
 /**
@@ -214,4 +220,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 13;
+const BINDING_VERSION = 15;

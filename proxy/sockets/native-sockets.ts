@@ -3,6 +3,8 @@
  * connection.
  */
 import type { Server } from "node:net";
+import { constants } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
 import { getSystemErrorName } from "node:util";
 import { PatinaError } from "#base/errors.ts";
 import type { Place } from "../../routing/types.ts";
@@ -29,6 +31,7 @@ export class NativeSockets implements Sockets {
   readonly tcp: TcpState;
   readonly #binding: Binding;
   readonly #poller: Poller;
+  readonly #acceptors = new Set<Acceptor>();
   #tls: NativeTls | undefined;
 
   /** Throws if the addon cannot be loaded. */
@@ -53,7 +56,27 @@ export class NativeSockets implements Sockets {
     // Accepted sockets inherit the option.
     this.tcp.setKeepAlive(fd, KEEPALIVE_SECONDS);
     const acceptor = new Acceptor(poller, fd, options);
-    return () => acceptor.stop();
+    this.#acceptors.add(acceptor);
+    return () => {
+      this.#acceptors.delete(acceptor);
+      acceptor.stop();
+    };
+  }
+
+  async refuse(spared: readonly string[], handshakeMs: number): Promise<void> {
+    const own = () =>
+      [...this.#acceptors].filter(
+        ({ fd, name }) => fd >= 0 && name !== undefined && !spared.includes(name),
+      );
+    // A client whose SYN is dropped sends it again and is then refused, so it tries the next address.
+    // A client that is reset after its handshake does not.
+    const dropping = own().filter(({ fd }) => this.#binding.dropHandshakes(fd) === 1);
+    if (dropping.length > 0 && handshakeMs > 0) await sleep(handshakeMs);
+    for (const acceptor of own()) {
+      acceptor.accept(QUEUED_MAX);
+      if (acceptor.fd >= 0) this.#binding.shutDownListener(acceptor.fd);
+      acceptor.stop();
+    }
   }
 
   afterTurn(then: () => void): void {
@@ -81,38 +104,48 @@ export class NativeSockets implements Sockets {
  * one iteration per connection would cost more still.
  */
 class Acceptor implements Polled {
+  readonly name: string | undefined;
+  /** The listening descriptor, or -1 after `stop`. */
+  fd: number;
   readonly #poller: Poller;
   readonly #options: AcceptOptions;
-  #fd: number;
   #expected = 1;
 
   constructor(poller: Poller, fd: number, options: AcceptOptions) {
     this.#poller = poller;
-    this.#fd = fd;
+    this.name = options.name;
+    this.fd = fd;
     this.#options = options;
     poller.set(fd, this);
   }
 
   ready(): void {
+    const count = this.accept(this.#expected);
+    this.#expected = count < this.#expected ? Math.max(1, count) : Math.min(count + 1, ACCEPTS_MAX);
+  }
+
+  /** Accepts up to `countMax` queued connections, and returns their number. */
+  accept(countMax: number): number {
     const poller = this.#poller;
     let count = 0;
-    for (; count < this.#expected && this.#fd >= 0; count += 1) {
-      const fd = poller.calls.accept(this.#fd);
+    for (; count < countMax && this.fd >= 0; count += 1) {
+      const fd = poller.calls.accept(this.fd);
       if (fd === AGAIN) break;
-      if (fd < 0) this.#options.onAcceptError(fd);
+      if (fd === NOT_LISTENING) this.stop();
+      else if (fd < 0) this.#options.onAcceptError(fd);
       else
         this.#options.onConnection(
           new NativeHandle(poller, fd, poller.calls.acceptedHost(), false),
         );
     }
-    this.#expected = count < this.#expected ? Math.max(1, count) : Math.min(count + 1, ACCEPTS_MAX);
+    return count;
   }
 
   stop(): void {
-    if (this.#fd < 0) return;
-    this.#poller.set(this.#fd, null);
-    this.#poller.calls.stopListening(this.#fd);
-    this.#fd = -1;
+    if (this.fd < 0) return;
+    this.#poller.set(this.fd, null);
+    this.#poller.calls.stopListening(this.fd);
+    this.fd = -1;
   }
 }
 
@@ -121,3 +154,7 @@ class Acceptor implements Polled {
  * served.
  */
 const ACCEPTS_MAX = 32;
+/** More than an accept queue holds. */
+const QUEUED_MAX = 8192;
+/** The result of `accept` after another thread or process has shut down the socket. */
+const NOT_LISTENING = -constants.errno.EINVAL;

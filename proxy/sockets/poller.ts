@@ -74,7 +74,7 @@ export class Poller {
   /** See `Sockets.collectBridged`. */
   collectBridged(): void {
     const { calls, bridgeState } = this;
-    for (let fd = calls.nextRelayed(bridgeState); fd >= 0; fd = calls.nextRelayed(bridgeState)) {
+    for (let fd = calls.nextBridged(bridgeState); fd >= 0; fd = calls.nextBridged(bridgeState)) {
       this.#polledByFd[fd]?.bridged?.(bridgeState[BRIDGE_STATE.bytes] as number);
     }
   }

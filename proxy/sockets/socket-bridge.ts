@@ -75,7 +75,7 @@ export class SocketBridge {
     const { calls, bridgeState } = client.poller;
     const { frames } = this.owner;
     frames?.save(bridgeState, BRIDGE_STATE.cursor);
-    const status = calls.startRelay(
+    const status = calls.startBridge(
       client.tcp.fd,
       client.tls,
       machine.tcp.fd,
@@ -153,7 +153,7 @@ class Side implements Polled {
   /** Takes the socket back from the addon, and returns its uncollected byte count. */
   detach(frames: BridgeCursor | null): number {
     const { calls, bridgeState } = this.poller;
-    this.#unsent = calls.stopRelay(this.tcp.fd, bridgeState);
+    this.#unsent = calls.stopBridge(this.tcp.fd, bridgeState);
     this.#outcome = bridgeState[BRIDGE_STATE.outcome] as number;
     frames?.restore(bridgeState, BRIDGE_STATE.cursor);
     this.poller.set(this.tcp.fd, this.tcp);

@@ -16,10 +16,16 @@ export interface Sockets {
    */
   accept(server: Server, options: AcceptOptions): () => void;
   /**
-   * Like `accept`, for a listening descriptor that other threads also use and that stays open. It must
-   * have TCP_NODELAY set. Available only with the addon.
+   * Like `accept`, for a bound descriptor that other threads also use and that stays open. Available only
+   * with the addon.
    */
   acceptShared?(fd: number, options: AcceptOptions): () => void;
+  /**
+   * Makes the listening sockets refuse connections, even if other processes hold them, except for those with
+   * the `spared` names. It first waits `handshakeMs` for TCP handshakes in progress, and accepts all queued
+   * connections. Available only with the addon.
+   */
+  refuse?(spared: readonly string[], handshakeMs: number): Promise<void>;
   /** Calls `then` after all currently ready sockets have been served. */
   afterTurn(then: () => void): void;
   /**
@@ -59,6 +65,8 @@ export interface TcpState {
 }
 
 export interface AcceptOptions {
+  /** The listener's name for `Sockets.refuse`, which ignores a socket without one. */
+  readonly name?: string;
   /**
    * Whether to delay the ACK of a connection's first bytes until the response, which saves a
    * packet. An owner that needs more bytes before it can respond must call `acknowledge`. Defaults

@@ -28,14 +28,26 @@ export function isAwaitingSnapshot(databasePath: string): boolean {
  * a new database, which is open for a moment before the replica's first startup records that.
  */
 export function isJoining(databasePath: string): boolean {
-  if (!existsSync(databasePath)) return false;
-  let database: Database.Database | undefined;
-  try {
-    database = new Database(databasePath, { readonly: true, timeout: 0 });
+  return inspect(databasePath, (database) => {
     const { incomplete } = readCompleteness(database);
     if (incomplete !== null) return incomplete.cause === "empty";
     if (readHistory(database, "early_writes") !== undefined) return false;
     return database.prepare("SELECT 1 FROM __patina_versions").get() === undefined;
+  });
+}
+
+/** Returns whether a database comes from a backup, and has not caught up with a peer since. */
+export function isRestored(databasePath: string): boolean {
+  return inspect(databasePath, (one) => readCompleteness(one).incomplete?.cause === "restored");
+}
+
+/** Returns the result of `test`, or false if the database cannot be read. */
+function inspect(databasePath: string, test: (database: Database.Database) => boolean): boolean {
+  if (!existsSync(databasePath)) return false;
+  let database: Database.Database | undefined;
+  try {
+    database = new Database(databasePath, { readonly: true, timeout: 0 });
+    return test(database);
   } catch (error) {
     // An edge must serve its saved routes even if its database is damaged or locked.
     if (error instanceof Database.SqliteError) return false;

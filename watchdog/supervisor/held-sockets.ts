@@ -7,8 +7,9 @@
  * On systems without SO_REUSEPORT, all threads accept from one socket.
  */
 import { once } from "node:events";
+import { closeSync, existsSync, openSync } from "node:fs";
 import { lookup } from "node:dns/promises";
-import { type ListenOptions, type Server, createServer, isIP, isIPv6 } from "node:net";
+import { BoundSocket, type ListenOptions, type Server, createServer, isIP, isIPv6 } from "node:net";
 import { Worker } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/result.ts";
@@ -20,10 +21,10 @@ import {
 } from "../core/systemd.ts";
 import { queueProcessLog, startLogThread } from "../log/process-log.ts";
 import { smallHeap } from "../thread-heap.ts";
-import type { HolderOptions, HoldReply } from "./driver/hold-sockets-thread.ts";
+import type { HolderOptions, HoldReply, HoldRequest } from "./driver/hold-sockets-thread.ts";
 import { EXIT } from "./exit-codes.ts";
 import type { Http3Address } from "./http3-sockets.ts";
-import type { ListenConfig } from "./supervisor-config.ts";
+import type { ListenConfig, SupervisorConfig } from "./supervisor-config.ts";
 
 export interface HeldSocket {
   readonly name: string;
@@ -34,6 +35,8 @@ export interface HeldSocket {
   readonly fd: number;
   /** See `ListenConfig`. */
   readonly openings?: number;
+  /** Whether the socket belongs to the service manager. */
+  readonly isPassed?: boolean;
 }
 
 /** A failure to open a socket, with a one-line message and the exit code to use. */
@@ -52,9 +55,10 @@ export interface Listening {
 }
 
 /** Like `startListening`, but also starts the process log. One thread does both jobs, which saves 8 MiB. */
-export async function startListeningAndLog(listen: readonly ListenConfig[]): Promise<Listening> {
+export async function startListeningAndLog(config: SupervisorConfig): Promise<Listening> {
+  const { listen } = config;
   queueProcessLog();
-  const listening = await startListening(listen, { writesLog: true });
+  const listening = await startListening(config, { writesLog: true });
   const hasHolder = listening.sockets.ok && listen.some(({ name }) => !listening.passed.has(name));
   if (!hasHolder) startLogThread();
   return listening;
@@ -62,9 +66,11 @@ export async function startListeningAndLog(listen: readonly ListenConfig[]): Pro
 
 /** Adopts the sockets that the service manager passed to this process, and opens the others. */
 export async function startListening(
-  listen: readonly ListenConfig[],
+  config: SupervisorConfig,
   holderOptions?: HolderOptions,
 ): Promise<Listening> {
+  const mayBeNew = config.readyFiles?.some((path) => !existsSync(path)) ?? false;
+  const listen = config.listen.map((one) => ({ ...one, isDeferred: mayBeNew && isPublic(one) }));
   const service = takeServiceEnvironment(process.env);
   const passed = socketsPassed(listen, service);
   if (!passed.ok) {
@@ -73,6 +79,23 @@ export async function startListening(
   }
   const sockets = await holdSockets(listen, passed.value, holderOptions);
   return { service, passed: passed.value, sockets };
+}
+
+/**
+ * Closes the supervisor's own sockets for visitors, so that they refuse connections as soon as no edge
+ * process has them either. No edge process can be started afterwards.
+ */
+export function closePublicSockets(held: readonly HeldSocket[]): void {
+  const own = held.filter((one) => isPublic(one) && one.isPassed !== true);
+  for (const fd of new Set(own.map((one) => one.fd))) {
+    closeSync(fd);
+    // The holding thread closes this number again at exit, so it must not go to a file that is in use.
+    while (openSync("/dev/null", "r") < fd);
+  }
+}
+
+function isPublic({ name }: { readonly name: string }): boolean {
+  return name !== "api";
 }
 
 /** Returns the sockets that the service manager passed to this process, by listener name. */
@@ -188,6 +211,7 @@ function passedGroup(config: ListenConfig, fds: readonly number[]): readonly Hel
     host,
     port,
     fd: fds[at % fds.length] ?? 0,
+    isPassed: true,
   }));
 }
 
@@ -209,7 +233,7 @@ async function planFor(
   try {
     const options = await listenOptions(config, ipv6Only);
     if (sockets === 1 || isShared) return success({ config, options, count: 1 });
-    const bound = { ...options, port: await reserve(options), reusePort: true };
+    const bound = { ...options, port: await reserve(options, config), reusePort: true };
     return success({ config, options: bound, count: sockets });
   } catch (error) {
     return failure(explain(config, error as NodeJS.ErrnoException));
@@ -239,7 +263,12 @@ async function bind(options: ListenOptions): Promise<Server> {
 /**
  * Checks that the address is free and returns its port. Rejects with the system error if it is not.
  */
-async function reserve(options: ListenOptions): Promise<number> {
+async function reserve(options: ListenOptions, { isDeferred }: ListenConfig): Promise<number> {
+  if (isDeferred === true) {
+    // Listening even briefly could reset a visitor's connection.
+    using socket = new BoundSocket(options);
+    return socket.address().port;
+  }
   const server = await bind(options);
   const address = server.address();
   server.close();
@@ -262,7 +291,12 @@ async function hold(
   holderOptions: HolderOptions,
 ): Promise<Result<Held, HoldFailure>> {
   const wanted = plans.flatMap((plan) => Array.from({ length: plan.count }, () => plan));
-  holder.postMessage(wanted.map(({ options }) => options));
+  holder.postMessage(
+    wanted.map(({ options, config }): HoldRequest => ({
+      ...options,
+      isDeferred: config.isDeferred === true,
+    })),
+  );
   const ended = once(holder, "exit");
   const [reply] = (await once(holder, "message")) as [HoldReply];
   if (reply.kind === "held") return success(byConfig(plans, reply.sockets));

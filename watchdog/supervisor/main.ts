@@ -18,7 +18,7 @@ async function main(configPath: string | undefined): Promise<number> {
     return EXIT.config;
   }
   // Open the sockets while the rest of the code is loading.
-  const listening = startListeningAndLog(config.value.listen);
+  const listening = startListeningAndLog(config.value);
   const { runSupervisor } = await import("./supervisor.ts");
   const code = await runSupervisor(config.value, configPath, { listening });
   // After an early failure, the log may not have its thread yet.

@@ -29,6 +29,8 @@ export class StandbyEdge {
   #run: EdgeRun | null = null;
   #build = "";
   #isCovering = false;
+  /** The last standby that was sent `coverAll`. */
+  #coversAll: EdgeRun | null = null;
   /** The last standby that was sent `substitute`. */
   #substitute: EdgeRun | null = null;
   /** Processes that were signalled to exit, with their kill timers. */
@@ -60,6 +62,13 @@ export class StandbyEdge {
     this.#isCovering = true;
     this.#run?.process.send("cover");
     return this.#run;
+  }
+
+  /** Extends a standby's `cover` from the main thread's sockets to those of all threads. */
+  coverAll(): void {
+    if (!this.#isCovering || this.#run === this.#coversAll) return;
+    this.#coversAll = this.#run;
+    this.#run?.process.send("coverAll");
   }
 
   /**
@@ -119,6 +128,8 @@ export class StandbyEdge {
 
   /** Stops the standby. Resolves when all standby processes have exited. */
   async close(): Promise<void> {
+    // The active process may be unable to make the sockets refuse connections.
+    if (this.#isCovering) this.#run?.process.send("closeIdle");
     this.#drop();
     await Promise.all([...this.#leaving.keys()].map(({ ended }) => ended));
   }

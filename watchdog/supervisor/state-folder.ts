@@ -19,6 +19,8 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
 import { objectWith, readStateFileSync } from "#base/state-file.ts";
 import { installedBuild, type SupervisorBuild } from "./supervisor-build.ts";
 
@@ -71,6 +73,21 @@ export function inUseText(stateFolder: string, owner: number): string {
     " Stop it first, or apply a changed config with patina reload. To run a second" +
     " replica, give it a separate db.path and watchdog.state_folder"
   );
+}
+
+/** Like `claimStateFolder`, but only logs a disk error, which must not prevent serving. */
+export function tryClaimStateFolder(stateFolder: string, log: Logger): number | null {
+  try {
+    return claimStateFolder(stateFolder);
+  } catch (error) {
+    const fields = { stateFolder, error: errorText(error) };
+    log.warn?.(
+      "supervisor-file-lost",
+      "the PID file could not be written, so patina upgrade will not find this process",
+      fields,
+    );
+    return null;
+  }
 }
 
 /** Releases the state directory if this process owns it. */

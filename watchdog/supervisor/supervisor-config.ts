@@ -29,6 +29,8 @@ export interface ListenConfig {
    * the first socket of a group and twice for the others.
    */
   readonly openings?: number;
+  /** If true, the socket is only bound, and refuses connections until the edge process listens on it. */
+  readonly isDeferred?: boolean;
   /** Defaults to true if another entry uses the same port on IPv4, and to false otherwise. */
   readonly isIpv6Only?: boolean;
 }
@@ -77,6 +79,11 @@ export interface RelayConfig {
 /** The `supervisor` section of the effective config. */
 export interface SupervisorConfig {
   readonly listen: readonly ListenConfig[];
+  /**
+   * Files that an edge has once it has been ready. If one is missing at startup, the edge may be new, so
+   * the sockets for visitors are deferred. Absent if the edge gets no data from other hosts.
+   */
+  readonly readyFiles?: readonly string[] | undefined;
   /**
    * Whether the edge also gets UDP sockets on the address of `https`. They are not in `listen`,
    * which an upgrade cannot change and which an older supervisor would open as TCP.

@@ -36,12 +36,18 @@ import type {
 import { MachineLoop } from "../machine-loop.ts";
 import { ServiceNotifier } from "./driver/service-notifier.ts";
 import { EXIT, PERMANENT_EXIT_CODES } from "./exit-codes.ts";
-import { type HeldSocket, type Listening, httpsAddressOf, startListening } from "./held-sockets.ts";
+import {
+  type HeldSocket,
+  type Listening,
+  closePublicSockets,
+  httpsAddressOf,
+  startListening,
+} from "./held-sockets.ts";
 import { Http3Sockets } from "./http3-sockets.ts";
 import { RelayProcesses } from "./relay-processes.ts";
 import { StandbyEdge } from "./standby-edge.ts";
 import { StartupFile } from "./startup-file.ts";
-import { claimStateFolder, inUseText, releaseStateFolder } from "./state-folder.ts";
+import { inUseText, releaseStateFolder, tryClaimStateFolder } from "./state-folder.ts";
 import { ALERT_RULES, type SupervisorConfig } from "./supervisor-config.ts";
 import type { EdgeConfig } from "./upgrade-files.ts";
 import { Upgrades } from "./upgrades.ts";
@@ -56,11 +62,11 @@ interface SupervisorOptions {
 export async function runSupervisor(
   config: SupervisorConfig,
   configPath: string,
-  { listening = startListening(config.listen), logReader }: SupervisorOptions = {},
+  { listening = startListening(config), logReader }: SupervisorOptions = {},
 ): Promise<number> {
   if (logReader === undefined) startProcessLog();
   const log = createLog(logReader);
-  const owner = claim(config.stateFolder, log);
+  const owner = tryClaimStateFolder(config.stateFolder, log);
   if (owner !== null) {
     log.error("state-folder-in-use", inUseText(config.stateFolder, owner));
     return EXIT.storeLocked;
@@ -69,21 +75,6 @@ export async function runSupervisor(
     return await superviseOn(await listening, { config, configPath, log, logReader });
   } finally {
     releaseStateFolder(config.stateFolder);
-  }
-}
-
-/** Like `claimStateFolder`, but only logs a disk error, which must not prevent serving. */
-function claim(stateFolder: string, log: Logger): number | null {
-  try {
-    return claimStateFolder(stateFolder);
-  } catch (error) {
-    const fields = { stateFolder, error: errorText(error) };
-    log.warn?.(
-      "supervisor-file-lost",
-      "the PID file could not be written, so patina upgrade will not find this process",
-      fields,
-    );
-    return null;
   }
 }
 
@@ -246,6 +237,7 @@ class Supervisor {
         if (beforeMs === -Infinity) void this.#standbyEdge.close();
         else this.#standbyEdge.kill();
         this.#policyLoop.run({ kind: "stop", signal });
+        if (beforeMs === -Infinity) closePublicSockets(this.#parts.sockets);
       });
     }
     process.on("SIGHUP", () => this.#reload());
@@ -452,6 +444,7 @@ class Supervisor {
     this.#silence.handle(input, performance.now());
     const isLate = this.#silence.unresponsiveMs(0) * 2 >= this.#silenceLimitMs;
     if (isLate && run !== null) this.#coverFor(run, true);
+    if (isLate) this.#standbyEdge.coverAll();
     if (run !== null && this.#silence.unresponsiveMs(0) >= EXIT_MS) this.#substituteIfDead(run);
     for (const output of this.#silence.drain()) {
       if (output.kind === "accuse" && run !== null) this.#killUnresponsive(run, output.stall);

@@ -48,6 +48,8 @@ export type LifecycleStep =
   | "createDataPlane"
   | "markStale"
   | "enableRouting"
+  | "refuseVisitors"
+  | "awaitClusterData"
   | "listen"
   | "listenForHttp3"
   | "reclaimHttp3"
@@ -110,6 +112,7 @@ export class Lifecycle {
   readonly #hasContainers: boolean;
   #phase: LifecyclePhase = "new";
   #firstTable: "none" | "empty" | "usable" = "none";
+  #isNew = false;
   #isStopping = false;
   #isSubstitute = false;
 
@@ -135,9 +138,10 @@ export class Lifecycle {
 
   /**
    * Records the result of `loadTableFile` or `loadFirstTable`, which is null if there is no routing
-   * table.
+   * table. `isNew` is true for an edge that has never had its cluster's data.
    */
-  firstTableLoaded(table: { readonly isOfUse: boolean } | null): void {
+  firstTableLoaded(table: { readonly isOfUse: boolean } | null, { isNew = false } = {}): void {
+    this.#isNew = isNew;
     if (table === null) this.#firstTable = "none";
     else this.#firstTable = table.isOfUse ? "usable" : "empty";
   }
@@ -162,6 +166,15 @@ export class Lifecycle {
     this.#phase = "covering";
     if (this.#isStopping) return;
     yield* ["markStale", "listen", "enterSteady"] as const;
+  }
+
+  /**
+   * Makes a covering process accept on the sockets of all threads. The UDP sockets stay with the
+   * unresponsive process, which has the state of their connections and may recover.
+   */
+  *coverAll(): LifecycleSteps {
+    if (this.#phase !== "covering" || this.#isStopping || this.#isSubstitute) return;
+    yield "startDataPlaneThreads";
   }
 
   /**
@@ -198,6 +211,7 @@ export class Lifecycle {
       if (from !== "covering") yield "loadFirstTable";
       // The drain has already passed the listeners, so it would miss clients accepted from here on.
       if (this.#isStopping) return;
+      if (this.#isNew) return yield* this.#join();
       if (from !== "covering" && !listensLast) yield "listen";
       // A covering process shares its UDP sockets with the stalled one, so it has not read them yet.
       if (!listensLast) yield this.#isSubstitute ? "reclaimHttp3" : "listenForHttp3";
@@ -232,6 +246,28 @@ export class Lifecycle {
     // Node writes the compile cache at exit, which a killed process never reaches. Writing hundreds
     // of files takes long enough to need the watchdog's boot budget.
     yield* ["reportServing", "flushCompileCache", "enterSteady"] as const;
+  }
+
+  /**
+   * Continues the startup of a new edge. It would fail visitors and miss access rules with a part of the
+   * cluster's data, so it listens only when it has everything. Until then, clients try the next address.
+   */
+  *#join(): LifecycleSteps {
+    yield* ["refuseVisitors", "listenForHttp3"] as const;
+    if (this.#hasDns) yield "createDns";
+    if (this.#isStopping) return;
+    if (this.#hasDns) yield "startDns";
+    yield "announceHealthPort";
+    if (this.#isStopping) return;
+    if (this.#hasRelay) yield "startRelay";
+    yield "openReplica";
+    if (this.#isStopping) return;
+    yield* ["openGlobalReplica", "flushCompileCache", "enterSteady", "awaitClusterData"] as const;
+    if (this.#isStopping) return;
+    yield* ["enableRouting", "listen", "listenForHttp3"] as const;
+    if (this.#isStopping) return;
+    yield* ["startDataPlaneThreads", "awaitDataPlaneThreads", "startSavingTable"] as const;
+    yield "reportServing";
   }
 
   /** Prepares an upgrade while the old process still has the database, the ports and the clients. */

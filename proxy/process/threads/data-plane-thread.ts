@@ -65,13 +65,17 @@ async function main(data: DataPlaneThreadData): Promise<void> {
     // The main thread listens on the same addresses and reports them.
     onBound: () => undefined,
   });
+  const listening = Promise.withResolvers<void>();
   parentPort?.on("message", (command: ThreadCommand) => {
     switch (command.kind) {
       case "bound":
       case "reload":
       case "keepIdle":
       case "tookOver":
+      case "lastDrain":
         return plane.handleUpdate(command);
+      case "http3":
+        return void listening.promise.then(() => plane.listenForHttp3(command.socket)).catch(fail);
       case "ready":
         return plane.setReady();
       case "answer":
@@ -95,6 +99,7 @@ async function main(data: DataPlaneThreadData): Promise<void> {
   try {
     plane.prepare(data.fds);
     await plane.listen();
+    listening.resolve();
     loop.beat.enter("steady");
     sendToMain({ kind: "listening", port: plane.address?.port ?? 0 });
   } catch (error) {

@@ -7,12 +7,14 @@
  * listen in time or fails within a minute. Without the sockets addon, the spare cannot be copied, so
  * each thread can be restarted only once.
  */
+import { closeSync } from "node:fs";
 import type { Worker } from "node:worker_threads";
 import { PatinaError, assert, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { WakeRequest } from "../../../routing/autostart/autostart-client.ts";
 import type { Watchdog } from "../../../watchdog/watchdog.ts";
 import type { ListenFds } from "../../data-plane/data-plane.ts";
+import type { Http3Socket } from "../../data-plane/http3-service.ts";
 import type { ListenerBound } from "../../listeners/own-listeners.ts";
 import type { RestartPolicy } from "../../threads/core/restart-state.ts";
 import type { AppUsed, HostMoved, PlaneUpdate } from "../../data-plane/updates.ts";
@@ -68,8 +70,12 @@ export class DataPlaneThreads {
     this.#options = options;
   }
 
+  /** Starts a thread. If it has been running since this process was a standby, it only gets its UDP socket. */
   start(plan: DataPlaneThreadPlan): void {
-    this.#threads.push(new DataPlaneThread(plan, this.#state, this.#options));
+    const running = this.#threads.find(({ name }) => name === plan.name);
+    if (running === undefined)
+      this.#threads.push(new DataPlaneThread(plan, this.#state, this.#options));
+    else if (plan.fds.http3) running.serveHttp3(plan.fds.http3);
   }
 
   /** Sends a command to all threads. Threads that start later also receive `bound` and `ready`. */
@@ -177,12 +183,21 @@ class DataPlaneThread {
     this.#current.worker.postMessage(command);
   }
 
+  serveHttp3(socket: Http3Socket): void {
+    this.#spare &&= { ...this.#spare, http3: socket };
+    this.send({ kind: "http3", socket });
+  }
+
   stalled(): void {
     this.#fail("stall");
   }
 
   async stop(deadlineMs: number): Promise<void> {
     this.#supervisor.release();
+    // Without the addon, a socket refuses connections only once all of its descriptors are closed.
+    for (const fd of [this.#spare?.http, this.#spare?.https])
+      if (typeof fd === "number") closeSync(fd);
+    this.#spare = null;
     await stopThread(this.#current, { deadlineMs, leave: false });
   }
 

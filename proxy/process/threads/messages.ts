@@ -14,6 +14,7 @@ import type { EffectiveConfig } from "../effective-config.ts";
 import type { ChangesetFaults } from "../../data-plane/fault.ts";
 import type { ProcessLimitsPlan } from "../../exchange/core/process-limits.ts";
 import type { UsagePlan } from "../../usage/usage-layout.ts";
+import type { Http3Socket } from "../../data-plane/http3-service.ts";
 import type { ListenerBound } from "../../listeners/own-listeners.ts";
 import type { AppUsed, HostMoved, HostUpdate, PlaneUpdate } from "../../data-plane/updates.ts";
 
@@ -142,6 +143,8 @@ export type ThreadCommand =
   | PlaneUpdate
   | WakeRequest
   | { readonly kind: "ready" }
+  /** For a proxy thread that has started without a UDP socket. */
+  | { readonly kind: "http3"; readonly socket: Http3Socket }
   /** For the replica thread: replaces the list of quarantined versions. */
   | { readonly kind: "holdVersions"; readonly versions: readonly VersionName[] }
   /** For the replica thread: whether other edges may rely on this one to be ready. */

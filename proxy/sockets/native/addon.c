@@ -2,7 +2,7 @@
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 13
+#define BINDING_VERSION 15
 
 NAPI_MODULE_INIT() {
   (void)exports;
@@ -16,6 +16,9 @@ NAPI_MODULE_INIT() {
       {"discardOnClose", discard_on_close},
       {"limitUnsent", limit_unsent},
       {"unsentBytes", unsent_bytes},
+      {"reservePort", reserve_port},
+      {"dropHandshakes", drop_handshakes},
+      {"shutDownListener", shut_down_listener},
       {"shrinkHeap", shrink_heap},
       {"trimAllocator", trim_allocator},
       {"setTimeSlice", set_time_slice},

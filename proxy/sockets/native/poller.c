@@ -15,6 +15,8 @@
 #include <unistd.h>
 
 #define EVENTS_MAX 1024
+/* Size of the accept queue, as in `../../listeners/http-listener.ts`. */
+#define BACKLOG 4096
 /* Capacity of the splice pipe, equal to the largest read. */
 #define PIPE_BYTES 262144
 /* Edge-triggered, so that a socket does not have to be modified when it pauses or resumes. */
@@ -96,9 +98,12 @@ static void on_ready(uv_poll_t *poll, int status, int flags) {
 
 static napi_value listen_on(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
-  int fd = int_at(&call, 0), acks_at_once = !int_at(&call, 1);
+  int fd = int_at(&call, 0), acks_at_once = !int_at(&call, 1), on = 1;
   if (!call.is_ok) return NULL;
   Poller *poller = call.self;
+  // The supervisor of a new edge has only bound the socket.
+  if (listen(fd, BACKLOG) != 0) return int_result(&call, -errno);
+  setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   // Accepted connections inherit this option. Always set it, because a previous process may have
   // changed it.
   setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &acks_at_once, sizeof acks_at_once);
@@ -400,8 +405,8 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"shutdown", shut_down}, {"close", close_socket},
       {"placeOf", place_of},   {"splice", splice_bytes},
       {"sendLast", send_last}, {"acknowledge", acknowledge},
-      {"startRelay", start_bridge}, {"stopRelay", stop_bridge},
-      {"nextRelayed", next_bridged}, {"sendPair", send_pair},
+      {"startBridge", start_bridge}, {"stopBridge", stop_bridge},
+      {"nextBridged", next_bridged}, {"sendPair", send_pair},
       {"sendAll", send_all},   {0},
   };
   Call call = call_of(env, info, 2);

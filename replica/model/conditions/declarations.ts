@@ -156,6 +156,13 @@ const DECLARATIONS = {
     meaning: "The edge serves with routes that may be out of date",
     remedy: "Check that the other hosts are running, and that UDP reaches their gossip addresses",
   },
+  "edge-waiting": {
+    severity: "problem",
+    label: "WAITING",
+    kind: "edge-stale",
+    meaning: "A new edge does not accept visitors, because it has never had the cluster's data",
+    remedy: "Wait for its first sync, and keep another edge running until then",
+  },
   "table-full": {
     severity: "critical",
     label: "FULL",

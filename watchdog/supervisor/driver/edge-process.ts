@@ -8,7 +8,7 @@
  * for a replacement thread, except the first, which belongs to the main thread. A socket with
  * `openings` is passed that many times, on consecutive descriptors. `http3` is an `Http3Grant`,
  * and needs no spares, because a thread duplicates its UDP socket. `relay` is Node's IPC channel, which
- * exists only if the supervisor runs the relay.
+ * exists only if the supervisor runs the relay. `passed` names the sockets of the service manager.
  *
  * Commands are sent as lines on the process's stdin, where `proxy/process/supervisor-commands.ts`
  * reads them. `PATINA_AWAITS` names the command that the process must wait for before it serves.
@@ -77,11 +77,12 @@ export interface EdgeRequest {
 
 /**
  * Commands for an edge process. `cover` makes a standby serve while the active process is stuck,
- * `substitute` extends that to all sockets, and `begin` makes it the active process. The others are
- * used for upgrades.
+ * `coverAll` extends that to all threads, `substitute` also to HTTP/3, and `begin` makes it the active
+ * process. `closeIdle` announces that the supervisor is stopping. The others are used for upgrades.
  */
 type EdgeCommand =
   | "cover"
+  | "coverAll"
   | "substitute"
   | "begin"
   | "takeOver"
@@ -117,12 +118,13 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
   const { fds, stdio } = describeFds(sockets, request.http3);
   const ipc = config.relay === undefined ? [] : (["ipc"] as const);
   if (ipc.length > 0) fds["relay"] = BEAT_FD + stdio.length + 1;
+  const passed = sockets.flatMap(({ name, isPassed }) => (isPassed === true ? name : []));
   const flags = config.nodeFlags ?? [];
   const nodePath = config.nodePath ?? process.execPath;
   const env = {
     ...process.env,
     ...config.env,
-    PATINA_FDS: JSON.stringify(fds),
+    PATINA_FDS: JSON.stringify({ ...fds, passed: [...new Set(passed)] }),
     PATINA_STARTUP_SCALE: String(request.startupScale),
     ...(request.awaits === null ? {} : { PATINA_AWAITS: request.awaits }),
   };

@@ -7,7 +7,13 @@
  * its event loop never polls the sockets. For that reason every host must be an IP address, which
  * needs no DNS lookup.
  */
-import { type ListenOptions, type Server, createServer } from "node:net";
+import {
+  type AddressInfo,
+  BoundSocket,
+  type ListenOptions,
+  type Server,
+  createServer,
+} from "node:net";
 import { parentPort, workerData } from "node:worker_threads";
 import { writeProcessLog } from "../../log/log-writer.ts";
 
@@ -15,6 +21,9 @@ export interface HolderOptions {
   /** Whether the thread writes the process log once it holds the sockets. */
   readonly writesLog: boolean;
 }
+
+/** One socket to open. See `ListenConfig.isDeferred`. */
+export type HoldRequest = ListenOptions & { readonly isDeferred: boolean };
 
 /** The thread's only reply. */
 export type HoldReply =
@@ -28,28 +37,37 @@ interface ListeningHandle {
   setNoDelay(isOn: boolean): number;
 }
 
-parentPort?.once("message", (wanted: readonly ListenOptions[]) => open(wanted, []));
+type Socket = Server | BoundSocket;
 
-function open(wanted: readonly ListenOptions[], servers: readonly Server[]): void {
-  const options = wanted[servers.length];
-  if (options === undefined) return hold(servers);
-  const server = createServer();
-  server.once("error", (error) => {
+parentPort?.once("message", (wanted: readonly HoldRequest[]) => open(wanted, []));
+
+function open(wanted: readonly HoldRequest[], opened: Socket[]): void {
+  const fail = (error: Error): void => {
     const code = "code" in error ? String(error.code) : "UNKNOWN";
-    postReply({ kind: "failed", at: servers.length, code, message: error.message });
-    for (const other of servers) other.close();
-  });
-  server.listen(options, () => open(wanted, [...servers, server]));
+    postReply({ kind: "failed", at: opened.length, code, message: error.message });
+    for (const other of opened) other.close();
+  };
+  try {
+    while (wanted[opened.length]?.isDeferred === true)
+      opened.push(new BoundSocket(wanted[opened.length]));
+  } catch (error) {
+    return fail(error as Error);
+  }
+  const options = wanted[opened.length];
+  if (options === undefined) return hold(opened);
+  const server = createServer();
+  server.once("error", fail);
+  server.listen(options, () => open(wanted, [...opened, server]));
 }
 
-function hold(servers: readonly Server[]): void {
-  const sockets = servers.map((server) => {
-    // Node has no public API for the descriptor.
-    const { _handle: handle } = server as unknown as { readonly _handle: ListeningHandle };
-    // Accepted sockets inherit this option. An edge cannot set it on a socket that its threads share.
+function hold(opened: readonly Socket[]): void {
+  const sockets = opened.map((socket) => {
+    const { port } = socket.address() as AddressInfo;
+    if (socket instanceof BoundSocket) return { fd: socket.fd(), port };
+    // Node has no public API for a server's descriptor.
+    const { _handle: handle } = socket as unknown as { readonly _handle: ListeningHandle };
+    // Accepted sockets inherit this option. An edge of 0.6 does not set it on a socket that its threads share.
     handle.setNoDelay(true);
-    const address = server.address();
-    const port = typeof address === "object" && address !== null ? address.port : 0;
     return { fd: handle.fd, port };
   });
   postReply({ kind: "held", sockets });

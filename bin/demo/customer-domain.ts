@@ -15,7 +15,9 @@ export async function addCustomerDomain(
     validationPort: platform.host(validatedPop).httpPort,
   });
   const dispatcher = new Agent({ connect: { ca: ca.rootPem } });
-  const edges = [...platform.hosts.values()].filter(({ kind }) => kind === "edge");
+  const edges = [...platform.hosts.values()].filter(
+    ({ kind, name }) => kind === "edge" && platform.hasLogged(name, "edge-ready"),
+  );
   const startMs = performance.now();
   await platform.put(workerName, `/v1/hostnames/${HOSTNAME}`, { app: "hello", tls: "auto" });
   const results = await Promise.all(

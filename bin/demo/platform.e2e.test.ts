@@ -2,8 +2,9 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { HOSTS, MACHINES } from "./inventory.ts";
 import { Platform } from "./platform.ts";
-import { HOSTS, MACHINES, Tour } from "./tour.ts";
+import { Tour } from "./tour.ts";
 
 test("a demo that stops during its startup starts no further processes or steps", async () => {
   const folder = mkdtempSync(join(tmpdir(), "patina-demo-"));

@@ -145,6 +145,12 @@ export class Platform {
     await this.#waitReady(host, child);
   }
 
+  /** Stops a host gracefully, and waits for it to exit. */
+  async stopHost(name: string): Promise<void> {
+    const child = this.#processByName.get(name);
+    if (child?.kill("SIGTERM") === true) await once(child, "exit");
+  }
+
   /** Waits until an edge can serve a request for a hostname, by default the main app's. */
   async waitRouted(name: string, hostname = this.hostname): Promise<void> {
     const host = this.host(name);

@@ -4,15 +4,16 @@
  */
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
-import { cacheAndPurge, CACHED_MACHINE } from "./cached-app.ts";
-import { CANARY_MACHINES, releaseCanary } from "./canary.ts";
-import { PLACES } from "./geography.ts";
-import { POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
+import { cacheAndPurge } from "./cached-app.ts";
+import { releaseCanary } from "./canary.ts";
+import { POISON, STALL_PATH } from "./host-config.ts";
+import { FIRST_HOSTS, MACHINES } from "./inventory.ts";
 import { Traffic, type MachineResponse, type TrafficCounts } from "./load.ts";
-import { OVERFLOW_MACHINES, overflowStep } from "./overflow.ts";
+import { overflowStep } from "./overflow.ts";
 import { eventually, type Platform } from "./platform.ts";
-import { GRANTED_MACHINE, RESTRICTED_HOST, restrictedHostStep } from "./restricted-host.ts";
-import { SLEEPING_MACHINE, wakeAndSleep } from "./sleeping-app.ts";
+import { rebuiltEdgeStep } from "./rebuilt-edge.ts";
+import { restrictedHostStep } from "./restricted-host.ts";
+import { wakeAndSleep } from "./sleeping-app.ts";
 import { queryWithSqlite } from "./sqlite-query.ts";
 import { blockLoop, waitForStallReport } from "./stall.ts";
 import { survivingDownloadStep } from "./surviving-download.ts";
@@ -45,35 +46,8 @@ export interface StepResult {
   readonly faults: readonly string[];
 }
 
-/**
- * The demo's hosts: three regions, plus an edge in a fourth region and a restricted host that start
- * later.
- */
-export const HOSTS: readonly HostSpec[] = [
-  { name: "ams-worker", kind: "worker", place: PLACES.ams },
-  { name: "iad-worker", kind: "worker", place: PLACES.iad },
-  { name: "nrt-worker", kind: "worker", place: PLACES.nrt },
-  { name: "ams-pop", kind: "edge", place: PLACES.ams },
-  { name: "iad-pop", kind: "edge", place: PLACES.iad },
-  { name: "nrt-pop", kind: "edge", place: PLACES.nrt },
-  { name: "syd-pop", kind: "edge", place: PLACES.syd },
-  RESTRICTED_HOST,
-];
-
-/** The demo's machines. All but the first two are published during the tour. */
-export const MACHINES = [
-  { id: "hello-ams", workerName: "ams-worker" },
-  { id: "hello-nrt", workerName: "nrt-worker" },
-  { id: "hello-iad", workerName: "iad-worker" },
-  ...OVERFLOW_MACHINES,
-  SLEEPING_MACHINE,
-  ...CANARY_MACHINES,
-  CACHED_MACHINE,
-  GRANTED_MACHINE,
-] as const;
-
 /** Number of steps in the tour, not counting the final check in `account`. */
-export const STEPS = 15;
+export const STEPS = 16;
 /** Name of the edge that joins during the tour. */
 const LATE_POP = "syd-pop";
 /** Requests per second sent to each edge throughout the tour. */
@@ -109,9 +83,8 @@ export class Tour {
 
   /** Starts three regions, publishes the app in two of them, and starts traffic to each edge. */
   async start(): Promise<void> {
-    const first = HOSTS.filter((host) => host.name !== LATE_POP && host !== RESTRICTED_HOST);
     await Promise.all(
-      first.map(async ({ name }) => {
+      FIRST_HOSTS.map(async ({ name }) => {
         await this.#platform.startHost(name);
         this.#listener.hostReady(name);
       }),
@@ -217,6 +190,7 @@ export class Tour {
       },
       restrictedHostStep(this.#platform),
       survivingDownloadStep(this.#platform),
+      rebuiltEdgeStep(this.#platform),
       {
         title: "a failure in one region's cluster does not spread to the others",
         happens:

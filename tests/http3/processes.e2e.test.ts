@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { success } from "#base/result.ts";
 import { endProcess } from "../../bench/support/local-cluster.ts";
+import { freePorts } from "../../bin/demo/ports.ts";
 import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
 import { Http3Sockets } from "../../watchdog/supervisor/http3-sockets.ts";
 import { callPatina } from "../support/command-fixture.ts";
@@ -204,6 +205,50 @@ test(
     await Promise.all(
       connections.map((one) => expect(one.fetch()).rejects.toThrow("stateless reset")),
     );
+  },
+);
+
+test("a new edge and a stopping edge refuse HTTP/3 connections", needs("quic-go"), async () => {
+  const bootstrap = [`127.0.0.1:${(await freePorts(1))[0]}`];
+  await using edge = await Http3Edge.create({ config: { gossip: { bootstrap } } });
+  using client = new Http3Client("quic-go");
+  edge.host.start();
+  await edge.host.logged("replica-started");
+  await expect(client.connect(edge.target)).rejects.toThrow("CONNECTION_REFUSED");
+
+  await callPatina(["sync", "accept-loss", "--yes", "--config", edge.host.configFile]);
+  await edge.publishMachine();
+  const download = await (await client.connect(edge.target)).open({ path: "/slow" });
+  await download.response();
+  edge.host.signal("SIGTERM");
+  await expect
+    .poll(() => client.connect(edge.target).catch(String), { timeout: 120_000 })
+    .toEqual(expect.stringContaining("CONNECTION_REFUSED"));
+  edge.finishSlowResponses();
+  expect(String((await download.read()).body)).toBe("begun and ended");
+});
+
+// Runs only in the full suite, because the standby starts to serve after a silence of 15 s.
+test.runIf(IS_FULL)(
+  "a standby covers all threads of a frozen process, and serves HTTP/3 on them once it is active",
+  needs("quic-go"),
+  async () => {
+    const config = { watchdog: { standby_ms: 1 } };
+    await using edge = await Http3Edge.start({ proxy: { threads: 3, table_save_ms: 100 }, config });
+    const table = `${edge.host.databaseFile}.table`;
+    await until("the route is saved", () => readFileSync(table).includes("app.test"));
+    await edge.host.logged("standby");
+    const pid = edge.host.edgePid();
+    process.kill(pid, "SIGSTOP");
+    const responses = await Promise.all(Array.from({ length: 24 }, () => edge.headOf("app.test")));
+    expect(new Set(responses.map(({ status }) => status))).toEqual(new Set(["200"]));
+    const from = edge.host.log.length;
+    // This throws if the responses had to wait until the supervisor killed the process.
+    process.kill(pid, "SIGKILL");
+    await edge.host.logged("replica-started", { from });
+    using client = new Http3Client("quic-go");
+    for (const connection of await connectMany(client, edge, 24)) await expectOk(connection);
+    expect(await edge.statusLine()).toBe("http3    serving on 3 threads");
   },
 );
 

@@ -33,6 +33,16 @@ test("repeated substitute() calls start one standby, make it serve on all socket
   expect(world.events).toEqual(["start 1", "1: cover", "1: substitute", "1: begin"]);
 });
 
+test("coverAll() is sent once, and only to a standby that is covering", () => {
+  const world = new World();
+  world.standby.keep(ACTIVE, 0);
+  world.standby.coverAll();
+  world.standby.cover(ACTIVE);
+  world.standby.coverAll();
+  world.standby.coverAll();
+  expect(world.events).toEqual(["start 1", "1: cover", "1: coverAll"]);
+});
+
 test("a standby that is serving is either promoted or drained", () => {
   const world = new World();
   expect([world.standby.cover(ACTIVE), world.standby.uncover(0)]).toEqual([null, null]);

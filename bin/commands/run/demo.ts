@@ -7,7 +7,13 @@ import { resolve } from "node:path";
 import { confirm } from "../../terminal/confirm.ts";
 import { requireQuicBackend } from "../../config/native-components.ts";
 import { Platform } from "../../demo/platform.ts";
-import { HOSTS, MACHINES, RATE_PER_SECOND, STEPS, Tour, type StepResult } from "../../demo/tour.ts";
+import { FIRST_HOSTS, HOSTS, MACHINES } from "../../demo/inventory.ts";
+import {
+  RATE_PER_SECOND,
+  STEPS,
+  Tour,
+  type StepResult,
+} from "../../demo/tour.ts";
 import { View } from "../../demo/view.ts";
 
 /** Runs the demo. With `once`, it exits after the tour, with code 1 if any step failed. */
@@ -23,8 +29,7 @@ export async function demo(options: {
     await confirm(plan, options);
   }
   const startedMs = performance.now();
-  // One edge is started later, during the tour.
-  const hosts = HOSTS.length - 1;
+  const hosts = FIRST_HOSTS.length;
   const isOnce = options.once === true;
   const isPlain = isOnce || !process.stdout.isTTY;
   const view = new View({ isPlain, hosts, steps: isOnce ? STEPS + 1 : STEPS });

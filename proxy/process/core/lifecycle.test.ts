@@ -4,6 +4,7 @@ import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./lifecycle.
 interface Events {
   /** The result of loading the first routing table. By default no saved table exists. */
   readonly table?: { readonly isOfUse: boolean };
+  readonly isNew?: boolean;
   /** The step during which the process is asked to stop. */
   readonly stopDuring?: LifecycleStep;
 }
@@ -14,7 +15,7 @@ function run(lifecycle: Lifecycle, steps: LifecycleSteps, events: Events = {}): 
   for (const step of steps) {
     executed.push(step);
     if (step === "loadFirstTable" || step === "loadTableFile") {
-      lifecycle.firstTableLoaded(events.table ?? null);
+      lifecycle.firstTableLoaded(events.table ?? null, events);
     }
     if (step === events.stopDuring) lifecycle.stop().next();
   }
@@ -40,6 +41,36 @@ test("an edge that publishes containers listens only after its routing table has
   const listening = ["listen", "listenForHttp3", "startDataPlaneThreads"] as const;
   expectOrder(steps, ["openReplica", "awaitReplica", "awaitTable", ...listening]);
   expect(steps).not.toContain("reportFirstTable");
+});
+
+test("a new edge listens and saves its routing table only once it has the cluster's data, even if it has some machines", () => {
+  const edge = new Lifecycle("edge");
+  const steps = run(edge, edge.start(), { table: USABLE, isNew: true });
+  expectOrder(steps, [
+    "refuseVisitors",
+    "openReplica",
+    "openGlobalReplica",
+    "awaitClusterData",
+    "listen",
+    "startDataPlaneThreads",
+    "startSavingTable",
+    "reportServing",
+  ]);
+  expect(steps).not.toContain("reportFirstTable");
+});
+
+test("a new edge that is stopped while it waits for the cluster's data does not listen", () => {
+  const edge = new Lifecycle("edge");
+  const steps = run(edge, edge.start(), { isNew: true, stopDuring: "awaitClusterData" });
+  expect(steps).not.toContain("listen");
+});
+
+test("a standby covers the sockets of all threads only if it has a routing table, and leaves the UDP sockets alone", () => {
+  const edge = new Lifecycle("edge");
+  run(edge, edge.load());
+  expect(run(edge, edge.coverAll())).toEqual([]);
+  run(edge, edge.cover(), { table: USABLE });
+  expect(run(edge, edge.coverAll())).toEqual(["startDataPlaneThreads"]);
 });
 
 test("a restarted edge serves from its saved routing table before it opens the database", () => {

@@ -223,13 +223,11 @@ export class App {
       case "enableRouting":
         planes.send({ kind: "ready" });
         return plane?.setReady();
-      case "refuseVisitors":
-        reservePorts(this.#options.fds, true);
-        return status.refusing();
+      case "reportWaiting":
+        return status.waiting();
       case "awaitClusterData":
-        return status.awaitClusterData();
+        return status.awaitClusterData().then(() => reservePorts(this.#options.fds, false));
       case "listen":
-        reservePorts(this.#options.fds, false);
         return plane?.listen({ sinceMs });
       case "listenForHttp3":
         return components.listenForHttp3();
@@ -237,6 +235,8 @@ export class App {
         return components.http3?.reclaim();
       case "startDataPlaneThreads":
         return components.startDataPlaneThreads();
+      case "prepareDataPlaneThreads":
+        return components.startDataPlaneThreads({ listensWhenReady: true });
       case "awaitDataPlaneThreads":
         return planes.listening();
       case "reportTookOver":
@@ -352,6 +352,8 @@ export class App {
     const { first, isNew } = mayBeNew
       ? await (await import("./new-edge.ts")).loadAndClassify(config, load)
       : { first: await load(), isNew: false };
+    // This also clears the reservation of an earlier process that has died while it waited.
+    if (mayBeNew) reservePorts(this.#options.fds, isNew);
     this.#firstTable = first;
     this.#lifecycle.firstTableLoaded(first, { isNew });
   }

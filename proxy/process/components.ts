@@ -261,10 +261,10 @@ export class Components {
     await Promise.all(Object.values(this.#replicaWorkers).map((thread) => thread.preload(log)));
   }
 
-  startDataPlaneThreads(): void {
+  startDataPlaneThreads({ listensWhenReady = false } = {}): void {
     const { fds, shared } = this.#options;
     for (const [index, name] of shared.dataPlaneNames.entries()) {
-      const data = { ...this.#threadData(name), ...shared.ofThread(name) };
+      const data = { ...this.#threadData(name), ...shared.ofThread(name), listensWhenReady };
       const own = {
         http: fds.http[index + 1] ?? null,
         https: fds.https[index + 1] ?? null,

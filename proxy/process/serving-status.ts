@@ -104,7 +104,7 @@ export class ServingStatus {
   }
 
   /** Reports that this edge is new, and does not accept visitors until `awaitClusterData` has resolved. */
-  refusing(): void {
+  waiting(): void {
     this.#reportWait(this.#options.usesCorrosion === true ? WAITS.corrosion : WAITS.regional);
   }
 

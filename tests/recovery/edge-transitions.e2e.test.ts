@@ -131,7 +131,10 @@ test("the edge that ran init waits for the cluster's data after it is rebuilt fr
 function tryConnect(port: number): Promise<string> {
   return new Promise((resolve) => {
     const socket = connect(port, "127.0.0.1", () => resolve(socket.destroy() && "connected"));
-    socket.on("error", (error: NodeJS.ErrnoException) => resolve(error.code ?? ""));
+    socket.on("error", (error: NodeJS.ErrnoException) => {
+      // The edge resets a connection to a TCP port that no app has claimed.
+      resolve(error.code === "ECONNRESET" ? "connected" : (error.code ?? ""));
+    });
   });
 }
 

@@ -8,12 +8,7 @@ import { confirm } from "../../terminal/confirm.ts";
 import { requireQuicBackend } from "../../config/native-components.ts";
 import { Platform } from "../../demo/platform.ts";
 import { FIRST_HOSTS, HOSTS, MACHINES } from "../../demo/inventory.ts";
-import {
-  RATE_PER_SECOND,
-  STEPS,
-  Tour,
-  type StepResult,
-} from "../../demo/tour.ts";
+import { RATE_PER_SECOND, STEPS, Tour, type StepResult } from "../../demo/tour.ts";
 import { View } from "../../demo/view.ts";
 
 /** Runs the demo. With `once`, it exits after the tour, with code 1 if any step failed. */

@@ -47,12 +47,14 @@ test("a new edge listens and saves its routing table only once it has the cluste
   const edge = new Lifecycle("edge");
   const steps = run(edge, edge.start(), { table: USABLE, isNew: true });
   expectOrder(steps, [
-    "refuseVisitors",
+    "reportWaiting",
+    "prepareDataPlaneThreads",
     "openReplica",
     "openGlobalReplica",
     "awaitClusterData",
+    "enableRouting",
     "listen",
-    "startDataPlaneThreads",
+    "awaitDataPlaneThreads",
     "startSavingTable",
     "reportServing",
   ]);

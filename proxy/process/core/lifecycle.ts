@@ -39,6 +39,7 @@ export type LifecycleStep =
   | "loadTableFile"
   | "loadFirstTable"
   | "awaitTable"
+  | "awaitClusterData"
   | "startSavingTable"
   | "stopSavingTable"
   | "updateQuarantine"
@@ -48,11 +49,10 @@ export type LifecycleStep =
   | "createDataPlane"
   | "markStale"
   | "enableRouting"
-  | "refuseVisitors"
-  | "awaitClusterData"
   | "listen"
   | "listenForHttp3"
   | "reclaimHttp3"
+  | "prepareDataPlaneThreads"
   | "startDataPlaneThreads"
   | "awaitDataPlaneThreads"
   | "reportTookOver"
@@ -78,6 +78,7 @@ export type LifecycleStep =
   | "releaseReplica"
   | "leaveClusters"
   // Process
+  | "reportWaiting"
   | "reportFirstTable"
   | "reportDatabaseTable"
   | "reportServing"
@@ -253,12 +254,13 @@ export class Lifecycle {
    * cluster's data, so it listens only when it has everything. Until then, clients try the next address.
    */
   *#join(): LifecycleSteps {
-    yield* ["refuseVisitors", "listenForHttp3"] as const;
+    yield* ["reportWaiting", "listenForHttp3"] as const;
     if (this.#hasDns) yield "createDns";
     if (this.#isStopping) return;
     if (this.#hasDns) yield "startDns";
     yield "announceHealthPort";
     if (this.#isStopping) return;
+    yield "prepareDataPlaneThreads";
     if (this.#hasRelay) yield "startRelay";
     yield "openReplica";
     if (this.#isStopping) return;
@@ -266,8 +268,7 @@ export class Lifecycle {
     if (this.#isStopping) return;
     yield* ["enableRouting", "listen", "listenForHttp3"] as const;
     if (this.#isStopping) return;
-    yield* ["startDataPlaneThreads", "awaitDataPlaneThreads", "startSavingTable"] as const;
-    yield "reportServing";
+    yield* ["awaitDataPlaneThreads", "startSavingTable", "reportServing"] as const;
   }
 
   /** Prepares an upgrade while the old process still has the database, the ports and the clients. */

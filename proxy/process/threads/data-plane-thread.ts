@@ -65,6 +65,7 @@ async function main(data: DataPlaneThreadData): Promise<void> {
     // The main thread listens on the same addresses and reports them.
     onBound: () => undefined,
   });
+  const ready = Promise.withResolvers<void>();
   const listening = Promise.withResolvers<void>();
   parentPort?.on("message", (command: ThreadCommand) => {
     switch (command.kind) {
@@ -77,6 +78,7 @@ async function main(data: DataPlaneThreadData): Promise<void> {
       case "http3":
         return void listening.promise.then(() => plane.listenForHttp3(command.socket)).catch(fail);
       case "ready":
+        ready.resolve();
         return plane.setReady();
       case "answer":
       case "holdVersions":
@@ -98,6 +100,10 @@ async function main(data: DataPlaneThreadData): Promise<void> {
   if (data.isReady) plane.setReady();
   try {
     plane.prepare(data.fds);
+    if (data.listensWhenReady === true && !data.isReady) {
+      loop.beat.enter("steady");
+      await ready.promise;
+    }
     await plane.listen();
     listening.resolve();
     loop.beat.enter("steady");

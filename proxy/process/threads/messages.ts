@@ -82,6 +82,8 @@ export interface DataPlaneThreadData extends ThreadData {
   readonly fds: ListenFds;
   /** Whether the routing table is already loaded when the thread starts. */
   readonly isReady: boolean;
+  /** Whether the thread belongs to a new edge, and must not listen before the routing table is loaded. */
+  readonly listensWhenReady?: boolean;
   /** TLS session ticket keys, which are the same on all threads. */
   readonly ticketKeys: Uint8Array;
   readonly outputs: PlaneOutputs;

@@ -5,8 +5,11 @@ import { writeLogLine } from "../write-line.ts";
 import { sharedLogQueue } from "./shared-queue.ts";
 import { writeLines } from "./write-lines.ts";
 
-/** Writes the queued lines for as long as the process runs. It never returns to the event loop. */
-export function writeProcessLog(): never {
+/**
+ * Writes the queued lines for as long as the process runs, and calls `onIdle` whenever it has written all of
+ * them. It never returns to the event loop.
+ */
+export function writeProcessLog(onIdle?: () => void): never {
   const queue = sharedLogQueue();
   assert(queue !== null, "the queue exists before its thread");
   const log = createLogger({ level: "warn", nowMs: () => Date.now(), write: writeLogLine });
@@ -26,6 +29,7 @@ export function writeProcessLog(): never {
       const msg = `${lines} log lines were dropped, because standard error did not accept them`;
       log.warn?.("log-lines-dropped", msg, { lines, pid: process.pid });
     }
+    onIdle?.();
     queue.waitForLines();
   }
 }

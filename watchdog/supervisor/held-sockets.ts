@@ -7,11 +7,12 @@
  * On systems without SO_REUSEPORT, all threads accept from one socket.
  */
 import { once } from "node:events";
-import { closeSync, existsSync, openSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { lookup } from "node:dns/promises";
 import { BoundSocket, type ListenOptions, type Server, createServer, isIP, isIPv6 } from "node:net";
 import { Worker } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
 import { type Result, failure, success } from "#base/result.ts";
 import {
   type Environment,
@@ -21,7 +22,12 @@ import {
 } from "../core/systemd.ts";
 import { queueProcessLog, startLogThread } from "../log/process-log.ts";
 import { smallHeap } from "../thread-heap.ts";
-import type { HolderOptions, HoldReply, HoldRequest } from "./driver/hold-sockets-thread.ts";
+import type {
+  HolderData,
+  HolderOptions,
+  HoldReply,
+  HoldRequest,
+} from "./driver/hold-sockets-thread.ts";
 import { EXIT } from "./exit-codes.ts";
 import type { Http3Address } from "./http3-sockets.ts";
 import type { ListenConfig, SupervisorConfig } from "./supervisor-config.ts";
@@ -85,13 +91,11 @@ export async function startListening(
  * Closes the supervisor's own sockets for visitors, so that they refuse connections as soon as no edge
  * process has them either. No edge process can be started afterwards.
  */
-export function closePublicSockets(held: readonly HeldSocket[]): void {
-  const own = held.filter((one) => isPublic(one) && one.isPassed !== true);
-  for (const fd of new Set(own.map((one) => one.fd))) {
-    closeSync(fd);
-    // The holding thread closes this number again at exit, so it must not go to a file that is in use.
-    while (openSync("/dev/null", "r") < fd);
-  }
+export function closePublicSockets(log: Logger): void {
+  Atomics.store(CLOSING, 0, 1);
+  Atomics.notify(CLOSING, 0);
+  // A holding thread that also writes the log wakes up only for a new line.
+  log.info?.("supervisor-stopping", "received a stop signal, and is draining connections");
 }
 
 function isPublic({ name }: { readonly name: string }): boolean {
@@ -276,7 +280,8 @@ async function reserve(options: ListenOptions, { isDeferred }: ListenConfig): Pr
   return typeof address === "object" && address !== null ? address.port : 0;
 }
 
-function startHolder(workerData: HolderOptions): Worker {
+function startHolder(options: HolderOptions): Worker {
+  const workerData: HolderData = { ...options, closing: CLOSING };
   return new Worker(new URL("./driver/hold-sockets-thread.ts", import.meta.url), {
     name: workerData.writesLog ? "log" : "held-sockets",
     workerData,
@@ -295,6 +300,7 @@ async function hold(
     wanted.map(({ options, config }): HoldRequest => ({
       ...options,
       isDeferred: config.isDeferred === true,
+      isPublic: isPublic(config),
     })),
   );
   const ended = once(holder, "exit");
@@ -359,3 +365,5 @@ function explain(
  * net.core.somaxconn.
  */
 const BACKLOG = 4096;
+/** See `HolderData.closing`. */
+const CLOSING = new Int32Array(new SharedArrayBuffer(4));

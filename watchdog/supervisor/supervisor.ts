@@ -237,7 +237,7 @@ class Supervisor {
         if (beforeMs === -Infinity) void this.#standbyEdge.close();
         else this.#standbyEdge.kill();
         this.#policyLoop.run({ kind: "stop", signal });
-        if (beforeMs === -Infinity) closePublicSockets(this.#parts.sockets);
+        if (beforeMs === -Infinity) closePublicSockets(this.#log);
       });
     }
     process.on("SIGHUP", () => this.#reload());

@@ -22,8 +22,16 @@ export interface HolderOptions {
   readonly writesLog: boolean;
 }
 
+export interface HolderData extends HolderOptions {
+  /** Becomes 1 when the thread must close the sockets that are `isPublic`. */
+  readonly closing: Int32Array;
+}
+
 /** One socket to open. See `ListenConfig.isDeferred`. */
-export type HoldRequest = ListenOptions & { readonly isDeferred: boolean };
+export type HoldRequest = ListenOptions & {
+  readonly isDeferred: boolean;
+  readonly isPublic: boolean;
+};
 
 /** The thread's only reply. */
 export type HoldReply =
@@ -54,13 +62,13 @@ function open(wanted: readonly HoldRequest[], opened: Socket[]): void {
     return fail(error as Error);
   }
   const options = wanted[opened.length];
-  if (options === undefined) return hold(opened);
+  if (options === undefined) return hold(opened, wanted);
   const server = createServer();
   server.once("error", fail);
   server.listen(options, () => open(wanted, [...opened, server]));
 }
 
-function hold(opened: readonly Socket[]): void {
+function hold(opened: readonly Socket[], wanted: readonly HoldRequest[]): void {
   const sockets = opened.map((socket) => {
     const { port } = socket.address() as AddressInfo;
     if (socket instanceof BoundSocket) return { fd: socket.fd(), port };
@@ -71,7 +79,14 @@ function hold(opened: readonly Socket[]): void {
     return { fd: handle.fd, port };
   });
   postReply({ kind: "held", sockets });
-  if ((workerData as HolderOptions).writesLog) writeProcessLog();
+  const { writesLog, closing } = workerData as HolderData;
+  const toClose = opened.filter((_, at) => wanted[at]?.isPublic);
+  const closeIfDue = (): void => {
+    if (Atomics.load(closing, 0) === 1) for (const socket of toClose.splice(0)) socket.close();
+  };
+  if (writesLog) writeProcessLog(closeIfDue);
+  Atomics.wait(closing, 0, 0);
+  closeIfDue();
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
 }
 

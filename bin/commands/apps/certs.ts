@@ -131,7 +131,11 @@ export async function root(options: ObjectOptions): Promise<void> {
     "  macOS     sudo security add-trusted-cert -d -k /Library/Keychains/System.keychain patina-root.crt",
     "  Windows   certutil -addstore Root patina-root.crt",
     "  Node      export NODE_EXTRA_CA_CERTS=$PWD/patina-root.crt",
-    "  Browsers on Linux, and phones: import the file as a certificate authority in the settings",
+    "  iOS       install the file as a profile, then enable full trust for it in",
+    "            Settings > General > About > Certificate Trust Settings",
+    "  Browsers on Linux, and Android: import the file as a certificate authority in the settings",
+    "Java does not enforce a root's name constraints, so it would trust this CA for every name.",
+    "On Debian and Fedora, Java also uses the system's certificates.",
   ]);
 }
 

@@ -108,7 +108,7 @@ export class Issuer {
     client: AcmeClient,
     { hostname, failedValidations, mayReplace }: OrderTask,
   ): Promise<KeyedChain> {
-    const { config, challenges } = this.#options;
+    const { config, challenges, log } = this.#options;
     const obstacle = obstacleOf(hostname, config);
     if (obstacle !== null) throw new AcmeError("hostname", "unsupported", obstacle);
     const choice = await chooseChallenges(hostname, this.#options);
@@ -129,6 +129,10 @@ export class Issuer {
       const isValidation = error instanceof AcmeError && error.failure.scope === "hostname";
       throw isValidation && dnsError !== null ? error.after(dnsError) : error;
     });
+    if (dnsError?.failure.isOutage) {
+      const text = `DNS-01 failed for ${hostname}, so another challenge was used: ${dnsError.message}`;
+      log.warn?.("acme-dns-bypassed", text, { hostname });
+    }
     return issued;
   }
 

@@ -146,13 +146,14 @@ describe("with BIND and Pebble", needs("bind", "pebble"), () => {
   });
 
   test.each([
-    ["a missing secret", "own.shop.test", { secret_file: "/missing/tsig.key" }],
-    ["a zone without updates", "www.locked.test", {}],
-    ["a CNAME to another service", "acme-dns.shop.test", {}],
-  ])("with %s, the same order uses HTTP-01", async (_, hostname, fields) => {
-    const { order, checkDns } = platformWith(fields, { check_dns: true });
+    ["a missing secret", "own.shop.test", { secret_file: "/missing/tsig.key" }, true],
+    ["a zone without updates", "www.locked.test", {}, true],
+    ["a CNAME to another service", "acme-dns.shop.test", {}, false],
+  ])("with %s, the same order uses HTTP-01", async (_, hostname, fields, isLogged) => {
+    const { order, checkDns, logged } = platformWith(fields, { check_dns: true });
     expect((await checkDns(hostname)).problem).toBeNull();
     expect(await order(hostname)).toEqual({ kind: "issued" });
+    expect(logged.join().includes("acme-dns-bypassed")).toBe(isLogged);
   });
 
   test("a name that points elsewhere does not fall back to HTTP-01", async () => {

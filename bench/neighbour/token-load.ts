@@ -159,7 +159,7 @@ export class TokenLoad {
 
   async #renewToken(app: "quiet" | "large"): Promise<void> {
     const grant = { name: `t${++this.#revision}`, scope: "app", app, networks: ["127.0.0.1"] };
-    const text = await this.#call("admin", "POST tokens", grant);
+    const text = await this.#call("admin", "POST tokens", { ...grant, settings_bytes_max: null });
     this.#tokens[app] = (JSON.parse(text) as { token: string }).token;
   }
 

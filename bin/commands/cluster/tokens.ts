@@ -30,6 +30,7 @@ interface CreateOptions extends ObjectOptions {
   readonly machinesMax?: string;
   readonly hostnamesMax?: string;
   readonly writesPerMinute?: string;
+  readonly settingsBytesMax?: string;
   readonly expires?: string;
 }
 
@@ -52,6 +53,7 @@ export async function create(name: string, options: CreateOptions): Promise<void
     machines_max: quotaOf("--machines-max", options.machinesMax, app),
     hostnames_max: quotaOf("--hostnames-max", options.hostnamesMax, app),
     writes_per_minute: quotaOf("--writes-per-minute", options.writesPerMinute, app),
+    settings_bytes_max: quotaOf("--settings-bytes-max", options.settingsBytesMax, app),
   };
   remark(ambiguousUnitWarning(options.expires ?? "") ?? []);
   const scope = app !== undefined ? "app" : admin === true ? "admin" : "read";

@@ -20,6 +20,7 @@ export function addTokenCommands(patina: Command): void {
     .option("--machines-max <count>", 'machine quota, or "none" (default: 1000)')
     .option("--hostnames-max <count>", 'hostname quota, or "none" (default: 10000)')
     .option("--writes-per-minute <count>", 'write quota, or "none" (default: 12000)')
+    .option("--settings-bytes-max <count>", 'size of settings, or "none" (default: 16384)')
     .option("--expires <duration>", "lifetime, such as 12h or 90d (default: unlimited)")
     .action(async (name: string, _options, command: Command) =>
       (await load()).create(name, command.optsWithGlobals()),

@@ -68,7 +68,8 @@ export class TenantFuzzer {
         const hostnames = app === "blog" ? ["**.apps.test", "*"] : ["*.apps.test"];
         const grants = { hostnames, networks: ["127.0.0.1"] };
         // The write quota follows the clock, and would make a case depend on the earlier ones.
-        const body = { name: app, scope: "app", app, ...grants, writes_per_minute: null };
+        const quotas = { writes_per_minute: null, settings_bytes_max: null };
+        const body = { name: app, scope: "app", app, ...grants, ...quotas };
         const { text } = await asOperator(edge, { method: "POST", path: "tokens", body });
         fuzzer.#tokens.set(
           `${edge.options.name} ${app}`,

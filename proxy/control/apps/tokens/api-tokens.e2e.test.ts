@@ -103,7 +103,9 @@ test.each<[string, unknown?]>([
 });
 
 test("an app token cannot exceed the budget for networks with PUT or with several patches", async () => {
-  const token = (await patina("tokens create lists --app lists")).stdout.trim();
+  const token = (
+    await patina("tokens create lists --app lists --settings-bytes-max none")
+  ).stdout.trim();
   const list = Array.from({ length: 5_001 }, (_, at) => `::1:${at.toString(16)}`);
   await call(token, "PUT /v1/apps/lists", {});
   const responses = [

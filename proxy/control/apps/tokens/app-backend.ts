@@ -92,7 +92,11 @@ export function confineToApp(
       await scope.assertDefaultsKept(stored, patch.set);
       return await backend
         .patchApp(id, patch, (columns) =>
-          runSettingsTask("authorizePatch", columns, { texts: Object.values(columns), payer: id }),
+          runSettingsTask(
+            "authorizePatch",
+            { ...columns, bytesMax: grant.settings_bytes_max },
+            { texts: Object.values(columns), payer: id },
+          ),
         )
         .catch(rethrowForToken);
     },
@@ -227,7 +231,11 @@ class AppScope {
     if (stored === null) await this.assertNotDeleted();
     if (isEmptyApp(stored)) await this.assertFreeElsewhere("");
     const before = stored?.settings ?? null;
-    await runSettingsTask("authorizeApp", { before, after }, { texts: [before, after], payer: id });
+    await runSettingsTask(
+      "authorizeApp",
+      { before, after, bytesMax: this.#grant.settings_bytes_max },
+      { texts: [before, after], payer: id },
+    );
     await this.assertDefaultsKept(
       stored,
       this.#backend.settings.decodeColumn(after ?? "").stored ?? {},

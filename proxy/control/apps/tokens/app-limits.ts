@@ -14,7 +14,7 @@ import { scopeError } from "../../../../replica/api/server/route-access.ts";
 import { hostRulesIn } from "../../../../routing/rules/rule-settings.ts";
 import type { Place } from "../../../../routing/types.ts";
 import { APP_SETTINGS, selectSettings } from "../../../filters/settings.ts";
-import { assertWithinBudgets } from "./setting-budgets.ts";
+import { assertWithinBudgets, type SettingsChange } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
 
 /**
@@ -111,10 +111,7 @@ export function assertSettingAllowed(name: string): void {
 }
 
 /** Throws `TOKEN_SCOPE` if a change of the column affects a reserved setting or exceeds a budget. */
-export function assertSettingsAllowed(
-  schema: SettingsSchema,
-  columns: { readonly before: string | null; readonly after: string | null },
-): void {
+export function assertSettingsAllowed(schema: SettingsSchema, columns: SettingsChange): void {
   const before = schema.decodeColumn(columns.before ?? "");
   const after = schema.decodeColumn(columns.after ?? "");
   if (before.stored === null || after.stored === null) {
@@ -133,10 +130,7 @@ export function assertSettingsAllowed(
  * Throws `TOKEN_SCOPE` if a change to allowed settings exceeds a budget, or affects a rule that replaces
  * `Host`. Like the reserved setting, such a rule can reach the other virtual hosts of a server.
  */
-export function assertValuesAllowed(
-  schema: SettingsSchema,
-  columns: { readonly before: string | null; readonly after: string | null },
-): void {
+export function assertValuesAllowed(schema: SettingsSchema, columns: SettingsChange): void {
   const [before, after] = [columns.before, columns.after].map((column) =>
     JSON.stringify(hostRulesIn(schema.decodeColumn(column ?? "").stored)),
   );

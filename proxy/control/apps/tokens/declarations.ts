@@ -4,7 +4,7 @@ import type { ServiceDeclarations } from "../../service-declarations.ts";
 export const TOKENS_DECLARATIONS: ServiceDeclarations = {
   errors: {
     TOKEN_QUOTA: {
-      meaning: "the app has as many machines or hostnames as the token's quota allows",
+      meaning: "the app has as many machines, hostnames or settings as the token's quota allows",
       effect: "none",
       retryable: false,
       httpStatus: 403,

@@ -2,20 +2,30 @@
  * Limits the settings whose compilation delays other apps. Every data-plane thread compiles an app's settings
  * after each change, so an app token may write less than fits into the `settings` column.
  */
+import { PatinaError } from "#base/errors.ts";
 import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
 import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
 import { sumRegexSizes } from "../../../../routing/rules/rule-regex.ts";
 import { countRuleParts, type Rule } from "../../../../routing/rules/rule-settings.ts";
 import { scopeError } from "../../../../replica/api/server/route-access.ts";
 
-/** Throws `TOKEN_SCOPE` if a `settings` column grows beyond a budget. A larger stored one can be edited. */
+/** A write of an app's `settings` column. */
+export interface SettingsChange {
+  readonly before: string | null;
+  readonly after: string | null;
+  /** The token's `settings_bytes_max`. */
+  readonly bytesMax?: number | undefined;
+}
+
+/** Throws if a `settings` column grows beyond a budget or the token's quota. A larger stored one can be edited. */
 export function assertWithinBudgets(
   schema: SettingsSchema,
-  { before, after }: { readonly before: string | null; readonly after: string | null },
+  { before, after, bytesMax }: SettingsChange,
 ): void {
   const [stored, written] = [before, after].map(
     (column) => schema.decodeColumn(column ?? "").stored ?? {},
   ) as [AppSettings, AppSettings];
+  if (bytesMax !== undefined) assertWithinQuota(stored, written, bytesMax);
   for (const { names, unit, count, max = PARTS_MAX } of BUDGETS) {
     const sizeOf = (settings: AppSettings): number =>
       names.reduce((sum, name) => {
@@ -33,6 +43,27 @@ export function assertWithinBudgets(
     );
   }
 }
+
+/** A setting that an admin has made larger than the quota is not counted, unless it grows. */
+function assertWithinQuota(stored: AppSettings, written: AppSettings, bytesMax: number): void {
+  const bytesOf = (value: unknown): number => Buffer.byteLength(JSON.stringify(value ?? null));
+  const isCounted = ([name]: [string, unknown]): boolean =>
+    bytesOf(stored[name]) <= bytesMax || bytesOf(written[name]) > bytesOf(stored[name]);
+  const [before = 0, after = 0] = [stored, written].map((settings) => {
+    const counted = Object.fromEntries(Object.entries(settings).filter(isCounted));
+    const { routes } = counted;
+    return Math.max(bytesOf(counted), Array.isArray(routes) ? routes.length * RULE_BYTES_MIN : 0);
+  });
+  if (after <= bytesMax || after <= before) return;
+  throw new PatinaError(
+    "TOKEN_QUOTA",
+    `the token allows ${bytesMax} bytes of settings, and these have ${after}; shorten them, or ask for a` +
+      " token with a higher --settings-bytes-max",
+  );
+}
+
+/** An empty rule has three bytes, but takes as long to compile as a useful one. */
+const RULE_BYTES_MIN = 16;
 
 /** Fits about 500 short expressions, or the longest list of words. */
 export const REGEX_SIZE_MAX = 50_000;

@@ -26,6 +26,7 @@ export interface AppGrant {
   readonly machines_max?: number | undefined;
   readonly hostnames_max?: number | undefined;
   readonly writes_per_minute?: number | undefined;
+  readonly settings_bytes_max?: number | undefined;
   /** Returns whether the app had access rules when this host last saw its row. It is not stored. */
   readonly wasProtected?: () => boolean;
 }
@@ -142,7 +143,10 @@ const ofApp = {
     .optional(),
 };
 /** Fields that are stored in a separate file, because version 0.6 would reject all tokens if one had them. */
-const newerFields = { custom_domains: z.boolean().optional() };
+const newerFields = {
+  custom_domains: z.boolean().optional(),
+  settings_bytes_max: z.int().min(0).optional(),
+};
 const lifetime = {
   expires_in: readBy(readLifetime, 'a duration of up to 3650d, such as "12h" or "90d"')
     .nullable()
@@ -170,6 +174,8 @@ const quotas = {
   machines_max: quota(0, 1_000),
   hostnames_max: quota(0, 10_000),
   writes_per_minute: quota(1, 12_000),
+  // A proxy thread compiles the most expensive settings of this size in about 20 ms.
+  settings_bytes_max: quota(0, 16_384),
 };
 export const REQUEST = z.discriminatedUnion(
   "scope",
@@ -184,7 +190,7 @@ export const REQUEST = z.discriminatedUnion(
         machine_prefix: z.union([id, z.literal("")]).optional(),
       },
       "only name, scope, app, hostnames, custom_domains, networks, machine_prefix, machines_max," +
-        " hostnames_max, loopback_ports, writes_per_minute and expires_in",
+        " hostnames_max, loopback_ports, writes_per_minute, settings_bytes_max and expires_in",
     ),
   ],
   'an object whose scope is "admin", "read" or "app"',

@@ -259,6 +259,31 @@ test("a token beyond its write quota can still read, cordon and remove, and othe
   ]).toEqual([200, "TOKEN_RATE", 200, 200, "TOKEN_RATE", 200, 200]);
 });
 
+test("a token's settings cannot grow beyond its quota with PUT or with several patches", async () => {
+  const token = await create("sized --app sized");
+  const raised = await create("raised --app sized --settings-bytes-max 100000");
+  const page = (bytes: number) => ({ error_pages: { default: "é".repeat(bytes / 2) } });
+  const list = (count: number) => ({
+    ip_deny: Array.from({ length: count }, (_, at) => `::1:${1_000 + at}`),
+  });
+  const patch = (by: string, set: object) => call(by, "PATCH /v1/apps/sized", { set });
+  expect([
+    await call(token, "PUT /v1/apps/sized", { settings: page(17_000) }),
+    await call(token, "PUT /v1/apps/sized", {
+      settings: { routes: Array.from({ length: 2_000 }, () => ({})) },
+    }),
+    await call(token, "PUT /v1/apps/sized", { settings: page(16_000) }),
+    await patch(token, list(100)),
+    await patch(raised, page(60_000)),
+  ]).toEqual(["TOKEN_QUOTA", "TOKEN_QUOTA", 200, "TOKEN_QUOTA", 200]);
+  // The large page can stay or shrink, but its size cannot be used for other settings.
+  expect([
+    await patch(token, { ...page(50_000), ...list(100) }),
+    await patch(token, page(50_002)),
+    await call(token, "PUT /v1/apps/sized", { settings: list(3_000) }),
+  ]).toEqual([200, "TOKEN_QUOTA", "TOKEN_QUOTA"]);
+});
+
 test("a change of large settings uses up the write quota, and publishing them unchanged does not", async () => {
   const settings = { error_pages: { default: "x".repeat(60_000) } };
   await call(ROOT, "PUT /v1/apps/large", { settings });
@@ -305,7 +330,7 @@ test.each([
 );
 
 test("a token's expressions are rejected for their size before they are compiled, unless they shrink", async () => {
-  const token = await create("many --app many");
+  const token = await create("many --app many --settings-bytes-max none");
   const put = (by: string, sources: string[]) =>
     call(by, "PUT /v1/apps/many", {
       settings: { routes: sources.map((path_regex) => ({ match: { path_regex } })) },
@@ -351,7 +376,11 @@ test("countWrite returns writes evenly, and never saves more than one minute's",
 test("a new token has the default quotas, except for those that are turned off", async () => {
   const created = await patina("tokens create some --app a --machines-max none --json");
   const token = JSON.parse(created.stdout) as object;
-  expect(token).toMatchObject({ hostnames_max: 10_000, writes_per_minute: 12_000 });
+  expect(token).toMatchObject({
+    hostnames_max: 10_000,
+    writes_per_minute: 12_000,
+    settings_bytes_max: 16_384,
+  });
   expect(token).not.toHaveProperty("machines_max");
 });
 

@@ -141,8 +141,7 @@ export class AcmeDriver {
     certificates.onChange((name, kind) => {
       if (kind === "account" || kind === "chain") return;
       const isDelegated = config.dns_providers.length > 0 && !controlsZoneOf(name, config);
-      const affectsCoverage =
-        kind === "tls" || kind === "uploaded" || (kind === "acme" && isDelegated);
+      const affectsCoverage = ["tls", "uploaded", isDelegated ? "acme" : "status"].includes(kind);
       this.#hostnameChanged(name, 0, affectsCoverage);
     });
     // A hostname's `tls: "off"` is a separate row, which may arrive from another region a little later.

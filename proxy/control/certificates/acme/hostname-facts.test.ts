@@ -119,6 +119,27 @@ test("a wildcard in a foreign zone covers no name until it has a certificate", a
 });
 
 test.each([
+  [{ state: "waiting-for-dns", reason: "" }, true],
+  [{ state: "failed", reason: "dns-01 failed" }, true],
+  [
+    { state: "failed", reason: "the platform could not create the TXT record", isTransient: true },
+    true,
+  ],
+  [{ state: "failed", reason: "the CA responded with status 503", isTransient: true }, false],
+  [{ state: "ordering", reason: "" }, false],
+])(
+  "a name below a wildcard with the status %j needs its own certificate: %s",
+  async (status, isNeeded) => {
+    const { managed, record } = platformWith({ "*.own.org": null, "a.own.org": null });
+    record("*.own.org", "status", status);
+    const dns_providers = [{ provider: "cloudflare" as const, zones: ["own.org"] }];
+    expect((await managed({ default_tls: "auto", dns_providers })).includes("a.own.org")).toBe(
+      isNeeded,
+    );
+  },
+);
+
+test.each([
   [STAGING, { directory: LETS_ENCRYPT }, true],
   ["https://dv.acme-v02.test-api.pki.goog/directory", { directory: LETS_ENCRYPT }, true],
   [STAGING, { directory: STAGING }, false],

@@ -14,7 +14,7 @@ import {
   type StoredCertificate,
 } from "../../../certificates/records.ts";
 import type { AcmeConfig } from "../../../config/acme-section.ts";
-import type { HostnameFacts } from "./core/types.ts";
+import type { HostnameFacts, Status } from "./core/types.ts";
 
 type Query = Replica["query"];
 type Policy = Pick<AcmeConfig, "default_tls"> & OrderPolicy;
@@ -57,8 +57,11 @@ export async function readFacts(
     const wildcard = wildcardOf(name);
     const others = [record("uploaded", name), record("uploaded", wildcard)];
     // The last tenth of the lifetime leaves time to order a replacement.
-    if (others.some((one) => one && Date.now() < 0.1 * one.notBeforeMs + 0.9 * one.notAfterMs))
-      return true;
+    const isLasting = (one: StoredCertificate | null): boolean =>
+      one !== null && Date.now() < 0.1 * one.notBeforeMs + 0.9 * one.notAfterMs;
+    if (others.some(isLasting)) return true;
+    // The names below a wildcard that fails can still use HTTP-01.
+    if (isBlocked(record("status", wildcard)) && !isLasting(record("acme", wildcard))) return false;
     const isWildcardManaged =
       (tlsOf(wildcard) ?? "auto") === "auto" && obstacleOf(wildcard, policy) === null;
     // A wildcard in a foreign zone may never get the CNAME that it needs.
@@ -89,6 +92,12 @@ export async function readFacts(
       renewalRequestedAtMs: record("renewal", hostname)?.at ?? null,
     };
   });
+}
+
+/** Excludes an outage of the CA, after which the orders of all names would use up its limit for the domain. */
+function isBlocked(status: Status | null): boolean {
+  if (status?.state !== "failed") return status?.state === "waiting-for-dns";
+  return status.isTransient !== true || /TXT record|DNS provider/.test(status.reason);
 }
 
 /** Returns whether a certificate is from a staging CA that is no longer configured. */

@@ -12,7 +12,7 @@
  */
 import { assert } from "#base/errors.ts";
 import type { Prng } from "#base/prng.ts";
-import { AppBudgets } from "./app-budgets.ts";
+import { APP_LIMIT_REASON, AppBudgets } from "./app-budgets.ts";
 import { type Block, CaBlocks } from "./ca-blocks.ts";
 import {
   defaultRenewalMs,
@@ -388,7 +388,7 @@ export class OrderSchedule {
     if (entry.waitingSinceMs !== null || entry.failingSinceMs !== null) return;
     entry.failureOrigin = "app_limit";
     const reason =
-      `the app has reached the platform's limit of ${this.#options.appOrdersMax} new certificate` +
+      `${APP_LIMIT_REASON} of ${this.#options.appOrdersMax} new certificate` +
       " orders in three hours, so this order is delayed";
     this.#report(entry, { state: "rate-limited", reason, isTransient: true }, "app-limit");
   }

@@ -191,6 +191,9 @@ async function publishObjects(): Promise<object> {
     expect((await call(`GET /v1/${kind}?limit=5`))[kind]).not.toEqual([]);
   }
   await call("POST /v1/machines/{shop-1}/uncordon");
+  await (
+    await open("POST /v1/apps/{shop}/deploy?timeout=60s", { to: address })
+  ).readUntil("result");
   await call("POST /v1/apps/{shop}/purge?wait=true&timeout=60s", { prefixes: ["/"] });
   await call("POST /v1/apps/{shop}/take-over");
   await call("POST /v1/hostnames/{shop.test}/take-over");

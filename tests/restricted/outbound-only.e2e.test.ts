@@ -31,6 +31,30 @@ test("draining a machine of an outbound-only host waits for its request", async 
   expect(await drain("30s")).toMatchObject({ code: 0 });
 });
 
+test("a deploy on an outbound-only host waits for the edge and for the old machine's request", async () => {
+  await hosts.platform.run("outbound", "machines", "rm", "outbound");
+  await hosts.serve("outbound");
+  const download = await hosts.open("outbound", "/download");
+  const app = createServer((_request, response) => response.end("new"));
+  await once(app.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => app.close().closeAllConnections());
+  const to = `--to=${(app.address() as AddressInfo).port}`;
+  const deploying = hosts.platform.run("outbound", "deploy", "outbound", to, "--json");
+  const stopTraffic = hosts.startTraffic("outbound");
+  const list = () => hosts.platform.succeed("first", "machines", "list");
+  await expect.poll(list, POLL).toContain("cordoned");
+  expect(await download.finish()).toBe("start end");
+  const { stdout, stderr } = await deploying;
+  expect(stderr).toContain("in service on 1 edge");
+  expect(["ok", "new"]).toEqual(expect.arrayContaining(await stopTraffic()));
+  const { machines, removed } = JSON.parse(stdout) as Record<string, string[]>;
+  expect(removed).toEqual(["outbound"]);
+  expect(await hosts.request("outbound")).toBe("new");
+  await hosts.platform.succeed("outbound", "machines", "rm", ...machines!);
+  const denied = await hosts.platform.run("outbound", "deploy", "other", to);
+  expect(denied).toMatchObject({ code: 12, stderr: expect.stringContaining("was removed") });
+});
+
 test("a request starts a stopped machine of an outbound-only host, whose health then reaches the edge", async () => {
   let status = 200;
   const app = createServer((_request, response) => response.writeHead(status).end("awake"));

@@ -35,7 +35,7 @@ async function publishApps(testbed: Testbed): Promise<Stack> {
     const { regional } = testbed.host(placementsOf(app)[0]!.host);
     await regional.put(`/v1/hostnames/${hostnameOf(app)}`, { app: nameOf(app) });
   });
-  // These are the steps of docs/guides/deploy.md.
+  // These are the steps of `patina deploy`.
   return {
     async add(machine) {
       await publish(testbed, machine);

@@ -3,7 +3,7 @@ import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { fitColumns, minuteText } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
-import { callApi } from "../client/api-client.ts";
+import { type ApiOptions, callApi } from "../client/api-client.ts";
 import {
   actOnObjects,
   callJson,
@@ -119,6 +119,7 @@ export function drain(
   options: ObjectOptions & { readonly timeout: string },
 ): Promise<void> {
   return writeEach(ids, options, async (api, id) => {
+    await warnIfLast(api, id);
     const path = `${objectPath("machines", id)}/drain?timeout=${encodeURIComponent(options.timeout)}`;
     const answer = await callApi(api, { method: "POST", path, isLong: true });
     if (answer.status === 504) {
@@ -135,6 +136,38 @@ export function drain(
 
 export function rm(ids: readonly string[], options: ObjectOptions): Promise<void> {
   return removeObjects("machines", ids, options);
+}
+
+/** Warns before the drain, so that the operator can interrupt it and uncordon the machine. */
+async function warnIfLast(api: ApiOptions, id: string): Promise<void> {
+  const response = await callApi(api, { method: "GET", path: objectPath("machines", id) });
+  const text = await response.text();
+  // The drain reports the error.
+  if (response.status !== 200) return;
+  const machine = JSON.parse(text) as Machine;
+  const others = (await listObjects<Machine>(api, "machines", { app: machine.app })).filter(
+    (one) => one.id !== id,
+  );
+  const last = machine.services.find(
+    ({ name }) => isServing(machine, name) && !others.some((one) => isServing(one, name)),
+  );
+  if (last === undefined) return;
+  remark(
+    `warning: ${id} is the last healthy machine of ${machine.app} (service ${last.name}) that this host` +
+      ` knows, so requests may fail; "patina machines uncordon ${id}" returns it to service`,
+  );
+}
+
+function isServing(
+  { state, cordoned_at: cordonedAt, services, checks }: Machine,
+  name: string,
+): boolean {
+  return (
+    state === "started" &&
+    cordonedAt === undefined &&
+    services.some((service) => service.name === name) &&
+    !checks.some(({ service, status }) => status === "critical" && [name, ""].includes(service))
+  );
 }
 
 /** Returns the number of checks that allow traffic, and the total, as in `2/3`. */

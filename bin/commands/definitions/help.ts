@@ -15,6 +15,7 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
     "relay",
   ],
   "Manage apps and traffic:": [
+    "deploy",
     "apply",
     "publish",
     "apps",
@@ -79,6 +80,7 @@ const EXAMPLES: Readonly<Record<string, readonly string[]>> = {
   reload: ["patina reload --config edge.toml"],
   completion: ["patina completion bash"],
   upgrade: ["patina upgrade --config edge.toml"],
+  deploy: ["patina deploy shop --to 3001 --check /up", "patina deploy shop --timeout 5m"],
   apply: ["patina apply apps/ --dry-run", "patina apply shop.toml --config worker.toml"],
   publish: [
     "patina publish machines.json --config worker.toml",

@@ -87,8 +87,8 @@ const EVERYTHING = [...CONFIG, ...API, DATABASE, ADMIN];
 
 /** Commands that read the config only to find the API or the admin socket. */
 const API_CLIENTS =
-  "apply, publish, apps, machines, hostnames, rollout, blocklist, grants, tokens, cache, usage, history," +
-  " requests, query, exec, rebuild republish";
+  "deploy, apply, publish, apps, machines, hostnames, rollout, blocklist, grants, tokens, cache, usage," +
+  " history, requests, query, exec, rebuild republish";
 const ADMIN_CLIENTS =
   "routes, explain, log, subs, cluster, actor version, sync, plumtree, reload-dicts";
 

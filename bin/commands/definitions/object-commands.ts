@@ -1,7 +1,8 @@
-/** Defines the commands that manage machines and hostnames, change an owner or list past changes. */
+/** Defines the commands that deploy apps, manage machines and hostnames, change an owner or list past changes. */
 import type { Command } from "commander";
 
 export function addObjectCommands(patina: Command): void {
+  addDeployCommand(patina);
   addMachineCommands(patina);
   addHostnameCommands(patina);
   addApiGroup(patina, "history", "list the routing changes that an edge has applied, newest first")
@@ -32,6 +33,25 @@ export function addApiGroup(patina: Command, name: string, description: string):
     .description(description)
     .option("--json", "print the result as JSON")
     .option("--token <token>", "bearer token for the replica's API");
+}
+
+function addDeployCommand(patina: Command): void {
+  addApiGroup(patina, "deploy", "replace this host's machines of an app without failing requests")
+    .argument("<app>", "the app's ID")
+    .option(
+      "--to <address>",
+      "the new version's port, address or URL; without it, wait for a change to a file or a container",
+    )
+    .option("--check <path>", "path of the HTTP health check, instead of the old machine's")
+    .option("--service <name>", "the service to replace, if the app has several")
+    .option(
+      "--timeout <duration>",
+      "how long to wait for the new machine, and again for the drain, up to 10m",
+      "60s",
+    )
+    .action(async (app: string, _options, command: Command) =>
+      (await import("../apps/deploy.ts")).deploy(app, command.optsWithGlobals()),
+    );
 }
 
 function addMachineCommands(patina: Command): void {

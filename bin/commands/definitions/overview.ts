@@ -8,8 +8,8 @@ export const EVERYDAY_COMMANDS: Readonly<Record<string, string>> = {
   "run, agent": "run an edge (the proxy), or a worker host",
   "check, reload, upgrade": "validate the config, apply it, or switch versions",
   "apps, machines, certs": "list and change apps, backends and certificates",
-  status: "show this host's peers and problems",
-  explain: "show how a request is routed, and where it fails",
+  deploy: "replace a backend without failing requests",
+  "status, explain": "show problems, or how a request is routed",
   "requests, history": "list failed requests, or changes to the routes",
 };
 

@@ -42,7 +42,9 @@ const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
     const handover = await sources.readHandover(appId);
     // The messages can quote other apps' parts of the operator's files.
     const problems =
-      token?.scope === "app" ? handover.problems.slice(0, 1).map(() => HIDDEN) : handover.problems;
+      token?.scope === "app"
+        ? handover.problems.slice(0, 1).map(() => HIDDEN_PROBLEM)
+        : handover.problems;
     sendJson(response, 200, { ...handover, problems });
   },
 };
@@ -59,4 +61,5 @@ export const HANDOVER_SERVICE: ControlService<HandoverState> = {
 };
 
 export const STARTING: AppHandover = { pending: true, machines: [], problems: [] };
-const HIDDEN = "a source of this app has a problem, which patina status shows to the operator";
+export const HIDDEN_PROBLEM =
+  "a source of this app has a problem, which patina status shows to the operator";

@@ -8,6 +8,7 @@
  * | `POST /v1/{apps,hostnames}/{id}/take-over` | 200 `{"version": n}` |
  */
 import { PatinaError } from "#base/errors.ts";
+import { describeWaitingEdges } from "./drain/edge-reasons.ts";
 import type { EdgeProgress } from "./drain/machine-drains.ts";
 import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
 import type {
@@ -119,18 +120,6 @@ async function fromCurrentOwner(
 }
 
 function timeoutError(id: string, edges: readonly EdgeProgress[]): PatinaError {
-  const waiting = edges.filter(({ state }) => state !== "drained" && state !== "down");
-  const reasons = waiting.slice(0, REASONS_MAX).map(reasonOf);
-  if (waiting.length > REASONS_MAX) reasons.push(`and ${waiting.length - REASONS_MAX} more edges`);
-  const reason = reasons.join("; ") || "this host cannot reach any edge";
+  const reason = describeWaitingEdges(edges);
   return new PatinaError("DRAIN_TIMEOUT", `machine ${id} is cordoned but not drained: ${reason}`);
 }
-
-function reasonOf({ node, state, inFlight }: EdgeProgress): string {
-  if (state === "busy") return `${node} has ${inFlight} in flight`;
-  if (state === "unsure") return `${node} has not applied the cordon, or is being upgraded`;
-  return `${node} did not respond, and may run a version without drain`;
-}
-
-/** Number of edges that the error message names. The response lists all of them. */
-const REASONS_MAX = 5;

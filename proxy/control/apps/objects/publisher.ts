@@ -56,6 +56,8 @@ export class Publisher {
   readonly expiredHosts: ExpiredHosts;
   /** Called after the record of a machine's local services has changed. */
   onLocalChange: (id: string) => void = () => undefined;
+  /** The app of each recently removed machine of a source, which may still have requests in flight. */
+  readonly removedMachines = new Map<string, string>();
   readonly #options: PublisherOptions;
   /** The last origin of each object whose save has not finished. */
   readonly #saving = new Map<string, Origin>();
@@ -88,7 +90,10 @@ export class Publisher {
       },
       remove: async (kind, id, ...rest) => {
         this.#inherited.delete(objectKey(kind, id));
+        const isDeclared = kind === "machines" && this.#origins.get(objectKey(kind, id))?.claim;
+        const machine = isDeclared ? await backend.get("machines", id) : null;
         const result = await backend.remove(kind, id, ...rest);
+        if (machine !== null) this.#noteRemoval(machine);
         await this.forget(kind, id);
         return result;
       },
@@ -120,6 +125,11 @@ export class Publisher {
   #noteEdit(kind: ObjectKind, id: string): void {
     const key = objectKey(kind, id);
     if (this.#origins.get(key)?.claim?.source === "files") this.#edited.add(key);
+  }
+
+  #noteRemoval({ id, appId }: MachineDocument): void {
+    const [oldest = ""] = this.removedMachines.set(id, appId).keys();
+    if (this.removedMachines.size > REMOVED_MACHINES_MAX) this.removedMachines.delete(oldest);
   }
 
   /** Publishes an object for a source. Rejects like `ObjectBackend.put`. */
@@ -377,6 +387,7 @@ function withAddresses<Written extends Document>(
   return { ...machine, services };
 }
 
+const REMOVED_MACHINES_MAX = 1_000;
 const NO_RECORDS = { local: undefined, hostsByIp: undefined };
 const UPDATE =
   "UPDATE patina_services SET address = ?, updated_at = ?" +

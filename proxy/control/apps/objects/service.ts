@@ -7,7 +7,12 @@ import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { machineHostTest } from "../../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import { EXPIRY_SERVICE } from "../../hosts/expiry/service.ts";
-import type { ControlContext, ControlService, ServiceRoute } from "../../service.ts";
+import type {
+  ControlContext,
+  ControlService,
+  ServiceRequest,
+  ServiceRoute,
+} from "../../service.ts";
 import { AddressGuard } from "../tokens/address-guard.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import type { ApiTokens } from "../tokens/api-tokens.ts";
@@ -32,7 +37,7 @@ import { withSuccession } from "./succession.ts";
 import { LocalServices } from "./local-services.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
 
-interface Objects {
+export interface Objects {
   readonly publisher: Publisher;
   /** The backend of the API's routes. */
   readonly backend: ObjectBackend;
@@ -160,20 +165,19 @@ function followNames(publisher: Publisher, periodMs: number, log: Logger): Perio
   return every(periodMs, () => publisher.followNames(), report);
 }
 
-/** Gives a route the object backend, which for an app token contains only that app. */
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
-    handle(request, { backend, publisher, regions, addresses, reservedDomains, findTokens }) {
-      const { token } = request;
-      const reserved = { domains: reservedDomains, tokens: findTokens()?.appTokens ?? [] };
-      return route.handle({
-        ...request,
-        backend:
-          token?.scope === "app"
-            ? confineToApp(chargeForSettings(backend, token), token, regions, addresses, reserved)
-            : warnAboutTokens(withSuccession(backend, publisher.expiredHosts), findTokens()),
-      });
-    },
+    handle: (request, objects) =>
+      route.handle({ ...request, backend: backendFor(request.token, objects) }),
   };
+}
+
+/** Returns the object backend for a request, which for an app token contains only that app. */
+export function backendFor(token: ServiceRequest["token"], objects: Objects): ObjectBackend {
+  const { backend, publisher, regions, addresses, reservedDomains, findTokens } = objects;
+  const reserved = { domains: reservedDomains, tokens: findTokens()?.appTokens ?? [] };
+  return token?.scope === "app"
+    ? confineToApp(chargeForSettings(backend, token), token, regions, addresses, reserved)
+    : warnAboutTokens(withSuccession(backend, publisher.expiredHosts), findTokens());
 }

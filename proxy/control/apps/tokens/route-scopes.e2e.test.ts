@@ -70,6 +70,7 @@ const ALLOWED = {
     "DELETE /v1/machines/ID",
     "GET /v1/certificates/ID",
     "PATCH /v1/apps/ID",
+    "POST /v1/apps/ID/deploy timeout",
     "POST /v1/apps/ID/purge timeout wait",
     "POST /v1/certificates/ID/renew",
     "POST /v1/machines/ID/cordon",

@@ -1,0 +1,43 @@
+/** Defines the request and the response lines of a deploy. */
+import { z } from "zod";
+import type { ApiDescription, JsonOf } from "../../../../replica/api/api-description.ts";
+import { timeoutParameter } from "../openapi/shared-schemas.ts";
+
+const text = z.string().min(1).max(1024).optional();
+
+export const DeployRequest = z
+  .strictObject({
+    to: text.describe("The new address. Without it, the deploy waits for a source's change."),
+    check: text.describe("The path of the new machine's HTTP check."),
+    service: text.describe("The service to replace, if the app has several."),
+  })
+  .refine(
+    ({ to, check, service }) => to !== undefined || (check ?? service) === undefined,
+    '"check" and "service" only together with "to"',
+  );
+export type DeployRequest = JsonOf<typeof DeployRequest>;
+
+const DeployEvent = z.object({
+  progress: z.string().optional(),
+  warning: z.string().optional(),
+  result: z
+    .object({ machines: z.array(z.string()), removed: z.array(z.string()) })
+    .optional()
+    .describe("The last line of a successful deploy."),
+  error: z.string().optional().describe("The last line of a failed deploy, with `code`."),
+  code: z.string().optional(),
+});
+export type DeployEvent = JsonOf<typeof DeployEvent>;
+export type DeployResult = NonNullable<DeployEvent["result"]>;
+
+export const SCHEMAS = { DeployRequest, DeployEvent };
+
+export const OPERATIONS: ApiDescription["OPERATIONS"] = {
+  "POST /v1/apps/{id}/deploy": {
+    id: "deployApp",
+    summary: "Replace this host's machines of an app without failing requests",
+    query: { timeout: timeoutParameter("60s") },
+    body: DeployRequest,
+    response: { line: DeployEvent },
+  },
+};

@@ -1,0 +1,124 @@
+/**
+ * Serves `POST /v1/apps/{id}/deploy`. A deploy runs on the host that owns the machines, and lasts as long
+ * as its request. The host can therefore exclude a concurrent deploy and roll back after a killed client,
+ * without a stored lock.
+ */
+import { PatinaError } from "#base/errors.ts";
+import { lazyImport } from "#base/lazy-import.ts";
+import { readTimeout } from "../../../../replica/api/routes/wait-route.ts";
+import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
+import { scopeError } from "../../../../replica/api/server/route-access.ts";
+import type { ControlService, ServiceRequest } from "../../service.ts";
+import { HANDOVER_SERVICE } from "../../sources/handover-route.ts";
+import { CHECKS_SERVICE } from "../checks/service.ts";
+import { parse } from "../objects/documents/validation.ts";
+import { backendFor, type Objects, OBJECTS_SERVICE } from "../objects/service.ts";
+import type { Deploy, DeployHost } from "./deploy.ts";
+import type { DeployEvent } from "./operations.ts";
+
+interface Deploys {
+  readonly host: DeployHost;
+  readonly objects: Objects;
+  /** The deploy to an address that is in progress for each app. */
+  readonly running: Map<string, { readonly signal: AbortSignal; readonly done: Promise<void> }>;
+}
+
+const loadOperations = lazyImport(() => import("./operations.ts"));
+
+export const DEPLOYS_SERVICE: ControlService<Deploys> = {
+  name: "deploys",
+  routes: [
+    {
+      method: "POST",
+      path: "/v1/apps/{id}/deploy",
+      allow: { app: ["timeout"] },
+      pool: "apps/deploy",
+      handle,
+    },
+  ],
+  describe: loadOperations,
+  start({ config, cluster, find }) {
+    const objects = find(OBJECTS_SERVICE);
+    const checks = find(CHECKS_SERVICE)?.runner;
+    const handover = find(HANDOVER_SERVICE);
+    if (cluster === "global" || objects === null || handover === null || checks === undefined)
+      return null;
+    const stopping = new AbortController();
+    const host = {
+      publisher: objects.publisher,
+      checks,
+      handover,
+      region: config.replica.region,
+      isRestricted: config.uplink !== undefined,
+      stopping: stopping.signal,
+    };
+    return { host, objects, running: new Map(), stop: () => stopping.abort() };
+  },
+};
+
+async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
+  const { bodies, message, response, token, url } = request;
+  const app = pathParameter(request, "id", "the id");
+  if (token?.scope === "app" && token.app !== app)
+    throw scopeError(`the token is for the app ${token.app}, not ${app}`);
+  const timeoutMs = readTimeout(url.searchParams.get("timeout") ?? "60s");
+  const { value } = await bodies.read(message, { kind: "json" });
+  const body = parse((await loadOperations()).DeployRequest, value);
+  if (!body.ok)
+    return sendJson(response, 422, { error: "the deploy is invalid", places: body.error });
+  const closed = new AbortController();
+  response.once("close", () => closed.abort());
+  if (response.destroyed) return;
+  let isFinished = false;
+  const send = (event: DeployEvent): void => {
+    if (response.destroyed || isFinished) return;
+    isFinished = "result" in event || "error" in event;
+    if (!response.headersSent) response.writeHead(200, { "content-type": "application/x-ndjson" });
+    response.write(`${JSON.stringify(event)}\n`);
+  };
+  const deploy: Deploy = {
+    ...state.host,
+    app,
+    timeoutMs,
+    backend: backendFor(token, state.objects),
+    grant: token?.scope === "app" ? token : null,
+    signal: AbortSignal.any([closed.signal, state.host.stopping]),
+    send,
+  };
+  const { to, ...options } = body.value;
+  try {
+    if (to === undefined) {
+      const { awaitSourceChange } = await import("./source-deploy.ts");
+      send({ result: await awaitSourceChange(deploy) });
+    } else {
+      using _lock = await lockApp(state, deploy);
+      const { deployAddress } = await import("./address-deploy.ts");
+      send({ result: await deployAddress(deploy, { to, ...options }) });
+    }
+  } catch (error) {
+    isFinished ||= !response.headersSent;
+    if (!(error instanceof PatinaError) || !response.headersSent) throw error;
+    send({ error: error.message, code: error.code });
+  }
+  response.end();
+}
+
+/**
+ * Rejects a second deploy instead of queueing it, because the first one's script is about to stop a process
+ * that the second may need. It waits only for the rollback of an interrupted deploy.
+ */
+async function lockApp({ running }: Deploys, { app, signal }: Deploy): Promise<Disposable> {
+  for (let other = running.get(app); other !== undefined; other = running.get(app)) {
+    const text = `another deploy of ${app} is in progress on this host; retry when it has finished`;
+    if (!other.signal.aborted) throw new PatinaError("DEPLOY_BUSY", text);
+    await other.done;
+  }
+  const { promise: done, resolve } = Promise.withResolvers<void>();
+  running.set(app, { signal, done });
+  return {
+    [Symbol.dispose]() {
+      running.delete(app);
+      resolve();
+    },
+  };
+}

@@ -26,6 +26,28 @@ test.each([
 });
 
 test.each([
+  [{ match: { path_prefix: "/api/export" } }, "/api/export", "site-path:api", "/export"],
+  [{ match: { path_prefix: "/api" } }, "/api/x?q", "site-path:api", "/x?q"],
+  [{ match: { path_regex: "png$" } }, "/api/a.png", "site-path:api", "/a.png"],
+  [{ match: { path_regex: "png$" } }, "/a.png", "", ""],
+  [{ match: { path: "/api/a" }, replace_path: "/b" }, "/api/a", "site-path:api", "/b"],
+  [{ match: { path: "/api/a" }, to: { service: "web" } }, "/api/a", "web", ""],
+])("with a site's path, the rule %j sends %s to the service '%s'", (own, path, service, target) => {
+  const ofPath = { match: { path_prefix: "/api" }, to: { service: "site-path:api" } };
+  const rules = [
+    { ...own, response_timeout_ms: 500, upstream_host: "main.test" },
+    { ...ofPath, strip_prefix: true, upstream_host: "api.test" },
+    { upstream_host: "main.test" },
+  ];
+  const host = service.startsWith("site-path:") ? "api.test" : "main.test";
+  expect(apply(rules, path)).toMatchObject({
+    target,
+    split: { destinations: [{ service }] },
+    effects: { upstream: { host, responseMs: 500 } },
+  });
+});
+
+test.each([
   "/admin//x",
   "/admin/%7e%c3%a9\xe9",
   "/bucket/https://a/b",

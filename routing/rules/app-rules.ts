@@ -23,6 +23,7 @@ import {
 import { effectsOf, responseChangesOf, type RuleEffects } from "./rule-effects.ts";
 import type { RuleRequest } from "./rule-request.ts";
 import type { FixedResponse, Rule } from "./rule-settings.ts";
+import { combineRules, hasDestination, isSitePathRule } from "./site-path-rules.ts";
 import { Split } from "./split.ts";
 
 /** `rule` is the position of the rule that has matched, or -1 if none has. */
@@ -77,6 +78,10 @@ export class AppRules {
   readonly #forwardings = new Map<Entry, Forwarding>();
   readonly #responses = new Map<FixedResponse, RuleResponse>();
   readonly #rules: readonly Rule[];
+  /** The rules of a site's `paths`, or null if there are none. They are compiled on first use. */
+  #sitePaths: AppRules | null | undefined;
+  /** The forwardings of combined rules, by the positions of both rules. */
+  #combined: Map<string, Forwarding> | undefined;
   /** The results of `start`, by entrance and path. */
   #prepared: WeakMap<RuleRequest, Map<string, RuleOutcome>> | null = null;
 
@@ -197,7 +202,37 @@ export class AppRules {
     const newPath = changed ?? (selection.keepsPath ? written : path.forwarded);
     const target = newPath === written ? "" : newPath + request.search;
     const { split, effects } = acting === null ? NO_FORWARDING : this.#forwardingOf(acting);
-    return { kind: "forward", rule: acting?.index ?? -1, target, split, rewrite, effects };
+    const rule = acting?.index ?? -1;
+    const outcome = { kind: "forward", rule, target, split, rewrite, effects } as const;
+    if (acting === null || this.#sitePaths === null || hasDestination(acting.rule)) return outcome;
+    return this.#withSitePath(outcome, acting, request, changed !== undefined);
+  }
+
+  /** See `site-path-rules.ts`. The path's rewrite applies unless the entry has its own. */
+  #withSitePath(
+    own: RuleOutcome & { readonly kind: "forward" },
+    entry: Entry,
+    request: RuleRequest,
+    hasRewrite: boolean,
+  ): RuleOutcome {
+    if (this.#sitePaths === undefined) {
+      const rules = this.#rules.filter(isSitePathRule);
+      this.#sitePaths = rules.length === 0 ? null : new AppRules(rules);
+    }
+    if (this.#sitePaths === null) return own;
+    const ofPath = this.#sitePaths.apply(request);
+    if (ofPath.kind !== "forward") return ofPath;
+    const pathRule = this.#sitePaths.#rules[ofPath.rule];
+    if (pathRule === undefined) return own;
+    if (this.#combined === undefined || this.#combined.size >= COMBINED_MAX)
+      this.#combined = new Map();
+    const forwarding = this.#combined.getOrInsertComputed(`${entry.index} ${ofPath.rule}`, () => {
+      const rule = combineRules(entry.rule, pathRule, this.#rules);
+      const split = new Split({ ...rule, to: rule.to ?? [] });
+      return { split, effects: effectsOf(rule, entry.index, true) };
+    });
+    if (hasRewrite) return { ...own, ...forwarding };
+    return { ...own, ...forwarding, target: ofPath.target || own.target, rewrite: ofPath.rewrite };
   }
 
   /** Returns null if a server could read the path as one for which the rules decide differently. */
@@ -322,6 +357,8 @@ export const UNCHANGED: RuleOutcome = {
   effects: null,
 };
 const NO_FORWARDING: Forwarding = { split: null, effects: null };
+/** Bounds a cache that could otherwise have an entry for each pair of rules. */
+const COMBINED_MAX = 1_000;
 const AMBIGUOUS: RuleOutcome = { kind: "ambiguous-path" };
 const TOO_COSTLY: RuleOutcome = { kind: "too-costly" };
 /** Maximum number of requests that wait for expressions which the API would reject. */

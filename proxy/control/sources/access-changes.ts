@@ -3,6 +3,7 @@
  * or a narrowed network counts as both a weaker and a stricter rule.
  */
 import { hash } from "node:crypto";
+import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { Rule } from "../../../routing/rules/rule-settings.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
@@ -42,6 +43,13 @@ export function findWeakened(before: Column, after: Column, edited?: readonly st
     if (isGained && had?.has(key) !== false) names.add(setting);
   }
   return [...names];
+}
+
+/** Returns whether an app admits only some clients. */
+export function isRestricted(
+  app: { readonly id: string; readonly settings?: Column } | null,
+): boolean {
+  return guardedRulesOf(app?.settings).some((name) => !DENY_LISTS.includes(name));
 }
 
 type Settings = Readonly<Record<string, unknown>>;

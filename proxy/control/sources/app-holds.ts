@@ -6,9 +6,10 @@
  * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
  * machine, or that admits only some clients, can still be deployed while its file is invalid.
  */
-import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
+import { isRestricted } from "./access-changes.ts";
 import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";
 
 type Reader = Pick<ObjectBackend, "get" | "list">;
@@ -70,10 +71,7 @@ export class AppHolds {
     if (this.#isRestrictedHost)
       return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
     const stored = await this.#backend.get("apps", appId);
-    const isRestricted = guardedRulesOf(stored?.settings).some(
-      (name) => !DENY_LISTS.includes(name),
-    );
-    if (stored !== null && (unread.apps === null || isRestricted)) return null;
+    if (stored !== null && (unread.apps === null || isRestricted(stored))) return null;
     // Machines are published before hostnames, so a machine without a hostname opens nothing yet.
     if (!(await hasAny(this.#backend, "hostnames", appId)))
       return kind === "machines" ? null : unread;

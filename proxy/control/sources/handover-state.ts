@@ -12,6 +12,8 @@ export interface PassResult {
   readonly machines: readonly Wanted[];
   readonly unpublished: ReadonlySet<Wanted>;
   readonly kept: ReadonlyMap<string, KeptMachine> | null;
+  /** See `RetirementPlan`. */
+  readonly weakened: ReadonlySet<string>;
   readonly unread: readonly UnreadUnit[] | null;
   /** The problems that keep declarations from being read or written. */
   readonly errors: readonly string[];

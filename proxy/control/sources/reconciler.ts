@@ -18,7 +18,6 @@ import type {
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
-import { ruleHostnamesIn, unusedRuleWarnings } from "../apps/objects/documents/rule-warnings.ts";
 import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, protectsRoutes } from "./app-holds.ts";
@@ -34,6 +33,7 @@ import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
 import type { SharedSites } from "./sites/coordination/shared-sites.ts";
 import { SiteMachines } from "./sites/site-machines.ts";
+import { rejectStaleEdits } from "./sites/stale-edits.ts";
 import type {
   Admission,
   DeclarationsByUnit,
@@ -50,6 +50,7 @@ import {
   type UnreadUnit,
   type Wanted,
 } from "./source-update.ts";
+import { UnusedRuleLog } from "./unused-rule-log.ts";
 
 interface ReconcilerOptions {
   readonly source: SourceName;
@@ -86,7 +87,7 @@ export class Reconciler {
   #sourceProblems: readonly string[] = [];
   #sourceWarnings: readonly string[] = [];
   #appByMessage: ReadonlyMap<string, string> = new Map();
-  #loggedRuleWarnings: ReadonlySet<string> = new Set();
+  readonly #unusedRules: UnusedRuleLog;
   /** Null until the source has reported its unread units. Sources that define no apps never do. */
   #unread: readonly UnreadUnit[] | null = null;
   /** The reasons why objects were neither published nor removed in the current pass. */
@@ -118,6 +119,7 @@ export class Reconciler {
       options.log.warn?.("source-warning", text, { source: options.source });
     const onChange = () => void (this.#isStopped || this.#schedule());
     this.#retirement = new MachineRetirement({ ...options, warn, onChange });
+    this.#unusedRules = new UnusedRuleLog(options.publisher.backend, warn);
     this.#siteMachines = new SiteMachines(options.publisher);
     this.#audit = this.#policy.isAuthoritative ? new ObjectAudit(options.publisher, warn) : null;
     options.holds.watch((source) => {
@@ -208,11 +210,17 @@ export class Reconciler {
     const { wanted, conflicts, ignoredApps } = this.#collect(declarations);
     conflicts.push(...(await this.#siteMachines.assign(wanted)));
     const objects = wanted.size;
+    const stale =
+      this.#options.sites &&
+      (await rejectStaleEdits(this.#options.publisher, wanted, this.lastPass?.weakened));
+    conflicts.push(...(stale?.problems ?? []));
     const machines = [...wanted.values()].filter(({ kind }) => kind === "machines");
     this.#delays = [...(admission?.problems ?? [])];
     const shared = { wanted, ambiguous: ignoredApps, unread };
     const { obsolete, skippedApps } = await this.#shareSites(shared, () =>
-      this.#obsolete(wanted, declarations, units),
+      this.#obsolete(wanted, declarations, units).filter(
+        ({ kind, id }) => stale?.frozen.has(objectKey(kind, id)) !== true,
+      ),
     );
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
     for (const key of this.#deferred.keys())
@@ -264,11 +272,12 @@ export class Reconciler {
     );
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
-    if (this.#counts.published + this.#counts.removed > 0) await this.#logUnusedRules(wanted);
+    if (this.#counts.published + this.#counts.removed > 0)
+      await this.#unusedRules.update(wanted.values());
     if (this.#isStopped) return;
     const messages = this.#report(objects, conflicts, admission);
     const unpublished = new Set(machines.filter((one) => !this.#has(one)));
-    this.lastPass = { ...messages, machines, unpublished, kept, unread };
+    this.lastPass = { ...messages, machines, unpublished, kept, unread, weakened: plan.weakened };
     this.#appliedUpdates = updates;
   }
 
@@ -311,24 +320,6 @@ export class Reconciler {
         return "done";
       });
     });
-  }
-
-  /** Logs new warnings about the hostnames in rules. The views get theirs from `SettingScan`. */
-  async #logUnusedRules(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
-    const { publisher, log, source } = this.#options;
-    const apps = [...wanted.values()].filter(
-      ({ document }) => "settings" in document && ruleHostnamesIn(document.settings).length > 0,
-    );
-    const current = new Set<string>();
-    await this.#inBatches(apps, async ({ unit, document: { id } }) => {
-      const lines = await unusedRuleWarnings(publisher.backend, id).catch((error: unknown) => [
-        `the hostnames in its rules could not be checked: ${errorText(error)}`,
-      ]);
-      for (const line of lines) current.add(`${unit}: app ${id}: ${line}`);
-    });
-    for (const line of current.difference(this.#loggedRuleWarnings))
-      log.warn?.("source-warning", line, { source });
-    this.#loggedRuleWarnings = current;
   }
 
   /** Returns `Handovers.kept`, or null if it is unknown which machines can be removed. */

@@ -62,6 +62,10 @@ export function authGate(authenticator: Authenticator): Filter {
   return {
     onRequest(request) {
       const key = `${authenticator.kind};${encodeURIComponent(request.app)}`;
+      const awaited = request.get(AWAITED) ?? key;
+      request.set(AWAITED, null);
+      // The hostname has left the app during the check, so these settings no longer apply to the request.
+      if (awaited !== key) return request.route("", "");
       if (request.peer.isEdge === true && request.headerValues(AUTHENTICATED_HEADER).includes(key))
         return CONTINUE;
       // `isFirstVisit` is not enough: an app may become protected while its pause holds the request.
@@ -78,6 +82,7 @@ export function authGate(authenticator: Authenticator): Filter {
           const event = decision.then((one) =>
             visits.set(key, { key, decision: one, isNew: true }),
           );
+          request.set(AWAITED, key);
           return request.wait(event, authenticator.timeoutMs, AUTH_ERRORS.AUTH_TIMEOUT);
         }
         visit = { key, decision, isNew: decision !== visit?.decision };
@@ -157,4 +162,5 @@ const PUBLIC: Grant = { identity: [] };
 const UNPROTECTED: Grant = { identity: [] };
 /** Some frameworks serve the path in these headers instead of the request's. */
 const PATH_HEADERS = ["x-original-url", "x-rewrite-url"];
+const AWAITED: RequestSlot<string | null> = { name: "authentication in progress" };
 const VISITS: RequestSlot<Map<string, Visit>> = { name: "authentication by app" };

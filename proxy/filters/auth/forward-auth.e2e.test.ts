@@ -41,6 +41,28 @@ test("the auth app receives the request's description, and the upstream its body
   expect(checks[0]?.headers).not.toHaveProperty("if-none-match");
 });
 
+test("a request whose hostname moves during its check is checked by the new app's auth app", async () => {
+  const { edge } = await setUp({
+    auth(request, response) {
+      edge.apply([rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" })]);
+      signIn(request, response);
+    },
+  });
+  const checks: IncomingMessage[] = [];
+  await edge.machine("m2", echo, { app: "b" });
+  await edge.machine("auth2", recording(checks, signIn), { app: "other" });
+  edge.apply([
+    settingsRow({ forward_auth: { ...AUTH, app: "other" } }, "b"),
+    settingsRow({ auth_from: ["b"] }, "other"),
+  ]);
+  const response = await edge.ask("/", { headers: SIGNED_IN });
+  expect([response.status, response.headers.get("x-machine"), checks.length]).toEqual([
+    200,
+    "m2",
+    1,
+  ]);
+});
+
 test("a denial reaches the client with its status, cookies and body over HTTP/1.1 and HTTP/2", async () => {
   const { edge } = await setUp();
   const plain = await edge.ask();

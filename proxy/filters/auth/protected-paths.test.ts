@@ -45,6 +45,11 @@ test.each([
   ["/(a|b)"],
   ["/users/:id"],
   [["/a,/b"]],
+  [["/admin - /metrics"]],
+  [["/admin /metrics"]],
+  ["/admin;/metrics"],
+  ["/admin#internal"],
+  ['/admin"'],
 ])("auth_paths rejects %j, which would protect nothing", (written) => {
   expect(protectedPaths.read(written)).toBeUndefined();
 });

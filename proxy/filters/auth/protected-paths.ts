@@ -16,13 +16,19 @@ import type { Rule } from "../../../routing/rules/rule-settings.ts";
 import { compileRules } from "../../http/rule-preparation.ts";
 import { pathPrefix, prefixList } from "./public-paths.ts";
 
-/** Rejects patterns, which would protect nothing as literal text. Caddy's `/admin/*` is read as `/admin`. */
+/**
+ * Rejects patterns and prefixes that a typing mistake has joined, which would protect nothing as literal text.
+ * YAML reads an item that is indented too far as `/admin - /metrics`. Caddy's `/admin/*` is read as `/admin`.
+ */
 const prefix: ValueReader<string> = {
   jsonSchema: pathPrefix.jsonSchema,
-  allowed: 'a path prefix such as "/admin", without a query, patterns or placeholders',
+  allowed:
+    'a path prefix such as "/admin", without a query, patterns, placeholders, quotes or spaces; check the indentation of the list, or write a space as %20',
   read(written) {
     const text = typeof written === "string" ? written.replace(/\/\*$/, "/") : "";
-    const path = /[*^$|(){}[\],]|\/:/.test(text) ? undefined : pathPrefix.read(text);
+    const path = /[*^$|(){}[\],;#\\\s"`‘’“”]|\/:|[':]$/.test(text)
+      ? undefined
+      : pathPrefix.read(text);
     return path === undefined || readPath(path) === null ? undefined : path;
   },
 };

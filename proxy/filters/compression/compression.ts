@@ -36,7 +36,7 @@ const codings: ValueReader<CompressionSetting> = {
   allowed: `true, false, or a list of ${ALL_CODINGS.join(", ")} in order of preference`,
   read: (written) =>
     flag.read(written) ??
-    codingList.read(typeof written === "string" ? written.split(",") : written),
+    codingList.read(typeof written === "string" ? written.trim().split(/\s*[,\s]\s*/) : written),
 };
 
 export const compression = defineFilter({

@@ -83,6 +83,17 @@ test.each([
   },
 );
 
+test("the redirect of an origin in a site's paths to its own name leads back to the site", async () => {
+  const service = "site-path:blog";
+  const rule = { match: { path_prefix: "/blog" }, to: { service }, upstream_host: HOST };
+  const route = await setUp("HTTP/1.1", { routes: [rule] });
+  const location = `https://${HOST}/blog/`;
+  await route.machine("a2", (_, response) => void response.writeHead(301, { location }).end(), {
+    service,
+  });
+  expect((await route.ask("/blog")).headers.get("location")).toBe("/blog/");
+});
+
 test("without rewrite_location, Location is unchanged", async () => {
   const route = await setUp("HTTP/1.1", { routes, upstream_host: HOST });
   expect(await locationOf(route, "/tool/", "/login")).toBe("/login");

@@ -6,7 +6,10 @@ import { defineSetting } from "#model/settings/setting-definition.ts";
 import { sentText, unchecked } from "#model/settings/foreign-syntax.ts";
 import { textLike } from "#model/settings/setting-shapes.ts";
 import { flag } from "#model/settings/setting-values.ts";
-import { AUTHORITY } from "../../../routing/rules/rule-settings.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { SITE_PATH_SERVICE } from "../../../routing/pick/service-choice.ts";
+import { AUTHORITY, type Rule } from "../../../routing/rules/rule-settings.ts";
+import { isSitePathRule } from "../../../routing/rules/site-path-rules.ts";
 import { CONTINUE, defineFilter, type Filter } from "../../exchange/filter.ts";
 import { plainName } from "../../tls/core/server-names.ts";
 import { restorePrefix } from "./rewritten-prefix.ts";
@@ -35,15 +38,20 @@ export const upstreamUrls = defineFilter({
     }),
   },
   onInvalid: "ignore",
-  compile({ upstream_host: upstreamHost = "", rewrite_location: rewrites }): Filter | null {
-    if (rewrites !== true) return upstreamHost === "" ? null : { upstreamHost };
+  compile(settings): Filter | null {
+    const { upstream_host: upstreamHost = "", rewrite_location: rewrites } = settings;
+    if (!(rewrites ?? hasOriginInPaths(settings)))
+      return upstreamHost === "" ? null : { upstreamHost };
     return {
       upstreamHost,
       onResponse(request, response) {
         const values = response.editedValues("location");
         const [sent] = values;
         if (sent === undefined || values.length > 1) return CONTINUE;
-        const url = restorePrefix(request, withoutOrigin(sent, request.upstreamHost));
+        const relative = withoutOrigin(sent, request.upstreamHost);
+        const isOfOrigin = relative !== sent && request.service.startsWith(SITE_PATH_SERVICE);
+        if (rewrites !== true && !isOfOrigin) return CONTINUE;
+        const url = restorePrefix(request, relative);
         if (url === sent) return CONTINUE;
         response.removeHeader("location");
         response.addHeader("location", url);
@@ -56,6 +64,12 @@ export const upstreamUrls = defineFilter({
     return effects.filter(Boolean).join(", and ") || null;
   },
 });
+
+/** Without `rewrite_location`, only such an origin's redirects to its own name are rewritten. */
+function hasOriginInPaths(settings: AppSettings): boolean {
+  const rules = (settings["routes"] ?? []) as readonly Rule[];
+  return rules.some((rule) => rule.upstream_host !== undefined && isSitePathRule(rule));
+}
 
 /** Makes a URL on `upstreamHost` relative, so that the client keeps its own scheme, host and port. */
 function withoutOrigin(url: string, upstreamHost: string): string {

@@ -5,6 +5,7 @@
 import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { DASHBOARD_PATH } from "#model/rows/dashboard-address.ts";
 import { placeText } from "#model/rows/service-via.ts";
 import { isOutboundService } from "../../../routing/table/service-place.ts";
 import type { Place, Via } from "../../../routing/types.ts";
@@ -19,6 +20,7 @@ import { LocalTargets } from "../host/local-targets.ts";
 import { listHostSessions, probeHost } from "../outbound/hub-client.ts";
 import { RelayPeers } from "../relay-peers.ts";
 import { SessionShare } from "../relay-session.ts";
+import { awaitDashboard } from "./dashboard-wait.ts";
 import { laneOf } from "./service-dial.ts";
 import { SessionPool } from "./session-pool.ts";
 
@@ -84,7 +86,10 @@ export class RelayDialer implements HostDialer {
         ...options.tls,
         identity: options.tls.identity ?? upstream.host,
       };
-      return events.onSocket(dial({ ...options, tls, upstream: hop }));
+      const connect = (): void => events.onSocket(dial({ ...options, tls, upstream: hop }));
+      return upstream.host === DASHBOARD_PATH
+        ? awaitDashboard(hop.host, events, connect)
+        : connect();
     }
     if (peers === null) {
       this.#report(host, "RELAY_NO_CERTIFICATE");

@@ -5,6 +5,7 @@
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
 import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#model/rows/cordon.ts";
+import { lostRulesOf, type RuleLoss } from "#model/rows/lost-rules.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#model/settings/long-settings.ts";
 import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
@@ -44,6 +45,8 @@ interface ChangeRecorderOptions {
   readonly isMirror: boolean;
   /** Returns the Unix time. */
   readonly nowMs: () => number;
+  /** Called with each recorded change that leaves an app or a hostname without one of its access rules. */
+  readonly onRuleLoss: (loss: RuleLoss) => void;
 }
 
 /** The changes of a batch that a `bulk` entry stands for. `change` is null if there are several writers. */
@@ -146,11 +149,24 @@ export class ChangeRecorder {
     const formerApp = change.table === REGION_APPS ? undefined : pending.before?.["app_id"];
     if (typeof formerApp !== "string" || app === "" || formerApp === draft.app) {
       this.log.add(entry);
+      if (change.table === "apps" && app === pending.key[0] && pending.after !== null) {
+        const rules = lostRulesOf(columnOf(pending.before), columnOf(pending.after));
+        this.#options.onRuleLoss({ app, rules, node: entry.writer });
+      }
       return null;
     }
     // The object has moved between apps, and neither app's history may name the other.
     const moved = { ...entry, fields: [] };
-    this.log.add({ ...moved, app: truncate(formerApp, ID_LENGTH_MAX), action: "removed" });
+    const settingsOf = (id: string) => columnOf(this.#table.row({ table: "apps", key: [id] }));
+    const rules =
+      draft.kind === "hostname" ? lostRulesOf(settingsOf(formerApp), settingsOf(draft.app)) : [];
+    const lost = rules
+      .slice(0, FIELDS_MAX)
+      .map((name) => ({ name: truncate(name, ID_LENGTH_MAX), old: "set", new: null }));
+    const former = truncate(formerApp, ID_LENGTH_MAX);
+    this.log.add({ ...moved, app: former, action: "removed", fields: lost });
+    const detail = `${object} has moved to an app without it`;
+    this.#options.onRuleLoss({ app: former, rules, node: entry.writer, detail });
     this.log.add({ ...moved, action: "added" });
     return null;
   }

@@ -23,6 +23,7 @@ const ALL = { app: null, includesBulk: true, sinceMs: 0, beforeMs: Infinity, cur
 /** A routing table with a history. The actor of the fixture's rows runs on `worker-1`. */
 class Edge {
   nowMs = 1_000_000;
+  readonly losses: string[] = [];
   readonly table: RoutingTable = new RoutingTable({
     standpoint: { region: "ams" },
     onRow: (change, previous) => this.recorder.rowChanged(change, previous),
@@ -31,6 +32,8 @@ class Edge {
   readonly recorder: ChangeRecorder = new ChangeRecorder(this.table, {
     isMirror: false,
     nowMs: () => this.nowMs,
+    onRuleLoss: ({ app, rules, node }) =>
+      void this.losses.push(...rules.map((name) => `${node} ${app} ${name}`)),
   });
 
   constructor(initial: readonly RowChange[] = []) {
@@ -59,6 +62,15 @@ class Edge {
       });
   }
 }
+
+test("the loss of an access rule names the writer, also if a hostname moves to an app without the rule", () => {
+  const office = { required_regions: ["needs:ip_allow"], ip_allow: ["10.0.0.0/8"] };
+  const edge = new Edge([hostnameRow(), settingsRow(office), settingsRow(office, "b")]);
+  edge.apply(settingsRow({ compression: true }, "b"));
+  edge.apply(rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" }));
+  expect(edge.losses).toEqual(["worker-1 b ip_allow", "worker-1 a ip_allow"]);
+  expect(edge.lines({ app: "a" })).toEqual(["a: hostname a.test removed ip_allow=set>null"]);
+});
 
 test("the history has the old and new values and the writer of each change, but not the initial rows", () => {
   const edge = new Edge([hostnameRow(), ...machineRows("m1")]);

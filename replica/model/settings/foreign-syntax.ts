@@ -67,6 +67,7 @@ function checkPath(written: string, key: string, forPatterns: string): Mistake |
   const text = written.replaceAll("%5C", "\\").replaceAll("%20", " ");
   const effect = `${quote(text)} matches only that literal path`;
   if (text.endsWith(" ")) return { effect, fix: "remove the space at its end" };
+  if (text.includes(" - /")) return { effect, fix: "indent all items of the list equally" };
   if (/^\/[^,| ]*(?:[,|] ?| )\//.test(text))
     return { effect, fix: separately(text.split(/(?:[,|] ?| )(?=\/)/)) };
   const at = text.search(PATH_PATTERN);

@@ -55,7 +55,8 @@ function parse(written: unknown): string[] | ValueProblem {
     const line = item.trim();
     if (line === "" || line.startsWith("#")) continue;
     const separatorAt = Math.max(...[":", " ", "\t"].map((one) => line.lastIndexOf(one)), 0);
-    const [name, hash] = [line.slice(0, separatorAt).trimEnd(), line.slice(separatorAt + 1)];
+    const name = line.slice(0, separatorAt).trimEnd();
+    const hash = withoutBase64(line.slice(separatorAt + 1));
     if (!isUserName(name)) return problem([at], LINE);
     if (!isSupportedHash(hash))
       return problem(
@@ -66,6 +67,11 @@ function parse(written: unknown): string[] | ValueProblem {
     if (hashByName.set(name, hash).size > USERS_MAX) return problem([], passwordLines.allowed);
   }
   return [...hashByName].map(([name, hash]) => `${name}:${hash}`);
+}
+
+/** Older Caddyfiles have the 60 characters of a bcrypt hash in base64, where `$2` becomes `JDJ`. */
+function withoutBase64(hash: string): string {
+  return /^JDJ[A-Za-z0-9+/]{77}$/.test(hash) ? atob(hash) : hash;
 }
 
 function problem(path: readonly number[], allowed: string): ValueProblem {

@@ -33,6 +33,8 @@ export interface Claim {
   readonly instance?: string | undefined;
   /** True if the source has cordoned a machine that it has replaced. */
   readonly isDraining?: true | undefined;
+  /** For the record of a site, the digests of the parts of the access rules in this host's copy. */
+  readonly accessEntries?: readonly string[] | undefined;
 }
 
 export interface NamedService {

@@ -11,6 +11,7 @@ import { isIP } from "node:net";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
+import { logRuleLoss, lostRulesOf } from "#model/rows/lost-rules.ts";
 import { joinVia, socketPathOf } from "#model/rows/service-via.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
@@ -140,7 +141,11 @@ export class Publisher {
       const text = `this host declares ${key}, and has taken it over from the expired host ${owner}`;
       this.#options.log.info?.("object-inherited", text, { object: key, node: owner });
     });
+    const before = "settings" in document ? await backend.get("apps", document.id) : null;
     await this.#put(kind, document, claim, (ready) => backend.put(kind, ready));
+    const rules = lostRulesOf(before?.settings, "settings" in document ? document.settings : null);
+    const loss = { app: document.id, rules, node: this.nodeId, detail: claim.unit };
+    logRuleLoss(this.#options.log, loss);
   }
 
   /**

@@ -102,6 +102,14 @@ test.each([
   ]);
 });
 
+test("a removed rule applies once the old backend has left, also after a further edit", async () => {
+  await edit({ backends: OLD, ...OFFICE });
+  await edit({ backends: NEW, check: "/up" });
+  await edit({ backends: NEW, compression: true });
+  await expect.poll(states, { timeout: 60_000 }).toEqual({ [NEW]: "declared" });
+  await expect.poll(readSettings, { timeout: 60_000 }).toBe('{"compression":true}');
+});
+
 test("an old origin receives its own Host until the new origin takes over", async () => {
   host.dns.set("old.test", ["192.0.2.1"]).set("new.test", ["192.0.2.2"]);
   await edit({ backends: "https://old.test" });

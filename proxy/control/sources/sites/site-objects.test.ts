@@ -51,6 +51,13 @@ test("a site expands to an app, its hostnames and a started machine for each bac
   ]);
 });
 
+test("Caddy's spellings of hostnames, codings and password hashes give the same objects", () => {
+  const hash = "$2b$10$gsriOL5LPD1sPQqsw7rvEe1I6prTXH7JFMdBI7itnPs60yHENqIJG";
+  const ofCaddy = `hostnames: 'https://a.test, https://b.test:443', compression: zstd gzip, basic_auth: 'al ${btoa(hash)}'`;
+  const usual = `hostnames: [a.test, b.test], compression: [zstd, gzip], basic_auth: 'al:${hash}'`;
+  expect(documentsOf(`${ofCaddy}, backends: 80`)).toEqual(documentsOf(`${usual}, backends: 80`));
+});
+
 test("two hosts with the same site declare the same app and hostname, but different machines", () => {
   const [one, two] = ["one", "two"].map((node) =>
     documentsOf("hostnames: a.test, backends: 80", node),

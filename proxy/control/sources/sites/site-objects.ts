@@ -33,7 +33,10 @@ export const SITE_FIELDS = [
 export function expandSite(written: Fields, node: string, reject: Reject): SiteObject[] {
   const site = expandDashboard(written, reject);
   const own = settingsOf(site, reject);
-  const hostnames = itemsOf(site["hostnames"]);
+  // A Caddyfile's site address can be a URL.
+  const hostnames = itemsOf(site["hostnames"]).map((one) =>
+    typeof one === "string" ? one.replace(/^https:\/\/([^/:]+)(?::443)?\/?$/i, "$1") : one,
+  );
   if (hostnames.length === 0 || !hostnames.every((one) => typeof one === "string")) {
     reject(["hostnames"], "expected a hostname or a list of hostnames");
     return [];

@@ -27,7 +27,12 @@ export function expandPaths(written: unknown, owner: SiteOwner, reject: Reject):
     const prefix = prefixOf(key, (text) => reject(path, text));
     if (prefix === null) return [];
     const isLong = isObject(value) && "backends" in value;
-    const { backends, check, ...fields }: Fields = isLong ? value : { backends: value };
+    const {
+      backends,
+      check,
+      upstream_host: ownHost,
+      ...fields
+    }: Fields = isLong ? value : { backends: value };
     const name = nameOf(prefix);
     const service = SITE_PATH_SERVICE + name;
     const services = servicesOf(backends, service);
@@ -39,7 +44,7 @@ export function expandPaths(written: unknown, owner: SiteOwner, reject: Reject):
       reject(path, problem);
       return [];
     }
-    const host = originHostOf(services);
+    const host = ownHost === "" ? null : (ownHost ?? originHostOf(services));
     const rule = {
       match: { path_prefix: prefix },
       to: { service },
@@ -50,6 +55,7 @@ export function expandPaths(written: unknown, owner: SiteOwner, reject: Reject):
       name: `${owner.app}:path:${name}`,
       services,
       check,
+      host: typeof host === "string" ? host : null,
       path: isLong ? [...path, "backends"] : path,
       isList: Array.isArray(backends),
     };

@@ -303,6 +303,41 @@ test("a new file without the site's access rule is reported and not applied", as
   expect(b.fixture.currentProblems.join()).toContain("differs from the version that a");
 });
 
+test.each([
+  ["a setting", { compression: true }],
+  ["the first hostname", { app: "renamed" }],
+])("a change to %s in an outdated copy does not remove an access rule", async (_name, change) => {
+  const open = { ip_allow: undefined };
+  for (const host of [a, b]) {
+    host.write(1, open);
+    await settle();
+  }
+  a.write(2);
+  await settle();
+  b.write(1, { ...open, ...change });
+  await settle();
+  await b.restart();
+  expect([await settle(), await a.machineHosts()]).toEqual(["2 2", ["a", "b"]]);
+  expect(b.fixture.currentProblems).toEqual([expect.stringContaining("lacks the ip_allow that a")]);
+  b.write(3);
+  expect(await settle()).toBe("3 3");
+  a.write(4, open);
+  expect(await settle()).toBe("4");
+  expect(a.fixture.logged.findLast(({ event }) => event === "access-rule-removed")?.msg).toContain(
+    `host a has removed ip_allow from the app ${app()}`,
+  );
+});
+
+test("an unrelated edit of an outdated copy does not restore a rule's old value, until it is taken over", async () => {
+  await publishOn(a, b);
+  a.write(2);
+  await settle();
+  b.write(1, { compression: true });
+  expect(await settle()).toBe("2 2");
+  await b.fixture.api.json("POST", `/v1/apps/${app()}/take-over`);
+  expect(await settle()).toBe("1 1");
+});
+
 test("an earlier copy with an access rule applies when it inherits a public site", async () => {
   await publishOn(a, b);
   b.write(2, { ip_allow: undefined });

@@ -8,7 +8,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { DENY_LISTS, guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
+import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import {
   encodeSiteRecord,
   parseSiteRecordId,
@@ -19,6 +19,7 @@ import type { StoreClient } from "../../../../../replica/store/thread/store-clie
 import type { AppDocument, StoredObject } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { accessEntriesOf, isRestricted } from "../../access-changes.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
@@ -469,14 +470,16 @@ export class SharedSites {
     });
     const claim = { source: SOURCE, unit, digest: definition?.digest ?? "" };
     const before = this.#publisher.origins.get(this.#recordKey(appId))?.claim;
-    const isRecorded = before?.unit === unit && before.digest === claim.digest;
+    const isRecorded =
+      before?.unit === unit && before.digest === claim.digest && before.accessEntries;
     if (!isRecorded || own === undefined || encodeSiteRecord(own) !== name) {
       const id = siteRecordId(appId, this.#publisher.nodeId);
       const { backend, nodeId } = this.#publisher;
       // SQL that reassigns all of a host's apps also changes the owner of its records.
       const takeOverFrom = (await backend.get("apps", id))?.nodeId ?? nodeId;
       if (takeOverFrom !== nodeId) await backend.remove("apps", id, { takeOverFrom });
-      await this.#publisher.putClaimed("apps", { id, name }, claim);
+      const accessEntries = accessEntriesOf((definition?.app.document as AppDocument)?.settings);
+      await this.#publisher.putClaimed("apps", { id, name }, { ...claim, accessEntries });
     }
     this.#added.delete(appId);
   }
@@ -518,11 +521,6 @@ function unpublished({ own }: Site): Pick<SiteRecord, "published" | "former"> {
 function lacksRule({ app }: SiteDefinition, stored: AppDocument | null): boolean {
   const { settings } = app.document as AppDocument;
   return missingRules(guardedRulesOf(stored?.settings), settings).length > 0;
-}
-
-/** Returns whether an app admits only some clients. */
-function isRestricted(app: Pick<AppDocument, "id" | "settings"> | null): boolean {
-  return guardedRulesOf(app?.settings).some((name) => !DENY_LISTS.includes(name));
 }
 
 const SOURCE = "files";

@@ -1,0 +1,93 @@
+/**
+ * Rejects an edit of a site that would weaken an access rule only because the edited copy is outdated. Like an
+ * invalid file, such an edit changes nothing, so later edits are compared with the last accepted copy.
+ */
+import { siteRecordId } from "#model/rows/site-records.ts";
+import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { accessEntriesOf, findWeakened } from "../access-changes.ts";
+import type { Wanted } from "../source-update.ts";
+import { authAppOf } from "./auth-app.ts";
+import { definitionsIn, type SiteDefinition } from "./coordination/site-states.ts";
+
+export interface StaleEdits {
+  /** The keys of the published objects that must stay, although they are not in `wanted`. */
+  readonly frozen: ReadonlySet<string>;
+  readonly problems: readonly string[];
+}
+
+/**
+ * Removes the objects of the rejected sites from `wanted`. `weakening` has the apps whose accepted edit still
+ * waits for an old backend to leave. Rejects if the store fails.
+ */
+export async function rejectStaleEdits(
+  publisher: Publisher,
+  wanted: Map<string, Wanted>,
+  weakening: ReadonlySet<string> = new Set(),
+): Promise<StaleEdits> {
+  const sites = new Set<string>();
+  const problems: string[] = [];
+  for (const [id, definition] of definitionsIn(wanted.values())) {
+    if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) continue;
+    for (const appId of await findReplacedApps(publisher, definition)) {
+      const problem = await findProblem(publisher, appId, definition.app);
+      if (problem === null) continue;
+      problems.push(problem);
+      sites.add(id).add(appId);
+    }
+  }
+  const frozen = new Set<string>();
+  for (const [key, { site }] of sites.size > 0 ? wanted : [])
+    if (sites.has(site ?? "") && wanted.delete(key)) frozen.add(key);
+  for (const appId of [...sites].flatMap((id) => [id, authAppOf(id)])) {
+    frozen.add(objectKey("apps", appId));
+    frozen.add(objectKey("apps", siteRecordId(appId, publisher.nodeId)));
+    for (const kind of ["hostnames", "machines"] as const) {
+      const all = await publisher.backend.list(kind, { appId, after: "", limit: OBJECTS_MAX });
+      for (const { id } of all) frozen.add(objectKey(kind, id));
+    }
+  }
+  return { frozen, problems };
+}
+
+/** Returns the site's app, and the apps from which it takes hostnames, as after a change of its first hostname. */
+async function findReplacedApps(
+  { backend }: Publisher,
+  { app, hostnames }: SiteDefinition,
+): Promise<Set<string>> {
+  const appIds = new Set([app.document.id]);
+  for (const { document } of hostnames)
+    appIds.add((await backend.get("hostnames", document.id))?.appId ?? app.document.id);
+  return appIds;
+}
+
+async function findProblem(
+  publisher: Publisher,
+  appId: string,
+  { document, unit }: Wanted,
+): Promise<string | null> {
+  const previous = recordClaimOf(publisher, appId);
+  // Without a previous copy this is not an edit, and the rules for a new or restored file apply.
+  const stored = previous?.digest ? await publisher.backend.get("apps", appId) : null;
+  if (stored === null) return null;
+  const { id, settings } = document as AppDocument;
+  const isOwner = stored.nodeId === publisher.nodeId;
+  // An owner has no claim after `patina apps take-over`. Version 0.6 did not record the entries.
+  if (isOwner && !(publisher.origins.has(objectKey("apps", appId)) && previous?.accessEntries))
+    return null;
+  const edited = previous?.accessEntries ?? accessEntriesOf(settings);
+  const names = findWeakened(stored.settings, settings, edited).join(" and ");
+  if (names === "") return null;
+  if (!isOwner) await publisher.forget("apps", appId);
+  const command = isOwner ? "patina apply" : `"patina apps take-over ${appId}"`;
+  return (
+    `${unit}: the change to the site ${id} is not applied, because this copy lacks the ${names} that` +
+    ` ${stored.nodeId} has published; copy that into this file, or apply the file without it with ${command}`
+  );
+}
+
+function recordClaimOf({ origins, nodeId }: Publisher, appId: string) {
+  return origins.get(objectKey("apps", siteRecordId(appId, nodeId)))?.claim;
+}
+
+const OBJECTS_MAX = 10_000;

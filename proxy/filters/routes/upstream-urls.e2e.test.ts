@@ -87,10 +87,11 @@ test("the redirect of an origin in a site's paths to its own name leads back to 
   const service = "site-path:blog";
   const rule = { match: { path_prefix: "/blog" }, to: { service }, upstream_host: HOST };
   const route = await setUp("HTTP/1.1", { routes: [rule] });
-  const location = `https://${HOST}/blog/`;
-  await route.machine("a2", (_, response) => void response.writeHead(301, { location }).end(), {
-    service,
+  const port = await stack.http((_, response) => {
+    response.writeHead(301, { location: `https://${HOST}/blog/` }).end();
   });
+  const row = { machine_id: "a1", name: service, address: `127.0.0.1:${port}`, protocol: "http" };
+  route.edges[0]?.apply([rowOf("services", ["a1", service], row)]);
   expect((await route.ask("/blog")).headers.get("location")).toBe("/blog/");
 });
 

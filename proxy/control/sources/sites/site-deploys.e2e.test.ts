@@ -3,6 +3,8 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { CheckRunner } from "../../apps/checks/check-runner.ts";
 import type { DrainResult } from "../../apps/objects/drain/machine-drains.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { FileSource } from "../files/file-source.ts";
@@ -158,6 +160,34 @@ test.each([
     });
   },
 );
+
+test("a check's result is not stored if the address has changed since the probe", async () => {
+  const put = (address: string) =>
+    host.api.json("PUT", "/v1/machines/m", {
+      app: "shop",
+      state: "started",
+      services: [{ name: "web", address }],
+      checks: [{ name: "up", service: "web", type: "http" }],
+    });
+  await put(OLD);
+  const written = Promise.withResolvers<void>();
+  const runner = new CheckRunner({
+    store: host.base.store,
+    probeHttp: () => Promise.resolve(null),
+    async write(statements) {
+      await put(NEW);
+      await host.base.store.transact(statements, BigInt(Date.now()) << 22n);
+      written.resolve();
+      return true;
+    },
+    ownListeners: { listenerAt: () => null },
+    log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
+  });
+  runner.refresh();
+  await written.promise;
+  runner.stop();
+  expect((await host.machine("m"))?.checks).toMatchObject([{ status: "critical" }]);
+});
 
 async function edit(fields: object, others: object[] = [], file?: object): Promise<void> {
   const sites = [{ hostnames: "shop.test", app: "shop", ...fields }, ...others];

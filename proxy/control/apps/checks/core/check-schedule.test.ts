@@ -32,6 +32,15 @@ test("a starting machine is probed immediately and every second until it passes,
   expect(fifth).toBeCloseTo(fourth! + 10_000);
 });
 
+test("a check that is critical at a new address is probed like that of a starting machine", () => {
+  const checks = new Bench([known("a", {})]);
+  checks.answer("a", Array<boolean>(10).fill(true));
+  const movedMs = checks.nowMs;
+  checks.take([{ ...known("a", {}), address: "192.0.2.2:80", status: "critical" }]);
+  expect(checks.answer("a", [false, false, true])).toEqual(["a passing"]);
+  expect(checks.requestedMs.slice(-3)).toEqual([movedMs, movedMs + 1_000, movedMs + 2_000]);
+});
+
 test("a stopped machine becomes critical, is not probed, and must pass again after it starts", () => {
   const checks = new Bench([known("a", { graceMs: 20_000, failures: 1 })]);
   checks.answer("a", [true]);

@@ -11,6 +11,7 @@ import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
+import { SIGNERS_MAX } from "../../proxy/config/enrollment-sections.ts";
 import { recordMove } from "../../proxy/control/hosts/addresses/former-addresses.ts";
 import { ownRecordOf } from "../../proxy/control/hosts/enrollment/host-identity.ts";
 import {
@@ -145,6 +146,17 @@ function withExternalKeys(text: string): string {
   );
 }
 
+/** Puts addresses first in `renewal.signers`, so that a host can follow a signer's DNS name. */
+export function addSigners(file: string, config: PatinaConfig, added: readonly string[]): void {
+  if (added.length === 0) return;
+  const list = JSON.stringify([...added, ...(config.renewal?.signers ?? [])].slice(0, SIGNERS_MAX));
+  const before = readFileSync(file, "utf8");
+  const text = before.replace(SIGNERS_KEY, (_line, key: string) => key + list);
+  if (text === before) return remark(`Set renewal.signers = ${list} in ${file}.`);
+  writeFileSync(`${file}.new`, text, { mode: statSync(file).mode, flush: true });
+  renameSync(`${file}.new`, file);
+}
+
 export function isOwnAddress(ip: string): boolean {
   // Linux lists only one address of the loopback network, but accepts all of them.
   return ip.startsWith("127.") || isInterfaceAddress(ip);
@@ -187,4 +199,5 @@ export function durationFlag(flag: string, text: string, minMs: number): number 
 export const BOOT_WAIT_MS = 600_000;
 const RETRY_MS = 1_000;
 const LOCAL_IP_FILE = "local-address";
+const SIGNERS_KEY = /^(\s*(?:renewal\.)?signers\s*=\s*)\[(?:"[^"\n]*"|[\s,])*\]/m;
 const ADDRESS_LINE = /^\s*(?:[\w.]+\.)?(addr|external_addr|http|https)\s*=.*$/gm;

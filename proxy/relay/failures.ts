@@ -8,7 +8,11 @@ export const HOST_FAILURES: Readonly<Record<string, readonly [text: string, reme
   ],
   RELAY_NO_SESSION: [
     "has no session to this edge",
-    "Run `patina status` on that host, allow TCP from it to this edge's gossip port, and check that this edge's `relay.mode` is not \"off\"",
+    'Run `patina status` on that host, which names the cause, and check that this edge\'s `relay.mode` is not "off"',
+  ],
+  RELAY_STALLED: [
+    "accepts connections, but does not finish the TLS handshake",
+    "Check whether the network drops large packets, and lower the MTU of that host if so. Otherwise, run `patina status` there",
   ],
   RELAY_CLOSED: ["has closed the connection", "Run `patina status` on that host"],
   RELAY_PROTOCOL: [

@@ -1,6 +1,6 @@
 /** Tests the control plane of an outbound-only host, with real processes. */
 import { once } from "node:events";
-import { appendFileSync } from "node:fs";
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
@@ -73,6 +73,18 @@ test("a request starts a stopped machine of an outbound-only host, whose health 
   await expect
     .poll(() => hosts.platform.succeed("first", "query", sql), POLL)
     .toContain("critical");
+});
+
+test("patina join saves a signer's DNS name on a joined host", async () => {
+  const { platform } = hosts;
+  const token = await platform.token("--outbound-only", "--name=moved");
+  await platform.succeed("moved", "join", token);
+  const [address = ""] = platform.config("moved").renewal?.signers ?? [];
+  const name = `localhost:${splitHostPort(address).port}`;
+  const file = hosts.configFile("moved");
+  writeFileSync(file, readFileSync(file, "utf8").replace(address, "127.0.0.1:1"));
+  await platform.succeed("moved", "join", token, `--signer=${name}`);
+  expect(platform.config("moved").renewal?.signers).toEqual([name, "127.0.0.1:1"]);
 });
 
 test("all of 40 hosts that share an address can join at the same time", async () => {

@@ -17,7 +17,10 @@ import {
 } from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
 import * as protocol from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
-import { renewCertificates } from "../../../proxy/control/hosts/enrollment/renewal.ts";
+import {
+  currentSigners,
+  renewCertificates,
+} from "../../../proxy/control/hosts/enrollment/renewal.ts";
 import {
   callSigner,
   fetchAuthority,
@@ -50,6 +53,8 @@ interface Attempt {
   readonly paths: files.HostPaths;
   /** The signers' addresses from the flags and the token. */
   readonly signers: readonly string[];
+  /** The addresses from `--signer`. */
+  readonly namedSigners: readonly string[];
   readonly chosenIp: string | undefined;
   /** The `uplink.proxy` of a host that has joined before. */
   readonly proxy?: string | undefined;
@@ -68,6 +73,7 @@ export async function join(text: string, options: JoinOptions): Promise<void> {
     token,
     paths: files.hostPathsOf(options),
     signers: [...new Set([...named, ...(termsOf(token)?.signers ?? []), token.signer])],
+    namedSigners: named,
     chosenIp: options.addr === undefined ? undefined : files.ipFlag("--addr", options.addr),
     waiting: waitingFor(token, options),
     options,
@@ -154,6 +160,12 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   // A restricted host does not listen, and its certified address may be that of a NAT.
   const isFixed = ["0.0.0.0", "::"].includes(before.local) || config.uplink !== undefined;
   const isMoved = localAddress !== before.local && !(isFixed && chosenIp === undefined);
+  // Members also find the cluster by gossip, whereas a restricted host depends on a new signer.
+  const known = [
+    ...(config.renewal?.signers ?? []),
+    ...(await currentSigners({ ...config, stateFolder })),
+  ];
+  const added = attempt.namedSigners.filter((one) => config.uplink && !known.includes(one));
   const needsSigner = isMoved || (await boot.hasLostAddress(config));
   const named = termsOf(attempt.token)?.name;
   // A token without terms may have overridden --name, so only a new address then indicates a copy.
@@ -165,6 +177,7 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   // A host that has kept its address must be able to start while all signers are down.
   const canStart = (error: unknown): boolean =>
     !needsSigner &&
+    added.length === 0 &&
     !own.isRejected &&
     isUnreachable(error) &&
     // A signer that postpones the request has seen a restricted host or a NAT at a new address.
@@ -179,6 +192,7 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
     const certified = host === null ? before.certified : ipOfHost(host);
     const local = isMoved ? (localAddress ?? (await boot.sourceIpFor(signer))) : before.local;
     await boot.readdressConfig(paths.configFile, before, { local, certified });
+    boot.addSigners(paths.configFile, config, added);
     if (config.uplink !== undefined && !config.uplink.outbound_only) {
       const ips = { local: localAddress ?? (await boot.sourceIpFor(signer)), certified };
       await boot.saveLocalIp(dirname(cert_file), ips);
@@ -197,6 +211,7 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
       );
     if (!canStart(error)) throw error;
     remark(`No signer has confirmed this host's address: ${errorText(error)}`);
+    remark("If the signer has a new address, run this command again with --signer ADDRESS.");
     print(`This host has already joined as ${config.replica.node}.`);
   }
 }

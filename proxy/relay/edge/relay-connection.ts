@@ -86,6 +86,11 @@ export class RelayConnection {
     return this.#state === "greeted";
   }
 
+  /** The failure to report if the host has not accepted this edge in time. */
+  get timeoutCode(): string {
+    return this.isConnecting ? "RELAY_UNREACHABLE" : "RELAY_STALLED";
+  }
+
   /** Requests a service after the handshake. `onOpen` takes the socket over, and returns the receiver of its bytes. */
   open(service: NamedService, onOpen: () => DialOptions["onread"]): void {
     this.#request = encodeRequest(service);

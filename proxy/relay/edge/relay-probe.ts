@@ -19,7 +19,7 @@ export async function probeRelay(
   const buffer = new ReadBuffers().shared;
   const connection = new RelayConnection({ ...route, sockets: NODE_SOCKETS, oneWayMs: 0, buffer });
   const timer = setTimeout(
-    () => resolve(connection.isGreeted ? "EHOSTUNREACH" : "RELAY_UNREACHABLE"),
+    () => resolve(connection.isGreeted ? "EHOSTUNREACH" : connection.timeoutCode),
     TIMEOUT_MS,
   );
   connection.onFailure = resolve;

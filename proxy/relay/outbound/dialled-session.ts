@@ -37,6 +37,7 @@ export class DialledSession {
   #receivedAtMs = this.#startedAtMs;
   #pingedAtMs = Infinity;
   #sweptAtMs = this.#startedAtMs;
+  #connectedAtMs = Infinity;
   #isOld = false;
   #isLeaving = false;
 
@@ -57,6 +58,7 @@ export class DialledSession {
       sockets: server.share.sockets,
       signal: this.#closing.signal,
       onread: { buffer: server.onread.buffer, callback },
+      onConnect: () => (this.#connectedAtMs = performance.now()),
       onVerified: (socket, peer) => this.#start(socket, peer),
     }).then(() => "the edge has closed the connection", errorText);
   }
@@ -64,6 +66,11 @@ export class DialledSession {
   /** Whether a ping is overdue. The session stays open, because the network may recover. */
   get isSilent(): boolean {
     return performance.now() - this.#pingedAtMs > PING_TIMEOUT_MS;
+  }
+
+  /** Whether the setup has lasted long after the TCP connect. The edge may be the first to time out. */
+  get hasStalled(): boolean {
+    return performance.now() - this.#connectedAtMs > SETUP_MS / 2;
   }
 
   /** Whether either end's certificate has been renewed, or has used half of its remaining time. */

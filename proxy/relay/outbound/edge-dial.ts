@@ -23,15 +23,18 @@ interface EdgeDial {
   /** Closes the connection at any stage. */
   readonly signal: AbortSignal;
   readonly onread: DialOptions["onread"];
+  /** Called when the TCP connection or the proxy's tunnel is open. */
+  readonly onConnect: () => void;
   /** Called before the first read, once the edge has proved its identity. */
   readonly onVerified: (socket: UpstreamSocket, peer: Host) => void;
 }
 
 /** Resolves when the connection has closed, and rejects if it has failed. */
 export async function runEdgeConnection(parts: EdgeDial): Promise<void> {
-  const { edge, sockets, peers, proxy, signal, onread, onVerified } = parts;
+  const { edge, sockets, peers, proxy, signal, onread, onConnect, onVerified } = parts;
   const upstream = splitHostPort(edge.address);
   const tunnel = proxyOf(upstream, proxy) && (await connectOutbound(upstream, { signal, proxy }));
+  if (tunnel) onConnect();
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   const tls = { ...peers.tls.current, serverName: OUTBOUND_SERVER_NAME };
   const options: DialOptions = {
@@ -42,7 +45,10 @@ export async function runEdgeConnection(parts: EdgeDial): Promise<void> {
     oneWayMs: 0,
     onread,
     splicer: null,
-    onConnect: peers.onProgress,
+    onConnect: () => {
+      peers.onProgress();
+      onConnect();
+    },
     onSecure: (isHttp2) => {
       const peer = peers.admit(socket, certificateOf(socket));
       if (socket instanceof HandleSocket) socket.requireCloseNotify();

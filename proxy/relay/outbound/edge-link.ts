@@ -98,15 +98,17 @@ export class EdgeLink {
     if (session === this.#next) {
       this.#next = null;
       const isLasting = this.#attempts >= REPORTED_ATTEMPTS && !this.isNeeded;
-      if (this.#isDialling && isLasting) this.#report(reason);
+      if (this.#isDialling && isLasting) this.#report(reason, session.hasStalled);
     }
     if (this.#needsSession()) this.#dialSoon();
   }
 
-  #report(reason: string | null): void {
+  #report(reason: string | null, hasStalled = false): void {
     const { name, address } = this.edge;
-    const text = reason && `cannot open a session to the edge ${name} at ${address}: ${reason}`;
-    setCondition(this.#log, "relay-edge-unreachable", text, { edge: name });
+    const cause = hasStalled ? "TCP connects, but the handshake gets no response" : reason;
+    const text = cause && `cannot open a session to the edge ${name} at ${address}: ${cause}`;
+    setCondition(this.#log, "relay-edge-unreachable", hasStalled ? null : text, { edge: name });
+    setCondition(this.#log, "relay-edge-stalled", hasStalled ? text : null, { edge: name });
   }
 }
 

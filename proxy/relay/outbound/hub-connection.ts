@@ -19,6 +19,7 @@ export class HubConnection {
   onFailure: (code: string) => void = () => undefined;
   /** Called after each attempt that has found no session. The attempts continue until `close`. */
   onAbsent: () => void = () => undefined;
+  readonly timeoutCode = "RELAY_NO_SESSION";
   readonly #route: HubRoute;
   #socket: HandleSocket | null = null;
   #isClosed = false;

@@ -211,6 +211,17 @@ test.each([
   expect(await listHostSessions(stateFolder)).toEqual([]);
 });
 
+test("a host whose handshake gets no response reports that instead of a closed port", async () => {
+  const { startHost, path, conditions } = await setUp();
+  path.server.on("connection", () => path.freeze());
+  const { now } = performance;
+  // A faster clock skips most of three setup timeouts.
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => 4 * now.call(performance));
+  onTestFinished(() => clock.mockRestore());
+  startHost();
+  await expect.poll(() => conditions.codes(), { timeout: 30_000 }).toEqual(["relay-edge-stalled"]);
+});
+
 test("a host dials through HTTPS_PROXY", async () => {
   const { open, startHost, port } = await setUp();
   const targets = new Set<string | undefined>();

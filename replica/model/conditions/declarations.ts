@@ -72,7 +72,16 @@ const DECLARATIONS = {
     kind: "traffic",
     meaning: "An outbound-only host has no session to an edge, and receives none of its requests",
     remedy:
-      "Allow TCP to that address in every firewall and proxy, and check that the edge runs with `relay.mode` set",
+      "Allow TCP to that address in every firewall and proxy, and check that the edge runs with `relay.mode` set. If the edge has a new address, run `patina join TOKEN --signer ADDRESS`",
+    subject: "edge",
+  },
+  "relay-edge-stalled": {
+    severity: "problem",
+    label: "RELAY",
+    kind: "traffic",
+    meaning: "An outbound-only host connects to an edge, but its TLS handshake gets no response",
+    remedy:
+      "The network probably drops large packets. Lower this host's MTU, as with `ip link set DEVICE mtu 1280`, or enable MSS clamping on its router",
     subject: "edge",
   },
   "relay-hub-failed": {

@@ -54,6 +54,7 @@ export async function fetchAuthority(
     servername: signerNameOf(pin),
   };
   const socket = connect({ ...options, minVersion: "TLSv1.3", rejectUnauthorized: false });
+  const explain = watchConnect(socket);
   try {
     await once(socket, "secureConnect", { signal: withTimeout(signal) });
     const { issuerCertificate } = socket.getPeerCertificate(
@@ -65,7 +66,7 @@ export async function fetchAuthority(
     }
     return { authority, localAddress: socket.localAddress ?? "" };
   } catch (error) {
-    throw unreachable(address, error, localAddress);
+    throw unreachable(address, explain(error), localAddress);
   } finally {
     socket.destroy();
   }
@@ -219,15 +220,29 @@ async function post(
     servername: signerNameOf(pinOf(authority.publicKey)),
     ...(client && { cert: client.certificatePem, key: client.keyPem }),
   });
+  let explain = (error: unknown): unknown => error;
+  outgoing.on("socket", (socket) => (explain = watchConnect(socket)));
   outgoing.on("response", resolve).on("error", reject).end(JSON.stringify(body));
   try {
     const response = await promise;
     const text = await readBody(response, HOST_LIST_BYTES_MAX);
     if (text === null) throw new Error("its response is too large");
     return { status: response.statusCode ?? 0, text };
+  } catch (error) {
+    throw explain(error);
   } finally {
     outgoing.destroy();
   }
+}
+
+/** Returns a function that rewords a timeout after the TCP connect, which a closed port cannot explain. */
+function watchConnect(socket: Socket): (error: unknown) => unknown {
+  let isConnected = !socket.connecting;
+  socket.once("connect", () => (isConnected = true));
+  return (cause) => {
+    const isStalled = isConnected && (cause as NodeJS.ErrnoException).code === "ABORT_ERR";
+    return isStalled ? new Error(STALLED_TEXT, { cause }) : cause;
+  };
 }
 
 function unreachable(address: string, cause: unknown, localAddress?: string): PatinaError {
@@ -242,6 +257,7 @@ function unreachable(address: string, cause: unknown, localAddress?: string): Pa
 const errorBody = z.object({ error: z.string().max(1_000), code: z.string().optional() });
 const STAGGER_MS = 1_000;
 const TIMEOUT_MS = 15_000;
+const STALLED_TEXT = `TCP connects, but there is no response within ${TIMEOUT_MS / 1_000} s; it is overloaded, or the network drops large packets, which a lower MTU on this host avoids`;
 const NO_ROUTE = new Set([
   "ENETUNREACH",
   "EHOSTUNREACH",

@@ -118,8 +118,10 @@ export class MemberLinks {
       });
       return;
     }
+    const isStalled = !link.socket.connecting && !link.socket.authorized;
+    const reason = isStalled ? STALLED_REASON : "no response";
     if (output.reason === "timeout")
-      this.#options.onFailure({ address: link.address, reason: "no response", isRejection: false });
+      this.#options.onFailure({ address: link.address, reason, isRejection: false });
     this.#drop(output.link);
   }
 
@@ -189,5 +191,7 @@ export class MemberLinks {
   }
 }
 
+export const STALLED_REASON =
+  "TCP connects, but the handshake gets no response; if the network drops large packets, lower this host's MTU";
 const TOO_OLD = "the member does not support outbound-only hosts; upgrade it to 0.6 or later";
 const CLOSE_MS = 1_000;

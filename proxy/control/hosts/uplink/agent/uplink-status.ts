@@ -5,7 +5,7 @@ import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { REMOVED_TEXT } from "../../../../removals/own-removal.ts";
 import type { Problem } from "../../../monitoring/problems/problem.ts";
 import type { MachineSender } from "./machine-sender.ts";
-import type { Link, LinkFailure } from "./member-links.ts";
+import { type Link, type LinkFailure, STALLED_REASON } from "./member-links.ts";
 
 interface UplinkStatusOptions {
   readonly node: string;
@@ -72,14 +72,13 @@ export class UplinkStatus {
     this.#options.log.info?.("uplink-connected", text, { member, address });
   }
 
-  /** A member's rejection explains more than another member's network error, so it is kept for a while. */
+  /** A member's rejection or a stalled handshake explains more than another member's network error, so it is kept for a while. */
   failed(failure: LinkFailure): void {
     const [before, atMs] = [this.#failure, performance.now()];
     // The host may be searching for a better member than its current one.
     if (this.#link !== null && failure.address !== this.#link.address) return;
     this.isRemoved ||= failure.isRejection && failure.reason === REMOVED_TEXT;
-    if (!failure.isRejection && before?.isRejection === true && atMs - before.atMs < KEEP_MS)
-      return;
+    if (before !== null && rankOf(failure) < rankOf(before) && atMs - before.atMs < KEEP_MS) return;
     this.#failure = { ...failure, atMs };
     this.changed();
     const isNewRejection = failure.isRejection && before?.isRejection !== true;
@@ -109,10 +108,11 @@ export class UplinkStatus {
     metrics.gauge("patina_uplink_up").set(Number(this.#link !== null));
     metrics.gauge("patina_uplink_machines", { state: "rejected" }).set(sender.rejections.size);
     metrics.gauge("patina_uplink_machines", { state: "pending" }).set(sender.pendingCount);
+    const hint = this.#failure !== null && rankOf(this.#failure) === 0 ? MOVED_HINT : "";
     const critical = [
       ...(this.outage === null
         ? []
-        : [`Changes on ${node} do not reach the cluster: ${this.outage}`]),
+        : [`Changes on ${node} do not reach the cluster: ${this.outage}${hint}`]),
       ...(this.#unreachableAt === null ? [] : [unreachableText(node, this.#unreachableAt)]),
       ...sender.rejections
         .entries()
@@ -127,6 +127,10 @@ export class UplinkStatus {
   }
 }
 
+function rankOf({ isRejection, reason }: LinkFailure): number {
+  return isRejection ? 2 : Number(reason === STALLED_REASON);
+}
+
 function unreachableText(node: string, address: string): string {
   return (
     `No edge can connect to the relay of ${node} at ${address}. Allow or forward that TCP port, or join` +
@@ -136,5 +140,7 @@ function unreachableText(node: string, address: string): string {
 
 export const THROTTLED =
   "the host exceeds its write rate limit (restricted_hosts.rows_per_second on the member)";
+const MOVED_HINT =
+  ". If the signer has a new address, run patina join TOKEN --signer ADDRESS with the original token";
 const REPORT_MS = 100;
 const KEEP_MS = 30_000;

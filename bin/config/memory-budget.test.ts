@@ -13,7 +13,7 @@ const file = join(folder, "patina.toml");
 afterAll(() => rmSync(folder, { recursive: true }));
 
 test.each([
-  [4, 4_096],
+  [4, 5_120],
   [16, 8_192],
   [64, 28_672],
 ])("a host with %d cores and %d MiB keeps every default", (cores, limitMiB) => {
@@ -58,6 +58,19 @@ test.each([
     expect(explicit.config.proxy).toMatchObject({ connections_max: 500, queued_max: 7 });
   },
 );
+
+test("an edge with a relay fits into 512 MiB, including both relays and what stalled connections hold", () => {
+  const usual = usualConfig(4);
+  const secure = { ...usual, relay: { ...usual.relay, mode: "on" as const } };
+  const { config, memory } = withMemoryBudget(secure, {
+    limitBytes: 512 * MIB,
+    isSet: () => false,
+  });
+  const bytesOf = (word: string) => memory.uses.find(({ name }) => name.includes(word))?.bytes;
+  expect([config.proxy.connections_max, memory.warning]).toEqual([800, null]);
+  expect(bytesOf("relay")).toBeGreaterThan(32 * MIB);
+  expect(bytesOf("slow connections")).toBeGreaterThan(800 * 32_768);
+});
 
 test("the number of old processes that may drain follows the limit", () => {
   const drainingMax = (limitMiB: number): number => defaultsOn(4, limitMiB).memory.drainingMax;

@@ -1,13 +1,15 @@
 /**
  * Divides an edge's memory budget, and lowers the defaults of the keys that use memory until they fit.
  *
- * The processes come first, including the second edge process of an upgrade. A share is then reserved for
+ * The processes come first, including the second edge process and relay of an upgrade. A share is then reserved for
  * data that is never capped, above all the routing table. The pools (client connections, the cache and the
  * buffers) divide the rest in proportion to their usual sizes. A key that the operator has set is never
  * changed. A budget that is far larger than the pools need raises the limits on connections and queues.
  */
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { UNREAD_BYTES_MIN } from "../../proxy/exchange/core/unread-responses.ts";
+import { RELAY_WINDOW_BYTES } from "../../proxy/http2/window-lease.ts";
+import { SMALL_READ_BYTES, socketBytesOf } from "../../proxy/sockets/socket-memory.ts";
 
 /** The division of an edge's memory, from which the defaults in its config were derived. */
 export interface MemoryBudget {
@@ -38,6 +40,7 @@ interface Demand {
   readonly isSet: (key: keyof Sizes) => boolean;
   readonly budgetBytes: number;
   readonly hasTls: boolean;
+  readonly hasRelay: boolean;
 }
 
 /**
@@ -62,6 +65,7 @@ export function withMemoryBudget(
     isSet,
     budgetBytes: proxy.memory_budget_bytes ?? limitBytes,
     hasTls: proxy.tls.addr !== undefined,
+    hasRelay: config.relay.mode !== "off",
   };
   const pools = fitPools(fitProcesses(demand), demand);
   const growth = growthOf(pools, demand);
@@ -110,7 +114,7 @@ function grown(sizes: Sizes, growth: number, { isSet }: Demand): Sizes {
 /** Lets further old processes use the memory of the pools, which are rarely full. */
 function drainingMaxOf(sizes: Sizes, demand: Demand): number {
   const spareBytes = demand.budgetBytes - totalOf({ ...sizes, ...POOL_SIZES_MIN }, demand);
-  return 1 + Math.max(Math.floor(spareBytes / processesOf(sizes).edge), 0);
+  return 1 + Math.max(Math.floor(spareBytes / (processesOf(sizes).edge + relayBytesOf(demand))), 0);
 }
 
 /** Returns the lines to print when an edge starts with this budget. There are none on a large host. */
@@ -134,7 +138,10 @@ function fitProcesses(demand: Demand): Sizes {
   if (!isSet("proxy.threads")) {
     const one = { ...sizes, "proxy.threads": 1 };
     const threadBytes = processBytes({ ...one, "proxy.threads": 2 }) - processBytes(one);
-    const spareBytes = Math.max(budgetBytes - processBytes(one) - reserveOf(demand), 0);
+    const spareBytes = Math.max(
+      budgetBytes - processBytes(one) - 2 * relayBytesOf(demand) - reserveOf(demand),
+      0,
+    );
     const threads = 1 + Math.floor((spareBytes * THREADS_SHARE) / threadBytes);
     sizes["proxy.threads"] = Math.min(wanted["proxy.threads"], threads);
   }
@@ -182,6 +189,9 @@ function usesOf(sizes: Sizes, demand: Demand): MemoryBudget["uses"] {
   const { edge, standby, warmUp } = processesOf(sizes);
   const windows = sizes["proxy.http2_window_bytes_max"];
   const clientBytes = demand.hasTls ? TLS_CLIENT_BYTES : CLIENT_BYTES;
+  const connections = sizes["proxy.connections_max"];
+  // A stalled connection holds one small read, and its relay stream one initial window.
+  const stalledBytes = SMALL_READ_BYTES + (demand.hasRelay ? RELAY_WINDOW_BYTES : 0);
   const use = (name: string, bytes: number, key?: keyof Sizes): MemoryBudget["uses"][number] => {
     return { name, bytes, setting: key === undefined ? "" : settingOf(sizes, key) };
   };
@@ -190,11 +200,12 @@ function usesOf(sizes: Sizes, demand: Demand): MemoryBudget["uses"] {
     use("standby process", standby, "watchdog.standby_ms"),
     // The new process fills its cache while the old one drains.
     use("new process and cache of an upgrade", edge + cacheBytesOf(sizes)),
+    use("relay, its successor and its buffers", demand.hasRelay ? 2 * RELAY_BYTES + windows : 0),
     use("warm-up of those processes", warmUp, "proxy.warm_up"),
+    use("client connections", connections * clientBytes, "proxy.connections_max"),
     use(
-      "client connections",
-      sizes["proxy.connections_max"] * clientBytes,
-      "proxy.connections_max",
+      "buffers of slow connections",
+      connections * stalledBytes + socketBytesOf(connections, windows),
     ),
     use("cache", cacheBytesOf(sizes), "cache.bytes_max"),
     use("body buffers", sizes["proxy.buffers_bytes_max"], "proxy.buffers_bytes_max"),
@@ -216,6 +227,10 @@ function processesOf(sizes: Sizes): Record<"edge" | "standby" | "warmUp", number
   return { edge, standby, warmUp };
 }
 
+function relayBytesOf({ hasRelay }: Demand): number {
+  return hasRelay ? RELAY_BYTES : 0;
+}
+
 function processBytes(sizes: Sizes): number {
   const { edge, standby, warmUp } = processesOf(sizes);
   return SUPERVISOR_BYTES + 2 * edge + standby + warmUp;
@@ -227,10 +242,11 @@ function cacheBytesOf(sizes: Sizes): number {
 
 /**
  * Returns the memory for the routing table, the database's cache and the usage counters. It holds two copies
- * of a table with a million machines at 4 GiB, and shrinks to 32 MiB at 512 MiB.
+ * of a table with a million machines at 4 GiB, and shrinks to 8 MiB at 512 MiB.
  */
 function reserveOf({ budgetBytes }: Demand): number {
-  return Math.max(Math.floor(budgetBytes / 8) - 32 * MIB, 16 * MIB);
+  const bytes = Math.min(budgetBytes / 8 - 32 * MIB, budgetBytes / 4 - 120 * MIB);
+  return Math.max(Math.floor(bytes), 8 * MIB);
 }
 
 function totalOf(sizes: Sizes, demand: Demand): number {
@@ -303,7 +319,8 @@ const POOL_SIZES_MIN: Record<PoolKey, number> = {
 };
 
 // The processes' sizes are their measured anonymous memory, which the kernel cannot reclaim without swap.
-const SUPERVISOR_BYTES = 64 * MIB;
+const SUPERVISOR_BYTES = 24 * MIB;
+const RELAY_BYTES = 17 * MIB;
 /**
  * An edge process with its first data-plane thread, and each further thread. In an upgrade, the new process
  * uses about 180 MiB while it starts, and the old one 135 MiB.

@@ -74,7 +74,7 @@ async function proveAddon(nodePath, library) {
   const script = `
     const addon = { exports: {} };
     process.dlopen(addon, process.argv[1]);
-    addon.exports.openPoller(new Int32Array(2), () => {});
+    addon.exports.openPoller(new Int32Array(2), () => {}, new Int32Array(1));
     addon.exports.openTls(new Int32Array(2), new Uint8Array(1));`;
   const tried = await runCommand(nodePath, ["-e", script, library], { timeoutMs: PROOF_MS_MAX });
   return tried.isOk

@@ -247,7 +247,7 @@ const apps = {
     .describe(
       "Total memory for the receive windows of HTTP/2 and HTTP/3, and for unacknowledged HTTP/3 responses," +
         " beyond each stream's initial 64 KiB. An app may use half of what other apps leave free. A stream that cannot enlarge its window transfers more slowly over" +
-        ` long distances. The same amount again, and at least 32 MiB, limits the responses that HTTP/2 and HTTP/3 clients have not read.${WITHIN_BUDGET}`,
+        ` long distances. The same amount again, and at least 32 MiB, limits the responses that HTTP/2 and HTTP/3 clients have not read. It also sizes the buffers for slow connections, and those of the relay.${WITHIN_BUDGET}`,
     ),
 };
 

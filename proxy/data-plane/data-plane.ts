@@ -50,6 +50,7 @@ import { challengeLookup } from "./challenge-lookup.ts";
 import { Http3Service, type Http3Socket } from "./http3-service.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import { CertificateReports } from "./certificate-reports.ts";
+import { socketBytesOf, socketMemory } from "../sockets/socket-memory.ts";
 import { RelayDialer } from "../relay/edge/relay-dialer.ts";
 
 interface DataPlaneOptions {
@@ -173,6 +174,8 @@ export class DataPlane {
     const { upstream_tls: trust } = config.proxy;
     if ((trust.ca_file ?? trust.server_name) !== undefined)
       this.#machineTls = watchMachineTls(trust, log);
+    const { connections_max, http2_window_bytes_max, threads } = config.proxy;
+    socketMemory.bytesMax = socketBytesOf(connections_max, http2_window_bytes_max) / threads;
     if (stateFolder)
       this.#relays = new RelayDialer({
         config,

@@ -99,7 +99,7 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   HTTP2_UNREAD: {
     status: 0,
     meaning:
-      "The responses that the app's HTTP/2 and HTTP/3 clients have not read use too much memory.",
+      "The responses that the app's HTTP/2 and HTTP/3 clients have not read, and their uploads that wait for a machine, use too much memory.",
     effect: "The stream is reset. The machine may have acted on the request.",
     isRetryable: true,
   },

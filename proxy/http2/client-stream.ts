@@ -17,7 +17,8 @@ import type { Exchange } from "../exchange/exchange.ts";
 import type { ListenerShare } from "../exchange/listener-share.ts";
 import type { Trailers } from "../http/trailers.ts";
 import type { DataRange } from "./core/frame-reader.ts";
-import { HTTP2_ERROR } from "./core/frames.ts";
+import { RELAY_WINDOW_BYTES } from "./window-lease.ts";
+import { HTTP2_ERROR, WINDOW_BYTES } from "./core/frames.ts";
 import type { FieldBlock } from "./core/hpack/field-block.ts";
 import { type Http1Request, REQUEST_BODY } from "./core/http1-request.ts";
 import type { SessionStream, StreamSession } from "./core/stream-session.ts";
@@ -61,7 +62,7 @@ export class ClientStream
   #exchange: Exchange | null = null;
   /** Null before the request has started, and after its response has been dropped. */
   #response: ResponseSender | null = null;
-  /** Created when response bytes first have to wait. */
+  /** Created when bytes first have to wait. */
   #backlog: Backlog | null = null;
   /** The request body, or null if the request has none. */
   #body: InboundBody | null = null;
@@ -181,13 +182,13 @@ export class ClientStream
 
   write(bytes: Buffer): boolean {
     if (this.#response?.write(bytes) === true) return this.#response !== null;
-    this.#backlog ??= new Backlog(this.#connection.share.parts.unread, this.appId, this);
-    if (!this.#backlog.resize(this.pendingBytes)) this.dropResponse();
+    this.#countBacklog();
     return false;
   }
 
   flushHeld(): void {
     this.#body?.flush();
+    if (this.#backlog !== null) this.#countBacklog();
     this.#reportTunnelEnd();
   }
 
@@ -256,6 +257,7 @@ export class ClientStream
     if (isLast && this.#lengthLeft <= 0) this.#endBody(body, "none");
     else if (isLast) return this.bodyFailed();
     body.receive(bytes as Buffer, start, end);
+    if (body.queuedBytes > 0 || this.#backlog !== null) this.#countBacklog();
     this.#reportTunnelEnd();
   }
 
@@ -275,7 +277,8 @@ export class ClientStream
     const response = this.#response;
     if (response === null) return;
     const hasSentAll = response.body.resume();
-    this.#backlog?.resize(this.pendingBytes);
+    if (this.#backlog !== null) this.#countBacklog();
+    if (this.#response === null) return;
     if (this.#exchange === null) this.#finish();
     else if (hasSentAll) this.#exchange.clientDrained();
   }
@@ -369,6 +372,19 @@ export class ClientStream
     else if (this.#stream.hasReceivedAll || this.isGrpc || this.isConnect) {
       this.#reset(HTTP2_ERROR.none);
     } else this.setDeadline(LINGER_MS);
+  }
+
+  /** Counts the bytes that wait in either direction, and drops the response if they do not fit. */
+  #countBacklog(): void {
+    if (this.#response === null) return;
+    const { pendingBytes } = this;
+    const upstream = pendingBytes > 0 ? this.#exchange?.record.upstream : null;
+    // A paused upstream fills its initial window. A lease covers whatever a window has grown by.
+    const relayBytes = upstream?.via === undefined ? 0 : RELAY_WINDOW_BYTES;
+    const upstreamBytes = upstream?.isHttp2 === true ? WINDOW_BYTES : relayBytes;
+    const uploadBytes = Math.min(this.#body?.queuedBytes ?? 0, WINDOW_BYTES);
+    this.#backlog ??= new Backlog(this.#connection.share.parts.unread, this.appId, this);
+    if (!this.#backlog.resize(pendingBytes + uploadBytes, -upstreamBytes)) this.dropResponse();
   }
 
   #refuse(code: ProxyErrorCode, quote?: HeadQuote): void {

@@ -4,6 +4,7 @@
  */
 import { withView } from "../sockets/core/word-views.ts";
 import { poison } from "../sockets/poison.ts";
+import { isSocketMemoryFull } from "../sockets/socket-memory.ts";
 import type { BufferSource } from "./core/frame-output.ts";
 
 /**
@@ -17,7 +18,7 @@ export class OutputBuffers implements BufferSource {
   take(length: number): Uint8Array {
     if (length <= SMALL_BYTES)
       return this.#small.pop() ?? withView(Buffer.allocUnsafeSlow(SMALL_BYTES));
-    if (length <= LARGE_BYTES)
+    if (length <= LARGE_BYTES && !isSocketMemoryFull())
       return this.#large.pop() ?? withView(Buffer.allocUnsafeSlow(LARGE_BYTES));
     return Buffer.allocUnsafeSlow(length);
   }

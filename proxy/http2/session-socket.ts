@@ -2,8 +2,9 @@
  * Writes a session's output to its socket, one write at a time. While the socket is backpressured,
  * frames stay in the output buffer, and the session stops sending body data once that is full.
  */
+import { isSocketMemoryFull, SMALL_READ_BYTES } from "../sockets/socket-memory.ts";
 import type { ClientSocket } from "../sockets/types.ts";
-import type { OutputPiece } from "./core/frame-output.ts";
+import { OUTPUT_BYTES_MAX, type OutputPiece } from "./core/frame-output.ts";
 import type { Session } from "./core/session.ts";
 
 interface SessionSocketOptions {
@@ -35,6 +36,7 @@ export class SessionSocket {
     const { isTls, session, socket } = this.#options;
     const pieces = session.output.take();
     session.wasWritten();
+    session.output.bytesMax = isSocketMemoryFull() ? SMALL_READ_BYTES / 2 : OUTPUT_BYTES_MAX;
     if (pieces.length === 0 || socket.destroyed) return;
     const wasIdle = socket.writableLength === 0;
     if (wasIdle) this.#releaseBuffers();

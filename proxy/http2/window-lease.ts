@@ -1,13 +1,16 @@
 /**
  * The memory that one stream has reserved to enlarge its receive window.
  *
- * Every stream may buffer its initial 64 KiB. Anything beyond that counts against a limit for the whole
+ * Every stream may buffer its initial window. Anything beyond that counts against a limit for the whole
  * process, of which each app gets a share. A stream that cannot reserve more continues at a lower speed.
  */
 import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
 
 /** The unit in which window memory is counted, in bytes. */
 export const WINDOW_UNIT_BYTES = 65_536;
+
+/** The initial window of an edge's connection through a relay. The memory budget counts one per client. */
+export const RELAY_WINDOW_BYTES = 16_384;
 
 export type WindowLimit = Pick<FairLimit, "take" | "give">;
 
@@ -22,9 +25,9 @@ export class WindowLease {
   }
 
   /** Reserves more bytes. Returns false if they do not fit into the app's share. */
-  extend(bytes: number): boolean {
+  extend(bytes: number, share?: number): boolean {
     const units = Math.ceil(bytes / WINDOW_UNIT_BYTES);
-    if (!this.#limit.take(this.#appId, units)) return false;
+    if (!this.#limit.take(this.#appId, units, share)) return false;
     this.#units += units;
     return true;
   }

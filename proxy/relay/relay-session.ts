@@ -9,7 +9,7 @@ import type { Stream } from "../http2/core/stream.ts";
 import { OutputBuffers } from "../http2/output-buffers.ts";
 import { OutputScheduler } from "../http2/output-scheduler.ts";
 import { preciseClock, SessionSocket } from "../http2/session-socket.ts";
-import type { WindowLimit } from "../http2/window-lease.ts";
+import { RELAY_WINDOW_BYTES, type WindowLimit } from "../http2/window-lease.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { descriptorOf, type UpstreamSocket } from "../upstream/dial.ts";
 import { createFieldBlock, FIELD_BYTES_MAX } from "./protocol.ts";
@@ -83,7 +83,10 @@ export class RelaySession implements SessionOwner, StreamCarrier {
     this.windows = share.windows;
     this.engine = new Session({
       role: side === "edge" ? "client" : "server",
-      limits: { ...LIMITS, windowBytes: WINDOW_BYTES[side] },
+      limits: {
+        ...LIMITS,
+        windowBytes: WINDOW_BYTES[side === "edge" && layer === "outer" ? "hub" : side],
+      },
       owner: this,
       buffers: share.buffers,
       fields: share.fields,
@@ -271,8 +274,8 @@ const LIMITS = {
   windowBytesMax: 8 * 2 ** 20,
   headBytesMax: FIELD_BYTES_MAX,
 };
-/** Initial receive windows. Most responses fit into the edge's, and so never wait for credit. */
-const WINDOW_BYTES = { edge: 262_144, host: 65_535 };
+/** Initial receive windows. A visitor can fill the edge's, whereas a hub's reader is a data-plane thread. */
+const WINDOW_BYTES = { edge: RELAY_WINDOW_BYTES, hub: 262_144, host: 65_535 };
 /** Limit on the kernel's queue, in which a small response cannot pass a download. */
 const UNSENT_BYTES_MAX = 65_536;
 const CONGESTION = { roundMs: 1_000, roundsMax: 3, slowBytes: 2 * 2 ** 20 };

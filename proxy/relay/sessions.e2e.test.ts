@@ -7,11 +7,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
+import { RELAY_WINDOW_BYTES } from "../http2/window-lease.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { HostSession } from "./host/host-session.ts";
 import { RELAY_SERVER_NAME, requestTextOf } from "./protocol.ts";
 import { type RelaySetup, setUpRelay } from "./relay-fixture.ts";
+import { StreamHandle } from "./stream-handle.ts";
 
 let platform: Platform;
 beforeAll(async () => {
@@ -197,6 +199,27 @@ test("aborting a request on a silent host leaves the other streams of its sessio
   expect(await request.ending).toBe("HOST_SILENT");
   thaw();
   expect(await download.exchange("hi")).toBe("hi");
+});
+
+test("without window memory, a paused stream holds a small window, and still finishes", async () => {
+  const body = LARGE.subarray(0, 1_000_000);
+  const { open, windows } = await setUp({
+    app: (socket) => socket.once("data", (bytes) => socket.end(bytes.length > 1 ? body : "!")),
+  });
+  vi.spyOn(windows, "take").mockReturnValue(false);
+  const received = vi.spyOn(StreamHandle.prototype, "dataReceived");
+  onTestFinished(() => received.mockRestore());
+  const link = await open();
+  link.connection.pause();
+  link.connection.write(Buffer.from("download"));
+  for (let round = 0; round < 20; round += 1) await (await open()).exchange("?");
+  const sizes = (received.mock.contexts as StreamHandle[])
+    .filter(({ stream }) => stream.receiveWindow.size === RELAY_WINDOW_BYTES)
+    .map(({ passedBytes }) => passedBytes);
+  expect(Math.max(...sizes)).toBe("download".length + RELAY_WINDOW_BYTES);
+  link.connection.resume();
+  expect(await link.ending).toBe("end");
+  expect(Buffer.concat(link.received).equals(body)).toBe(true);
 });
 
 test("a restricted host's session survives the late frames of many cancelled streams", async () => {

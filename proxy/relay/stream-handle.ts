@@ -15,6 +15,7 @@ import type { FieldBlock } from "../http2/core/hpack/field-block.ts";
 import type { Session } from "../http2/core/session.ts";
 import type { Stream, StreamReceiver } from "../http2/core/stream.ts";
 import { WindowLease, type WindowLimit } from "../http2/window-lease.ts";
+import { readBytesOf } from "../sockets/socket-memory.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "../sockets/types.ts";
 import { statusOf } from "./protocol.ts";
 import type { Flow, SendScheduler } from "./send-scheduler.ts";
@@ -52,6 +53,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
   readonly #received: BlockQueue;
   #owner: HandleOwner | null = null;
   #lease: WindowLease | null = null;
+  #hasGrown = false;
   #status: string | null = null;
   #input: "open" | "ending" | "ended" = "open";
   #isPaused = false;
@@ -76,7 +78,15 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
   /** Whether either end has reserved memory for a larger window, which only closing the stream releases. */
   get hasGrownWindow(): boolean {
     const { windowBytes } = this.#carrier.engine.settings;
-    return this.#lease !== null || this.stream.sendWindow > windowBytes;
+    return this.#hasGrown || this.stream.sendWindow > windowBytes;
+  }
+
+  /** Gives a new stream a window that holds most responses, unless its app is short of window memory. */
+  widenWindow(): void {
+    const bytes = WIDE_WINDOW.bytes - this.stream.receiveWindow.size;
+    this.#lease ??= new WindowLease(this.#carrier.windows, this.appId);
+    if (this.#lease.extend(bytes, WIDE_WINDOW.share))
+      this.#carrier.engine.growWindow(this.stream, bytes);
   }
 
   // ------------------------------------------------------------ SocketHandle
@@ -175,7 +185,10 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
   }
 
   reserveWindow(bytes: number): boolean {
-    return (this.#lease ??= new WindowLease(this.#carrier.windows, this.appId)).extend(bytes);
+    this.#lease ??= new WindowLease(this.#carrier.windows, this.appId);
+    const isReserved = this.#lease.extend(bytes);
+    this.#hasGrown ||= isReserved;
+    return isReserved;
   }
 
   // ------------------------------------------------------------ events
@@ -221,10 +234,11 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
 
   /** Joins the queued frames, so that the owner needs one write for all of them. */
   #readInto(buffer: Buffer): number {
+    const lengthMax = readBytesOf(buffer);
     let length = 0;
-    while (this.#received.length > 0 && length < buffer.length) {
+    while (this.#received.length > 0 && length < lengthMax) {
       const { bytes, start, end } = this.#received.peek();
-      const count = Math.min(end - start, buffer.length - length);
+      const count = Math.min(end - start, lengthMax - length);
       buffer.set(bytes.subarray(start, start + count), length);
       this.#received.skip(count);
       length += count;
@@ -240,6 +254,8 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
   }
 }
 
+/** The share is half of the usual one, so that idle streams leave memory for the windows of downloads. */
+const WIDE_WINDOW = { bytes: 262_144, share: 1 / 4 } as const;
 /** A pause of this length separates two responses on a pooled stream. */
 const IDLE_MS = 20;
 const BROKEN_PIPE = -constants.errno.EPIPE;

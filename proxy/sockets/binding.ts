@@ -8,9 +8,14 @@ import type { TcpState, TlsContext, TlsCredential, TlsIntermediate } from "./typ
 export interface Binding extends TcpState {
   /**
    * Creates this thread's poller. It writes a `[descriptor, epoll flags]` pair to `events` for each
-   * ready socket, then calls `onEvents` with the number of pairs.
+   * ready socket, then calls `onEvents` with the number of pairs. Bridges use small reads while
+   * `isCautious[0]` is set, and set it themselves when a write falls short.
    */
-  openPoller(events: Int32Array, onEvents: (count: number) => void): PollerCalls;
+  openPoller(
+    events: Int32Array,
+    onEvents: (count: number) => void,
+    isCautious: Int32Array,
+  ): PollerCalls;
   /**
    * Creates this thread's TLS functions. Each call on a connection writes its `TLS_STATE` fields to
    * `state`, and any bytes to send to the start of `output`.

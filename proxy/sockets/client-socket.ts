@@ -66,7 +66,10 @@ function shared(notify: (user: SocketUser) => void) {
 
 const ended = shared((user) => user.clientEnded());
 const drained = shared((user) => user.socketDrained());
-const closed = shared((user) => user.socketClosed());
+const closed = shared((user) => {
+  user.readTarget.close();
+  user.socketClosed();
+});
 
 const USER = Symbol("user");
 type UsedSocket = ClientSocket & { [USER]: SocketUser };

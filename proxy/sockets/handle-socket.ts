@@ -20,6 +20,8 @@ import {
 import type { PeerCertificate } from "./core/client-tls.ts";
 import { GrowingBuffer } from "./growing-buffer.ts";
 import { poison } from "./poison.ts";
+import { STREAM_BYTES } from "./read-buffers.ts";
+import { isSocketMemoryFull, SMALL_READ_BYTES, socketMemory } from "./socket-memory.ts";
 
 /** Redirects a socket's input to another socket without copying it through JavaScript. */
 export interface Splicer {
@@ -50,6 +52,8 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   readonly #onread: ReadInto;
   /** Size of the write in progress. There is at most one. */
   #writingBytes = 0;
+  /** Whether `socketMemory` counts the pending writes. Otherwise the first one causes backpressure. */
+  #hasReservation = false;
   #queued: (Uint8Array | GrowingBuffer)[] | null = null;
   #whenWritten: (() => void) | null = null;
   #isCorked = false;
@@ -147,9 +151,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
       else this.#started(this.#handle.write(bytes));
     }
     if (whenWritten !== undefined) this.#afterWrites(whenWritten);
-    if (this.writableLength < HIGH_WATER_BYTES) return true;
-    this.writableNeedDrain = true;
-    return false;
+    return this.#acceptsMore();
   }
 
   /** Writes the final bytes of the connection. Only `end` or `destroy` may follow. */
@@ -169,9 +171,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     if (handle?.writePair === undefined) return null;
     this.writableLength = first.length + second.length;
     this.#started(handle.writePair(first, second));
-    if (this.writableLength < HIGH_WATER_BYTES) return true;
-    this.writableNeedDrain = true;
-    return false;
+    return this.#acceptsMore();
   }
 
   cork(): void {
@@ -240,11 +240,9 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     return this.splicer === null ? null : this.splicer.nextSplice();
   }
 
-  handleSpliced(length: number): void {
+  handleSpliced(length: number, hasRest: boolean): void {
     this.splicer?.spliced(length);
-    // The read buffer changes only if the splice finished the body, in which case the old buffer
-    // holds no unread bytes.
-    this.#renewBuffer();
+    if (!hasRest) this.#renewBuffer();
   }
 
   handleRead(length: number): void {
@@ -264,6 +262,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   handleWritten(status: number): void {
     this.writableLength -= this.#writingBytes;
     this.#writingBytes = 0;
+    this.#reserve(false);
     if (this.#isFailure(status)) return this.handleFailed(status);
     this.#writeQueued();
     this.#notify();
@@ -277,6 +276,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   handleClosed(): void {
     this.destroyed = true;
+    this.#reserve(false);
     for (const listener of this.#onClose) listener.call(this);
   }
 
@@ -298,9 +298,24 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   /** Records the result of starting a write of all buffered bytes. */
   #started(status: number): void {
-    if (status === WRITE_PENDING) this.#writingBytes = this.writableLength;
-    else this.writableLength = 0;
+    if (status === WRITE_PENDING) {
+      this.#writingBytes = this.writableLength;
+      this.#reserve(!isSocketMemoryFull() || this.#writingBytes > 2 * SMALL_READ_BYTES);
+    } else this.writableLength = 0;
     if (this.#isFailure(status)) this.handleFailed(status);
+  }
+
+  #reserve(isReserved: boolean): void {
+    if (isReserved === this.#hasReservation) return;
+    this.#hasReservation = isReserved;
+    socketMemory.usedBytes += isReserved ? PENDING_BYTES_MAX : -PENDING_BYTES_MAX;
+  }
+
+  #acceptsMore(): boolean {
+    const mayQueue = this.#writingBytes === 0 || this.#hasReservation;
+    if (mayQueue && this.writableLength < HIGH_WATER_BYTES) return true;
+    this.writableNeedDrain = true;
+    return false;
   }
 
   #isFailure(status: number): boolean {
@@ -354,3 +369,5 @@ const PEER_GONE: readonly number[] = [constants.errno.EPIPE, constants.errno.ECO
 const SHORT_WRITE_BYTES = 4_096;
 /** The same high-water mark as Node's sockets. */
 const HIGH_WATER_BYTES = 65_536;
+/** A writer stops after the read that exceeds the high-water mark. */
+const PENDING_BYTES_MAX = HIGH_WATER_BYTES + STREAM_BYTES;

@@ -12,6 +12,7 @@ import type { Place } from "../../routing/types.ts";
 import type { PollerCalls } from "./binding.ts";
 import type { Polled, Poller } from "./poller.ts";
 import type { QueuedSender } from "./send-queue.ts";
+import { readBytesOf } from "./socket-memory.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
 
 export class NativeHandle implements SocketHandle, Polled, QueuedSender {
@@ -212,9 +213,10 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
   }
 
   #receive(into: Buffer): number {
-    const length = this.#calls.receive(this.#fd, into, into.length);
+    const lengthMax = readBytesOf(into);
+    const length = this.#calls.receive(this.#fd, into, lengthMax);
     // A short read has drained the socket, so skip the extra call that would return EAGAIN.
-    this.#isReadable = length === into.length || (length > 0 && this.#hasHungUp);
+    this.#isReadable = length === lengthMax || (length > 0 && this.#hasHungUp);
     return length;
   }
 
@@ -225,14 +227,14 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
   #splice(owner: HandleOwner, target: NativeHandle, bytesMax: number): number {
     const { passed } = this.#poller;
     const into = owner.readBuffer;
-    const lengthMax = Math.min(bytesMax, into.length);
+    const lengthMax = Math.min(bytesMax, readBytesOf(into));
     const length = this.#calls.splice(this.#fd, target.#fd, into, lengthMax, passed);
     const passedBytes = passed[0] as number;
     // A short splice does not prove that the socket is drained, because the pipe may have filled
     // first.
     this.#isReadable = passedBytes > 0 || length > 0;
     if (passedBytes === 0) return length;
-    owner.handleSpliced?.(passedBytes);
+    owner.handleSpliced?.(passedBytes, length > 0);
     return length === 0 ? AGAIN : length;
   }
 

@@ -4,6 +4,7 @@
  */
 import { type Binding, type PollerCalls, BRIDGE_STATE } from "./binding.ts";
 import { SendQueue } from "./send-queue.ts";
+import { isSocketMemoryFull } from "./socket-memory.ts";
 import type { HandleOwner } from "./types.ts";
 
 export interface Polled {
@@ -23,6 +24,7 @@ export class Poller {
   /** The arguments and results of the bridge calls. */
   readonly bridgeState = new Float64Array(new ArrayBuffer(BRIDGE_STATE.fields * 8));
   readonly #events = new Int32Array(EVENTS_MAX * 2);
+  readonly #isCautious = new Int32Array(new ArrayBuffer(4));
   readonly #polledByFd: (Polled | null)[] = [];
   /**
    * The handlers of the current batch. They are looked up before any is called, because a
@@ -35,7 +37,11 @@ export class Poller {
   readonly #afterTurn: (() => void)[] = [];
 
   constructor(binding: Binding) {
-    this.calls = binding.openPoller(this.#events, (count) => this.#deliver(count));
+    this.calls = binding.openPoller(
+      this.#events,
+      (count) => this.#deliver(count),
+      this.#isCautious,
+    );
     this.sends = new SendQueue(this.calls);
   }
 
@@ -98,6 +104,7 @@ export class Poller {
     while (this.#closed.length > 0) this.#closed.shift()?.handleClosed();
     this.#isInTurn = false;
     while (this.#afterTurn.length > 0) this.#afterTurn.pop()?.();
+    this.#isCautious[0] = Number(isSocketMemoryFull());
   }
 
   readonly #deliverLater = (): void => {

@@ -9,6 +9,7 @@
  * Allocating a buffer for each read, as Node does, would add half to the CPU cost of a large upload.
  */
 import { poison } from "./poison.ts";
+import { isSocketMemoryFull, SMALL_READ_BYTES, socketMemory } from "./socket-memory.ts";
 import { withView } from "./core/word-views.ts";
 
 /** The shared read buffer and the pool of private buffers of one thread. */
@@ -37,6 +38,9 @@ export class ReadTarget {
   readonly #buffers: ReadBuffers;
   #own: Buffer | null = null;
   #current: Buffer;
+  /** Whether the last read was large. A quiet stream, such as server-sent events, needs no private buffer. */
+  #isBusy = true;
+  #isClosed = false;
 
   constructor(buffers: ReadBuffers) {
     this.#buffers = buffers;
@@ -49,10 +53,12 @@ export class ReadTarget {
    */
   next(isStreaming: boolean): Buffer | undefined {
     const last = this.#current;
-    if (isStreaming) this.#own ??= this.#buffers.take();
-    else if (this.#own !== null) {
-      this.#buffers.give(this.#own);
-      this.#own = null;
+    const own = this.#own;
+    if (isStreaming && this.#isBusy && !this.#isClosed && !isSocketMemoryFull()) {
+      if (own === null) this.#setOwn(this.#buffers.take());
+    } else if (own !== null) {
+      this.#buffers.give(own);
+      this.#setOwn(null);
     }
     this.#current = this.#own ?? this.#buffers.shared;
     return this.#current === last ? undefined : this.#current;
@@ -65,12 +71,29 @@ export class ReadTarget {
 
   /** Hands the private buffer over to the receiver of the last read. It is never read into again. */
   release(bytes: Buffer): void {
-    if (this.owns(bytes)) this.#own = null;
+    if (this.owns(bytes)) this.#setOwn(null);
   }
 
   /** Marks the end of a read's callback, after which its bytes are invalid unless they were released. */
   endRead(bytes: Buffer, length: number): void {
     if (bytes === this.#buffers.shared || this.owns(bytes)) poison(bytes, 0, length);
+    this.noteLength(length);
+  }
+
+  /** Records the size of a read, or of a splice. */
+  noteLength(length: number): void {
+    this.#isBusy = length >= SMALL_READ_BYTES / 2;
+  }
+
+  /** Stops counting the private buffer. It is not reused, because a caller may still be reading it. */
+  close(): void {
+    this.#isClosed = true;
+    this.#setOwn(null);
+  }
+
+  #setOwn(buffer: Buffer | null): void {
+    socketMemory.usedBytes += (buffer?.length ?? 0) - (this.#own?.length ?? 0);
+    this.#own = buffer;
   }
 }
 

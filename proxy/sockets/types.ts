@@ -240,7 +240,7 @@ export interface HandleOwner {
    * Called with the number of bytes spliced. Any that the target did not accept follow in
    * `handleRead`.
    */
-  handleSpliced?(length: number): void;
+  handleSpliced?(length: number, hasRest: boolean): void;
   handleRead(length: number): void;
   handleEnded(): void;
   /**

@@ -6,6 +6,7 @@ import { PassThrough } from "node:stream";
 import { type ConnectAs, sourceIpOf } from "#model/rows/source-address.ts";
 import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buffers.ts";
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
+import { isSocketMemoryFull } from "../sockets/socket-memory.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";
 import type { DelayEmulation, Upstream } from "./types.ts";
 import {
@@ -176,7 +177,8 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   writeCopy(bytes: Buffer, isLast: boolean): boolean {
     if (this.#copies !== null && this.#copiedBytes + bytes.length > this.#copies.length)
       this.#writeCopies();
-    if (bytes.length > STREAM_BYTES) return this.write(Buffer.copyBytesFrom(bytes));
+    if (bytes.length > STREAM_BYTES || isSocketMemoryFull())
+      return this.write(Buffer.copyBytesFrom(bytes));
     if (this.#copies === null) {
       this.#copies = this.#buffers.take();
       if (!isLast) setImmediate(this.#writeCopies);
@@ -260,6 +262,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   }
 
   spliced(length: number): void {
+    this.readTarget.noteLength(length);
     this.owner?.upstreamSpliced?.(length);
   }
 
@@ -281,7 +284,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
 
   /** Returns the buffer for the next read. Called before the first read and after each one. */
   readonly #nextBuffer = (): Uint8Array | undefined => {
-    const next = this.readTarget.next(this.isStreaming && !this.#isGone);
+    const next = this.readTarget.next(this.isStreaming);
     return this.isConnected ? next : this.#buffers.shared;
   };
 
@@ -336,6 +339,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   #leave(): void {
     if (this.#isGone) return;
     this.#isGone = true;
+    this.readTarget.close();
     this.#watch?.stop();
     this.#hostDial?.cancel?.();
     this.#onGone(this);

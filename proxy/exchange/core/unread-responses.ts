@@ -1,6 +1,6 @@
 /**
- * Bounds the memory of responses that HTTP/2 and HTTP/3 clients have not read. One connection can carry many
- * such responses, so the connection limits do not bound it.
+ * Bounds the memory of responses that HTTP/2 and HTTP/3 clients have not read, and of their uploads that wait
+ * for a machine. One connection can carry many such streams, so the connection limits do not bound it.
  *
  * An app's share is a fraction of what other apps leave free. As the app uses more of it, its responses are
  * aborted in this order: those that have stalled, then new ones, and last those that are small or being read.
@@ -77,8 +77,8 @@ export class Backlog {
   }
 
   /**
-   * Sets the size, of which another limit already covers `leasedBytes`. Returns false, and changes nothing,
-   * if it does not fit into the app's share.
+   * Sets the size, of which another limit already covers `leasedBytes`. A negative value adds memory that the
+   * backlog holds elsewhere. Returns false, and changes nothing, if it does not fit into the app's share.
    */
   resize(bytes: number, leasedBytes = 0): boolean {
     const { clock, limit } = this.#all;

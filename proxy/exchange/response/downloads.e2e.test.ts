@@ -3,7 +3,11 @@
  * shared by all connections.
  */
 import type { Socket } from "node:net";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { HandleSocket } from "../../sockets/handle-socket.ts";
+import { SMALL_READ_BYTES, socketMemory } from "../../sockets/socket-memory.ts";
+import { TEST_SOCKETS } from "../../testing/test-sockets.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 
 const stack = new TestStack();
@@ -33,6 +37,36 @@ test("clients that read at different speeds each receive the correct body, and a
   const heads = proxy.finished.map(({ target, bytesOut }) => bytesOut - bodyOf(target).length);
   expect(heads.filter((bytes) => bytes > 100 && bytes < 300)).toHaveLength(11);
 });
+
+test.runIf(TEST_SOCKETS.name === "native")(
+  "paused downloads stay within the limit on socket memory, finish later, and release it",
+  async () => {
+    const port = await stack.http((_request, response) => response.end(BYTES));
+    const proxy = await stack.proxy({ ports: [port] });
+    const [before, writes] = [{ ...socketMemory }, vi.spyOn(HandleSocket.prototype, "write")];
+    socketMemory.bytesMax = before.usedBytes + 1;
+    onTestFinished(() => {
+      socketMemory.bytesMax = before.bytesMax;
+      writes.mockRestore();
+    });
+    const blocked = () =>
+      [...new Set(writes.mock.contexts as HandleSocket[])].filter((one) => one.writableNeedDrain);
+    const clients = await Promise.all(Array.from({ length: 8 }, () => stack.client(proxy)));
+    for (const [at, client] of clients.entries()) {
+      client.socket.pause();
+      client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+      await untilTrue(() => blocked().length > at);
+    }
+    const large = blocked().filter(({ writableLength }) => writableLength > SMALL_READ_BYTES);
+    expect(large.length).toBeLessThanOrEqual(2);
+    for (const client of clients) {
+      client.socket.resume();
+      expect((await client.response()).bytes.equals(BYTES)).toBe(true);
+      client.socket.destroy();
+    }
+    await untilTrue(() => socketMemory.usedBytes <= before.usedBytes);
+  },
+);
 
 test("bytes that a machine sends after the end of its body do not reach the client", async () => {
   const body = bodyOf("/1000000");

@@ -28,6 +28,8 @@ export interface OutputPiece {
 export class FrameOutput {
   target: Uint8Array = NO_BYTES;
   at = 0;
+  /** Buffered size at which the output is full. */
+  bytesMax = OUTPUT_BYTES_MAX;
   /** Number of bytes in the buffers that are already full. */
   #fullBytes = 0;
   #full: OutputPiece[] = [];
@@ -45,7 +47,7 @@ export class FrameOutput {
 
   /** True if enough is buffered that it should be written before more is added. */
   get isFull(): boolean {
-    return this.length >= OUTPUT_BYTES_MAX;
+    return this.length >= this.bytesMax;
   }
 
   /** Removes and returns all buffered output, in order. The caller then owns the buffers. */
@@ -188,7 +190,7 @@ export interface BodyRange {
   readonly end: number;
 }
 
-/** Buffered size at which the output counts as full: eight full DATA frames. */
-const OUTPUT_BYTES_MAX = 131_072;
+/** The usual limit holds eight full DATA frames. */
+export const OUTPUT_BYTES_MAX = 131_072;
 const SETTING_BYTES = 6;
 const NO_BYTES = new Uint8Array(0);

@@ -260,6 +260,12 @@ export class Session implements FrameHandler {
     this.#sendWindowUpdate(stream.id, window);
   }
 
+  /** Enlarges a stream's receive window. The caller must have reserved the memory. */
+  growWindow(stream: Stream, bytes: number): void {
+    stream.receiveWindow.grow(bytes);
+    this.#sendWindowUpdate(stream.id, stream.receiveWindow);
+  }
+
   /** Records that the driver has taken the contents of `output`. */
   wasWritten(): void {
     this.#isOutputNotified = false;

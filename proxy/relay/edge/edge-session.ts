@@ -93,10 +93,7 @@ export class EdgeSession {
     dial.events.cancel = () => {
       this.#remove(dial);
       const isLate = performance.now() - addedAtMs >= patienceMsOf(dial);
-      if (isLate && !this.isReady)
-        dial.report(
-          this.#connection instanceof HubConnection ? "RELAY_NO_SESSION" : "RELAY_UNREACHABLE",
-        );
+      if (isLate && !this.isReady) dial.report(this.#connection.timeoutCode);
     };
     if (this.#session !== null) this.#request(dial, this.#session);
   }
@@ -182,6 +179,7 @@ export class EdgeSession {
     };
     this.#pending.set(dial, handle);
     sendRequest(session.engine, handle.stream, requestTextOf(dial.upstream));
+    if (!dial.events.isTunnel) handle.widenWindow();
     if (this.#isUnanswered || !this.isReady) return;
     this.#isUnanswered = true;
     this.#checkSilenceAfter(patienceMsOf(dial) + this.#connection.connectMs, 1);

@@ -11,6 +11,7 @@ import { acceptsRestrictedHosts, type Mode } from "../../config/host-role.ts";
 import { openFilesMax } from "../../listeners/host-limits.ts";
 import { ownListenersOf } from "../../listeners/own-listeners.ts";
 import type { HandleSocket } from "../../sockets/handle-socket.ts";
+import { socketMemory } from "../../sockets/socket-memory.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import { LocalTargets } from "./local-targets.ts";
 import type { EdgeLinks } from "../outbound/edge-links.ts";
@@ -66,8 +67,12 @@ export class RelayListener {
     this.#peers = new RelayPeers(config, stateFolder, log, options.onProgress);
     // A connection needs two descriptors, and an edge needs most of them for its visitors.
     const share = Math.floor(openFilesMax() / (mode === "edge" ? 8 : 3));
+    // The memory budget of an edge counts this much for its relay's windows and sockets together.
+    const halfBytes = config.proxy.http2_window_bytes_max / 2;
+    if (mode === "edge") socketMemory.bytesMax = halfBytes;
     this.#server = new RelayServer({
       ...options,
+      windowBytesMax: mode === "edge" ? halfBytes : AGENT_WINDOW_BYTES_MAX,
       peers: this.#peers,
       connectionsMax: Math.min(share, CONNECTIONS_MAX),
       resolve: (published) => {
@@ -232,6 +237,7 @@ function listenAddressOf({ gossip, uplink }: PatinaConfig, targets: LocalTargets
 }
 
 const CONNECTIONS_MAX = 100_000;
+const AGENT_WINDOW_BYTES_MAX = 256 * 2 ** 20;
 const BACKLOG = 4_096;
 const RETRY_MS = 2_000;
 /** Interval at which a retired relay checks whether its peers' certificates have expired. */

@@ -45,6 +45,8 @@ export interface RelayServerOptions {
   readonly resolve: (place: Place) => Place | null;
   /** Maximum number of authenticated connections and of their streams, together. */
   readonly connectionsMax: number;
+  /** Memory for receive windows beyond their initial size. */
+  readonly windowBytesMax?: number;
   /** Receives each connection of another protocol, with the bytes that have been read from it. */
   readonly onOther: (socket: HandleSocket, first: Buffer) => void;
   /** Receives each authenticated connection of an outbound-only host. Only an edge sets it. */
@@ -81,7 +83,10 @@ export class RelayServer {
     this.#options = options;
     const { shared } = new ReadBuffers();
     this.onread = { buffer: () => shared, callback: () => true };
-    const windows = FairLimit.own(WINDOW_BYTES_MAX / WINDOW_UNIT_BYTES, 1 / 2);
+    const windows = FairLimit.own(
+      Math.floor((options.windowBytesMax ?? Infinity) / WINDOW_UNIT_BYTES),
+      1 / 2,
+    );
     this.share = new SessionShare(options.sockets, windows);
   }
 
@@ -377,5 +382,3 @@ const HANDSHAKES_MAX = 8_192;
 const EDGES_MAX = 1_024;
 const LOGGED_APPS_MAX = 20;
 const SETUP_MS = 5_000;
-/** Memory for the receive windows of uploads, beyond their initial size. */
-const WINDOW_BYTES_MAX = 256 * 2 ** 20;

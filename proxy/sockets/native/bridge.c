@@ -17,6 +17,8 @@
 #define READ_BYTES 262144
 /* The plaintext of this much ciphertext and one earlier partial record fits in READ_BYTES. */
 #define TLS_READ_BYTES 131072
+/* See `../socket-memory.ts`. */
+#define SMALL_READ_BYTES 16384
 /* Maximum number of consecutive reads from one socket before the other sockets are served. */
 #define READS_MAX 2
 /* After a read of this size, the next one uses `splice`, which costs more than a copy for small reads. */
@@ -100,8 +102,10 @@ static bool send_to(Side *side, int fd, Bytes bytes) {
   return sent == bytes.length;
 }
 
-static Progress copy_once(Bridges *bridges, int fd, Side *from, Side *to) {
+static Progress copy_once(Poller *poller, int fd, Side *from, Side *to) {
+  Bridges *bridges = poller->bridges;
   size_t capacity = from->tls == NULL ? READ_BYTES : TLS_READ_BYTES;
+  if (*poller->is_cautious) capacity = SMALL_READ_BYTES;
   ssize_t count = recv(fd, bridges->received, capacity, 0);
   if (count < 0) return errno == EAGAIN ? DRAINED : fail(from, errno);
   // The next read, in JavaScript, finds the end of the stream again.
@@ -131,7 +135,7 @@ static Progress splice_once(Poller *poller, int fd, Side *from, Side *to) {
   if (count < 0 && errno != EAGAIN) return fail(from, errno);
   // `splice` also returns nothing at TCP urgent data, so only `recv` can confirm that the socket is
   // drained.
-  if (count <= 0) return copy_once(bridges, fd, from, to);
+  if (count <= 0) return copy_once(poller, fd, from, to);
   from->is_bulk = count >= BULK_BYTES;
   count_bytes(bridges, fd, (size_t)count);
   ssize_t left = empty_pipe(poller, from->other, (size_t)count, bridges->received);
@@ -147,11 +151,13 @@ bool bridge_event(Poller *poller, int fd, uint32_t events) {
   Progress progress = has_hung_up ? HALT : events & EPOLLIN ? READ_MORE : DRAINED;
   bool is_opaque = from->tls == NULL && to->tls == NULL && !from->has_frames;
   for (int reads = 0; progress == READ_MORE && reads < READS_MAX; reads++) {
-    bool should_splice = is_opaque && from->is_bulk && has_pipe(poller);
-    progress = should_splice ? splice_once(poller, fd, from, to) : copy_once(poller->bridges, fd, from, to);
+    bool should_splice = is_opaque && from->is_bulk && !*poller->is_cautious && has_pipe(poller);
+    progress = should_splice ? splice_once(poller, fd, from, to) : copy_once(poller, fd, from, to);
   }
   if (progress == DRAINED || (progress == READ_MORE && poll_again(poller, fd))) return true;
   from->is_halted = to->is_halted = true;
+  // JavaScript counts these bytes only after the batch, in which every other pair could block too.
+  if (to->unsent.length > 0) *poller->is_cautious = 1;
   return false;
 }
 

@@ -409,8 +409,9 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"nextBridged", next_bridged}, {"sendPair", send_pair},
       {"sendAll", send_all},   {0},
   };
-  Call call = call_of(env, info, 2);
-  Bytes events = kept_bytes_at(&call, 0);
+  Call call = call_of(env, info, 3);
+  Bytes events = kept_bytes_at(&call, 0), is_cautious = kept_bytes_at(&call, 2);
+  require(&call, is_cautious.length == sizeof(int32_t), "expected one flag");
   size_t events_max = events.length / (2 * sizeof(int32_t));
   require(&call, events_max > 0 && events_max <= EVENTS_MAX, "expected space for 1 to 1024 events");
   if (!call.is_ok) return NULL;
@@ -432,6 +433,7 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
   poller->spare = poller->pipe[0] = poller->pipe[1] = -1;
   poller->events = (int32_t *)events.at;
   poller->events_max = (int)events_max;
+  poller->is_cautious = (int32_t *)is_cautious.at;
   poller->poll.data = poller;
   napi_value name;
   napi_create_string_latin1(env, "PATINA_SOCKETS", NAPI_AUTO_LENGTH, &name);

@@ -25,6 +25,7 @@ typedef struct {
   int pipe[2]; /* Used by `splice` and empty between calls. -1 until opened. */
   int32_t *events; /* One [descriptor, flags] pair per ready socket. */
   int events_max;
+  int32_t *is_cautious; /* Nonzero while bridges must use small reads. JavaScript updates it after each batch. */
   /*
    * Serial number by descriptor, or 0 if this poller does not own it. An event with a different
    * serial belongs to a closed socket.

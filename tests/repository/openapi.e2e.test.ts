@@ -11,6 +11,7 @@ import { Validator } from "@seriousme/openapi-schema-validator";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { printOpenApiDocument } from "../../proxy/control/apps/openapi/openapi-document.ts";
+import { SimulatedHost } from "../../proxy/control/hosts/uplink/host-fixture.ts";
 import { loadServices } from "../../proxy/control/services.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
 import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
@@ -122,6 +123,7 @@ test("the requests and responses of every operation match the document", async (
   await useSql();
   await manageCertificates();
   await manageTokens();
+  await fetchHostRequests();
   await readTraffic();
   await readQuarantine(machine);
   await removeObjects();
@@ -206,6 +208,33 @@ async function publishObjects(): Promise<object> {
     await call(`DELETE ${path}`);
   }
   return machine;
+}
+
+/** The host is connected to the worker, so the edge fetches the response from there, in several parts. */
+async function fetchHostRequests(): Promise<void> {
+  const set = { "error_pages.503": "é".repeat(20_000) };
+  const apps = [{ app: "shop", set, unset: [], hostnames: [{ id: "shop.test", tls: "off" }] }];
+  const credentials = await cluster.certifyRestricted("home");
+  let host: SimulatedHost | undefined;
+  await until("the worker accepts the host", () => {
+    host = new SimulatedHost({
+      member: cluster.host("worker").gossip,
+      ca: cluster.authorityPem,
+      credentials,
+      hello: { canDescribe: true },
+      onMessage: (message) =>
+        message.kind === "describe" &&
+        host?.send({ kind: "described", seq: message.seq, requests: { apps } }),
+    });
+    return host.accepted;
+  });
+  using _connection = host;
+  await until("the edge has the lease", async () => {
+    const response = await send("GET", "/v1/grants/hosts/home/requests");
+    await response.text();
+    return response.ok;
+  });
+  expect(await call("GET /v1/grants/hosts/{home}/requests?app=shop")).toMatchObject({ apps });
 }
 
 async function ownNode(): Promise<object> {

@@ -4,8 +4,9 @@
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
+import * as terminal from "../../bin/terminal/confirm.ts";
 import { sentMachine, SimulatedHost } from "../../proxy/control/hosts/uplink/host-fixture.ts";
 import type { MemberMessage } from "../../proxy/control/hosts/uplink/messages.ts";
 import { REMOVED_TEXT } from "../../proxy/removals/own-removal.ts";
@@ -14,6 +15,7 @@ import { signRemoval } from "../../proxy/removals/removal.ts";
 import type { CertificatePems } from "../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { Cluster, type TestHost, type TestMachine } from "../support/cluster-fixture.ts";
+import { callPatina } from "../support/command-fixture.ts";
 import { until } from "../support/request-fixture.ts";
 import { roundsOf } from "../support/rounds.ts";
 
@@ -23,6 +25,8 @@ const SECRET = "header-secret-4711";
 const CORDONED = "cordoned";
 /** Everything that the member has sent to the hostile host. */
 const received: MemberMessage[] = [];
+/** The JSON with which the hostile host responds to `describe`. */
+let requestsJson = "";
 let cluster: Cluster;
 let edge: TestHost;
 let own: TestMachine;
@@ -157,6 +161,80 @@ test("a member reads a flood of messages from a restricted host only at the allo
   expect(count("result")).toBeLessThan(1_400 + 400 * (1 + (performance.now() - startMs) / 1_000));
 });
 
+test("grants approve shows a hostile request as text, warns about it, and changes nothing unconfirmed", async () => {
+  using _host = await connectAs("asker");
+  const body = "\u001B[2J\nwarning: forged\u202E";
+  const routes = [{ respond: { body } }, { match: { path: "/a" }, to: { app: "closed" } }];
+  ask(
+    { ...requestFor("closed"), unset: ["ip_allow"] },
+    requestFor("thief", "VICTIM.test.", { routes, forward_auth: { app: "victim", path: "/" } }),
+    requestFor("invalid", "invalid.test", { [body]: 1 }),
+  );
+  const { code, stderr } = await approve("asker");
+  expect(code).not.toBe(0);
+  expect(stderr.replaceAll("\n", "")).not.toMatch(/[\p{Cc}\p{Cf}]/u);
+  expect(stderr).toContain("skipped: the request for invalid is invalid");
+  expect(stderr.match(/(?<=^warning: ).*/gm)).toEqual([
+    "closed is an existing app, and asker will receive its requests",
+    "this changes the existing app closed, which edge has published",
+    "closed loses the access rule ip_allow",
+    "edges will send requests of thief to the app victim (forward_auth)",
+    "edges will send requests of thief to the app closed (routes)",
+    "thief takes victim.test from the app victim, which serves it",
+  ]);
+  expect((await approve("asker", "--yes")).stderr).toContain("--yes needs --app");
+  expect((await approve("asker", "--app=thief", "--yes")).stderr).toContain("add --replace");
+  await expectOthersUnaffected();
+});
+
+test("grants approve rejects malformed and excessive requests, and names a host that is too old", async () => {
+  using _host = await connectAs("asker");
+  const many = (length: number) => Array.from({ length }, (_, at) => `n${at}`);
+  const deep = `${"[".repeat(20_000)}${"]".repeat(20_000)}`;
+  for (const apps of [
+    many(101).map((app) => requestFor(app)),
+    [{ ...requestFor("a"), hostnames: many(1_001).map((id) => ({ id })) }],
+    [requestFor("settings/@grant/host/asker")],
+    [requestFor("a"), requestFor("a")],
+    [requestFor("a", "a.test", { routes: "DEEP" })],
+  ]) {
+    requestsJson = JSON.stringify({ apps }).replace('"DEEP"', deep);
+    expect((await approve("asker", "--app=a", "--yes")).stderr).toContain("malformed or too large");
+  }
+  expect((await approve("good")).stderr).toContain("it runs 0.6");
+  expect((await approve("unknown")).stderr).toContain("no restricted host named unknown");
+  await expectOthersUnaffected();
+});
+
+test("grants approve applies only the named app as it was shown, unless the cluster has changed", async () => {
+  using _host = await connectAs("asker");
+  const flags = ["asker", "--app=wiki", "--yes"];
+  const wiki = requestFor("wiki", "wiki.test", { "request_headers.x-plan": "shown" });
+  ask(wiki, requestFor("wiki:auth"), requestFor("victim"));
+  using confirm = vi.spyOn(terminal, "confirm");
+  confirm.mockImplementationOnce(async () => {
+    await edge.put("/v1/hostnames/wiki.test", { app: "victim" });
+  });
+  expect((await approve(...flags)).stderr).toContain("have changed in the cluster");
+  await edge.api("DELETE", "/v1/hostnames/wiki.test");
+  confirm.mockImplementationOnce(() => {
+    ask(requestFor("wiki", "victim.test", { "request_headers.x-plan": "swapped" }));
+    return Promise.resolve();
+  });
+  expect(await approve(...flags)).toMatchObject({ code: 0, stdout: "Approved wiki\n" });
+  const read = async (path: string): Promise<unknown> =>
+    JSON.parse((await edge.api("GET", path)).text);
+  expect(await read("/v1/apps/wiki")).toHaveProperty("settings", {
+    request_headers: { "x-plan": "shown" },
+  });
+  expect(await read("/v1/grants?app=wiki")).toMatchObject({
+    grants: [{ name: "asker", apps: ["wiki"] }],
+  });
+  for (const path of ["hostnames/wiki.test", "apps/wiki", "grants/hosts/asker"])
+    expect((await edge.api("DELETE", `/v1/${path}`)).status).toBe(200);
+  await expectOthersUnaffected();
+});
+
 test("removing a restricted host closes its connection and declares it down, and it cannot return", async () => {
   const credentials = await cluster.certifyRestricted("gone");
   using host = await connectAs("gone", credentials);
@@ -235,6 +313,7 @@ function randomMessage(prng: Prng): unknown {
     { kind: "machine", seq: 1, id, machine: null },
     { kind: "listed" },
     { kind: "drain", id },
+    { kind: "described", seq: 1, requests: { apps: [damage(requestFor(app, "victim.test"))] } },
     { kind: "autostart", edge: edgeActor, message: damage(autostart) },
     {
       kind: pick("hello", "pong", "ping", "offer", "result", "cluster"),
@@ -251,19 +330,39 @@ function randomMessage(prng: Prng): unknown {
   return prng.below(20) === 0 ? odd() : damage(pick(...messages));
 }
 
+function requestFor(app: string, hostname?: string, set: object = {}): Record<string, unknown> {
+  return { app, set, unset: [], hostnames: hostname === undefined ? [] : [{ id: hostname }] };
+}
+
+function ask(...apps: object[]): void {
+  requestsJson = JSON.stringify({ apps });
+}
+
+function approve(...words: string[]): ReturnType<typeof callPatina> {
+  return callPatina(["grants", "approve", ...words, "--api-addr", edge.apiAddress]);
+}
+
 let edgeActor = "";
 
 async function connectAs(name: string, known?: CertificatePems): Promise<SimulatedHost> {
   edgeActor = (await edge.status()).actor;
   const credentials = known ?? (await cluster.certifyRestricted(name));
-  const onMessage = (message: MemberMessage): void =>
-    void (name === "good" || received.push(message));
   let host: SimulatedHost | undefined;
+  const onMessage = (message: MemberMessage): void => {
+    if (name !== "good") received.push(message);
+    if (message.kind !== "describe") return;
+    const json = `{"kind":"described","seq":${message.seq},"requests":${requestsJson}}`;
+    const frame = Buffer.from(`\0\0\0\0${json}`);
+    frame.writeUInt32BE(frame.length - 4);
+    host?.socket.write(frame);
+  };
   await until(`the member accepts ${name}`, () => {
     host = new SimulatedHost({
       member: edge.gossip,
       ca: cluster.authorityPem,
       credentials,
+      // The neighbour stands for a host of 0.6.
+      hello: { canDescribe: name !== "good" },
       onMessage,
     });
     return host.accepted;
@@ -286,9 +385,9 @@ async function expectOthersUnaffected(): Promise<void> {
 /** Returns all rows of the routing tables, except for the hostile host's own and the leases. */
 async function rowsOfOthers(): Promise<string> {
   const queries = [
-    "apps WHERE id <> 'settings/@grant/identity/bad'",
+    "apps WHERE id NOT GLOB 'settings/@grant/identity/*' OR id GLOB '*/good'",
     "hostnames",
-    "nodes WHERE id <> 'bad' AND id NOT GLOB 'actor/*'",
+    "nodes WHERE id NOT IN ('bad', 'flood', 'asker') AND id NOT GLOB 'actor/*'",
     "machines WHERE id NOT GLOB 'bad~*'",
     ...["services", "checks"].map((table) => `${table} WHERE machine_id NOT GLOB 'bad~*'`),
   ];

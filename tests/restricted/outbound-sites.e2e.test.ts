@@ -20,28 +20,32 @@ beforeAll(async () => {
 
 afterAll(() => hosts.close());
 
-test("a protected site on an outbound-only host opens after the command in its status", async () => {
-  const app = createServer((_request, response) => response.end("ok")).listen(0, "127.0.0.1");
-  onTestFinished(() => app.close().closeAllConnections());
-  await once(app, "listening");
-  const { port } = app.address() as AddressInfo;
-  const site = { hostnames: "outbound.test", backends: port, ip_allow: "127.0.0.1" };
-  writeFileSync(
-    hosts.platform.path("outbound", "../sites/site.json"),
-    JSON.stringify({ sites: [site] }),
+test("a site on an outbound-only host opens after one command, and serves while a new path awaits approval", async () => {
+  const [main, api, auth] = [await serve("ok"), await serve("api"), await serve("")];
+  const site = {
+    hostnames: "outbound.test",
+    backends: main,
+    ip_allow: "127.0.0.1",
+    forward_auth: `http://localhost:${auth}/check`,
+  };
+  writeSite(site);
+  await expect.poll(() => status("outbound"), POLL).toContain("run patina grants approve outbound");
+  const approve = ["grants", "approve", "outbound", "--app", "outbound.test", "--yes"];
+  expect(await hosts.platform.succeed("first", ...approve)).toContain(
+    "Approved outbound.test:auth, outbound.test",
   );
-  const commands = [
-    `apps set --create outbound.test 'ip_allow=["127.0.0.1"]' limit_profile=relaxed`,
-    "hostnames add outbound.test --app outbound.test",
-    "grants add --host outbound --app outbound.test",
-  ];
-  await expect
-    .poll(() => status("outbound"), POLL)
-    .toContain(`fix: patina ${commands.join(" && patina ")}\n`);
-  for (const command of commands)
-    await hosts.platform.succeed("first", ...command.replaceAll("'", "").split(" "));
   await expect.poll(() => hosts.request("outbound"), POLL).toBe("ok");
   await expect.poll(() => status("outbound"), POLL).not.toContain("files source");
+  const stopTraffic = hosts.startTraffic("outbound");
+  writeSite({ ...site, paths: { "/api": api } });
+  await expect.poll(() => status("outbound"), POLL).toContain("needs a change on a member: routes");
+  await hosts.platform.succeed("first", ...approve);
+  await expect.poll(() => status("outbound"), POLL).not.toContain("files source");
+  const { port } = splitHostPort(hosts.platform.config("first").proxy.http);
+  const request = () => send(port, "/api", { headers: { host: "outbound.test" } });
+  await expect.poll(request, POLL).toMatchObject({ text: "api" });
+  expect(await stopTraffic()).toEqual(["ok"]);
+  expect(await hosts.platform.succeed("first", ...approve)).toContain("Nothing to approve");
 });
 
 test("join-token create --app warns about the name of a restricted host, and rejects that of a member", async () => {
@@ -80,4 +84,17 @@ test("both hosts' status and the dashboard show an outbound-only host's session 
 
 async function status(host: string): Promise<string> {
   return (await hosts.platform.run(host, "status")).stdout;
+}
+
+function writeSite(site: object): void {
+  const path = hosts.platform.path("outbound", "../sites/site.json");
+  writeFileSync(path, JSON.stringify({ sites: [site] }));
+}
+
+/** Starts a server that responds with `text`, and returns its port. */
+async function serve(text: string): Promise<number> {
+  const server = createServer((_request, response) => response.end(text)).listen(0, "127.0.0.1");
+  onTestFinished(() => server.close().closeAllConnections());
+  await once(server, "listening");
+  return (server.address() as AddressInfo).port;
 }

@@ -147,7 +147,7 @@ export async function extendGrant(
   return apps;
 }
 
-async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]> {
+export async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]> {
   const call = { method: "GET", path: "/v1/grants" } as const;
   return (await callJson<{ grants: (GrantKey & Grant)[] }>(apiTarget(options), call)).grants;
 }

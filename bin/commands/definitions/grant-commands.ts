@@ -20,6 +20,16 @@ export function addGrantCommands(patina: Command): void {
     .command("list", { isDefault: true })
     .description("list the grants")
     .action(async (_options, command: Command) => (await load()).list(command.optsWithGlobals()));
+  group
+    .command("approve")
+    .description("show and apply what a restricted host's sites and labels ask for")
+    .argument("<host>", "the restricted host")
+    .option("--app <app>", "approve only this app and its auth server")
+    .option("--yes", "do not ask for confirmation (needs --app)")
+    .option("--replace", "with --yes, also take hostnames that other apps serve")
+    .action(async (host: string, _options, command: Command) =>
+      (await import("../cluster/approve.ts")).approve(host, command.optsWithGlobals()),
+    );
   addChange("set", "create or replace the grant of a host or pool")
     .requiredOption("--app <app...>", "apps whose machines it may publish")
     .option(

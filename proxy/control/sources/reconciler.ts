@@ -219,7 +219,7 @@ export class Reconciler {
     const shared = { wanted, ambiguous: ignoredApps, unread };
     const { obsolete, skippedApps } = await this.#shareSites(shared, () =>
       this.#obsolete(wanted, declarations, units).filter(
-        ({ kind, id }) => stale?.frozen.has(objectKey(kind, id)) !== true,
+        ({ kind, id }) => !stale?.frozen.has(objectKey(kind, id)) && !admission?.retained?.has(id),
       ),
     );
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));

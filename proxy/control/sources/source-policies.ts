@@ -30,7 +30,13 @@ export function createRestrictedPolicies(publisher: Publisher, apps: MemberApps)
       async admit(state) {
         const { admitted, problems } = await files.admit(state);
         const admission = await apps.apply({ ...state, declarations: admitted });
-        return { ...admission, problems: [...problems, ...admission.problems] };
+        const { retained, warnings } = await apps.retain(admitted, publisher.backend);
+        return {
+          ...admission,
+          retained,
+          problems: [...problems, ...admission.problems],
+          warnings: [...(admission.warnings ?? []), ...warnings],
+        };
       },
     },
     docker: createDockerPolicy(publisher, apps),

@@ -17,6 +17,8 @@ export interface SourceState {
 export interface Admission {
   /** The declarations that the reconciler may publish. */
   readonly admitted: DeclarationsByUnit;
+  /** The IDs of machines that must stay published, although they are no longer declared. */
+  readonly retained?: ReadonlySet<string>;
   readonly problems: readonly string[];
   readonly warnings?: readonly string[];
   /** See `SourceMessages`. */

@@ -86,6 +86,7 @@ const OTHER_PATHS = [
   "/v1/apps/ID/take-over",
   "/v1/certificates/-/reseal",
   "/v1/grants/hosts/ID",
+  "/v1/grants/hosts/ID/requests",
   "/v1/grants/pools/ID",
   "/v1/hostnames/ID/take-over",
   "/v1/quarantine/ID/release",

@@ -14,6 +14,7 @@ import type { AutostartMessage } from "../../../../routing/autostart/autostart-m
 import { type EdgeGoal, readGoal } from "../../apps/objects/drain/drain-message.ts";
 import type { DrainResult } from "../../apps/objects/drain/machine-drains.ts";
 import { type AppDifferences, type AppQuery, readAppQuery } from "./app-comparison.ts";
+import { type AppRequests, readAppRequests } from "./app-requests.ts";
 import type { UpdateResult } from "./core/machine-mirror.ts";
 import type { MemberAddress, Offer } from "./core/member-choice.ts";
 
@@ -29,6 +30,7 @@ export type HostMessage =
       /** See `CopyDetector`. */
       readonly isCopy?: true;
       readonly isResuming?: true;
+      readonly canDescribe?: true;
     }
   /** `machine` is null for a delete. */
   | {
@@ -48,6 +50,8 @@ export type HostMessage =
   | { readonly kind: "problems"; readonly problems: readonly HostProblem[] }
   /** Requests a `compared`. Members of 0.5 ignore it. */
   | { readonly kind: "compare"; readonly seq: number; readonly query: AppQuery }
+  /** `requests` is null if the host has sent malformed ones. */
+  | { readonly kind: "described"; readonly seq: number; readonly requests: AppRequests | null }
   | { readonly kind: "leave" };
 
 export interface HostProblem {
@@ -63,7 +67,14 @@ export type MemberMessage =
       readonly member: string;
       readonly canListRelays?: true;
     } & Offer)
-  | { readonly kind: "welcome"; readonly canReach?: boolean; readonly canCompare?: boolean }
+  | {
+      readonly kind: "welcome";
+      readonly canReach?: boolean;
+      readonly canCompare?: boolean;
+      readonly canApprove?: boolean;
+    }
+  /** Requests a `described`, optionally for only one app and its auth app. */
+  | { readonly kind: "describe"; readonly seq: number; readonly app?: string | undefined }
   /** `differences` is null if the member cannot read its database. */
   | { readonly kind: "compared"; readonly seq: number; readonly differences: AppDifferences | null }
   /** `isCutOff` is true if the cluster has other members, and none has responded since the `reach`. */
@@ -125,6 +136,7 @@ export function readHostMessage(value: unknown): HostMessage | null {
             ...(value["hasRelay"] === true && { hasRelay: true }),
             ...(value["isCopy"] === true && { isCopy: true }),
             ...(value["isResuming"] === true && { isResuming: true }),
+            ...(value["canDescribe"] === true && { canDescribe: true }),
           }
         : null;
     case "machine":
@@ -143,6 +155,12 @@ export function readHostMessage(value: unknown): HostMessage | null {
       const query = readAppQuery(value["query"]);
       return query && Number.isSafeInteger(seq) ? { kind, seq: Number(seq), query } : null;
     }
+    case "described":
+      return {
+        kind,
+        seq: Number.isSafeInteger(seq) ? Number(seq) : 0,
+        requests: readAppRequests(value["requests"]),
+      };
     case "autostart": {
       const read = readAutostart(message);
       return isToken(edge) && read !== null ? { kind, edge, message: read } : null;

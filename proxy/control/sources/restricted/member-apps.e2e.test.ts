@@ -5,24 +5,34 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
+import { type DefinedApp, listRequests } from "../../hosts/uplink/agent/request-list.ts";
 import { type AppQuery, readAppQuery } from "../../hosts/uplink/app-comparison.ts";
+import type { AppRequest } from "../../hosts/uplink/app-requests.ts";
 import { findDifferences } from "../../hosts/uplink/member/app-differences.ts";
 import { declareApp, declareRequiredRules } from "../docker/settings-labels.ts";
 import { FileSource } from "../files/file-source.ts";
 import { declareWorkload } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";
 import type { Declaration, SourceName } from "../source-update.ts";
+import { describeMissing } from "./missing-parts.ts";
+import { listWantedApps } from "./wanted-apps.ts";
 
 const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 const LOGIN = { forward_auth: { app: "sso", path: "/check" } };
 const BACKEND = "here:site:shop:549cf7cb";
+const BLOCK = { routes: [{ match: { path_prefix: "/admin" }, respond: { status: 403 } }] };
+const EXCEPTION = { match: { path_prefix: "/admin/login" } };
+const POLL = { timeout: 15_000 };
 let host: PublishingFixture;
 let member: PublishingFixture;
 let stateFolder: string;
 let reconciler: Reconciler;
 const queries = {
   obstacle: null as string | null,
-  compare: (query: AppQuery) => findDifferences(query, query.app === "shop", member.base.store),
+  canApprove: true,
+  sources: new Map<string, () => readonly DefinedApp[]>(),
+  compare: (query: AppQuery) =>
+    findDifferences(query, query.app.startsWith("shop"), member.base.store),
 };
 
 beforeEach(async () => {
@@ -31,6 +41,7 @@ beforeEach(async () => {
   stateFolder = mkdtempSync(join(tmpdir(), "patina-member-apps-"));
   mkdirSync(join(stateFolder, "sites"));
   queries.obstacle = null;
+  queries.sources.clear();
   await member.base.backend.put("hostnames", { id: "shop.test", appId: "shop" });
 });
 
@@ -56,10 +67,11 @@ test("a site is open only while the member has its rule, with the same value and
   }
 });
 
-test("a site with a named backend is closed until the member has its default service", async () => {
+test("a site's named backend is not published until the member has its default service", async () => {
   start("files");
   await writeSite({ backends: ["192.0.2.1:80", { name: "admin", address: "192.0.2.1:81" }] });
-  await expectState([], "default_service");
+  await expectState([BACKEND]);
+  expect(host.warnings).toEqual([expect.stringContaining("default_service")]);
   await member.base.backend.put("apps", { id: "shop", name: "", defaultService: "web" });
   await expectState([BACKEND, "here:site:shop:a5bb45f1"].toSorted());
 });
@@ -74,6 +86,85 @@ test("a replaced backend serves until the new one starts, unless an edit removes
   expect(await host.ids()).toHaveLength(2);
   await writeSite({ backends: "192.0.2.2:80" });
   expect(await host.ids()).toEqual([expect.not.stringContaining(BACKEND)]);
+});
+
+test.each([
+  ["adds a path", {}, { paths: { "/api": "192.0.2.1:81" } }, true],
+  ["adds a path behind a block", BLOCK, { ...BLOCK, paths: { "/api": "192.0.2.1:81" } }, true],
+  ["widens an allow list", OFFICE, { ip_allow: ["10.0.0.0/8", "192.0.2.0/24"] }, true],
+  ["adds a public path", LOGIN, { ...LOGIN, auth_public_paths: ["/up"] }, true],
+  ["adds a block", {}, BLOCK, false],
+  ["removes an exception to a block", { routes: [...BLOCK.routes, EXCEPTION] }, BLOCK, false],
+  ["adds a path and an allow list", {}, { ...OFFICE, paths: { "/api": "192.0.2.1:81" } }, false],
+  ["widens a deny list", { ip_deny: ["10.0.0.1"] }, { ip_deny: ["10.0.0.1", "10.0.0.2"] }, false],
+  ["protects further paths", { ...LOGIN, auth_paths: ["/admin"] }, LOGIN, false],
+])(
+  "an unapproved edit that %s closes the site only if that adds protection",
+  async (_title, before, after, staysOpen) => {
+    start("files");
+    await writeSite(before);
+    await approve();
+    await expectState([BACKEND]);
+    await writeSite(after);
+    await expect.poll(readMessages, POLL).toContain("needs a change");
+    expect((await host.ids()).includes(BACKEND)).toBe(staysOpen);
+    await approve();
+    await expect.poll(readMessages, POLL).toBe("");
+    expect(await host.ids()).toContain(BACKEND);
+  },
+);
+
+test("a site with a weakened rule is closed once the member loses the approved rule", async () => {
+  start("files");
+  await setOnMember(OFFICE);
+  await writeSite(OFFICE);
+  await expectState([BACKEND]);
+  await writeSite({ ip_allow: ["10.0.0.0/8", "192.0.2.0/24"] });
+  await setOnMember({});
+  await expectState([], "is closed");
+});
+
+test.each([{ paths: { "/api": "192.0.2.1:81" } }, { forward_auth: "http://192.0.2.1:81/check" }])(
+  "the backend of %j stays across a restart, until its removal is approved",
+  async (fields) => {
+    start("files");
+    await writeSite(fields);
+    await approve();
+    await expect.poll(readMessages, POLL).toBe("");
+    const machines = await host.ids();
+    expect(machines).toHaveLength(2);
+    await writeSite({});
+    await host.restart();
+    start("files");
+    await writeSite({});
+    expect(await readMessages()).toContain("keeps a removed backend");
+    expect(await host.ids()).toEqual(machines);
+    await approve();
+    await expectState([BACKEND]);
+  },
+);
+
+test("a missing limit_profile is requested, but not reported", async () => {
+  start("files");
+  await writeSite({ limit_profile: "relaxed", compression: true });
+  await expect.poll(readMessages, POLL).toContain("compression");
+  await setOnMember({ compression: true });
+  await expect.poll(readMessages, POLL).toBe("");
+  expect(requests()).toMatchObject([{ set: { limit_profile: "relaxed" } }]);
+});
+
+test("a host whose member cannot approve prints a command for each part", () => {
+  const [wanted] = listWantedApps(
+    new Map([["ruled", container("ruled", { "settings.ip_allow": "10.0.0.1" })]]),
+  );
+  const differences = { isGranted: false, settings: [], hostnames: [], cost: 0 };
+  expect(
+    describeMissing(wanted!, differences, { host: "here", isOpen: false, canApprove: false })
+      ?.command,
+  ).toBe(
+    `patina apps set --create shop 'ip_allow=["10.0.0.1"]' && patina hostnames add shop.test --app shop` +
+      " --service web && patina grants add --host here --app shop",
+  );
 });
 
 test("after a restart without a member, a confirmed site stays open until its rule changes", async () => {
@@ -157,6 +248,30 @@ async function setOnMember(written: object, id = "shop"): Promise<void> {
   await member.base.backend.put("apps", { id, name: "", settings });
 }
 
+function requests(): readonly AppRequest[] {
+  return listRequests([...queries.sources.values()].flatMap((list) => list())).apps;
+}
+
+/** Applies the host's requests to the member, as `patina grants approve` does. */
+async function approve(): Promise<void> {
+  for (const { app, set, unset } of requests()) {
+    const stored = await member.base.backend.get("apps", app);
+    const { default_service: service, ...values } = set;
+    const kept = Object.entries(APP_SETTINGS.readColumn(stored?.settings ?? "").settings).filter(
+      ([name]) => !unset.includes(name),
+    );
+    const settings = APP_SETTINGS.toColumn({ ...Object.fromEntries(kept), ...values });
+    const defaultService = typeof service === "string" ? service : null;
+    await member.base.backend.put("apps", { id: app, name: "", defaultService, settings });
+  }
+}
+
+async function readMessages(): Promise<string> {
+  host.nowMs += 60_000;
+  await reconciler.retry();
+  return [...host.currentProblems, ...host.warnings].join("\n");
+}
+
 async function expectState(machines: string[], ...problems: string[]): Promise<void> {
   const read = async () => {
     host.nowMs += 60_000;
@@ -164,6 +279,6 @@ async function expectState(machines: string[], ...problems: string[]): Promise<v
     return [await host.ids(), host.currentProblems];
   };
   await expect
-    .poll(read, { timeout: 15_000 })
+    .poll(read, POLL)
     .toEqual([machines, problems.map((text) => expect.stringContaining(text))]);
 }

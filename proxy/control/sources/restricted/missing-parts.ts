@@ -7,17 +7,20 @@ import type { WantedApp } from "./wanted-apps.ts";
 export interface MissingParts {
   /** Contains no values, because it is logged and sent to the member. */
   readonly message: string;
-  /** One line for a POSIX shell. It can contain secrets. */
-  readonly command: string;
+  /** One line for a POSIX shell, or null if the member can approve. It can contain secrets. */
+  readonly command: string | null;
   /** False if the app serves, but with other settings. */
   readonly isCritical: boolean;
 }
 
-/** Returns null if nothing is missing. `host` is the name of this host. */
+/**
+ * Returns null if nothing is missing. `host` is the name of this host, and `isOpen` is true if the app may be
+ * served. A member of 0.6 cannot approve, so it needs a command for each part.
+ */
 export function describeMissing(
-  { query, values, rules }: WantedApp,
+  { query, values }: WantedApp,
   differences: AppDifferences,
-  host: string,
+  { host, isOpen, canApprove }: { host: string; isOpen: boolean; canApprove: boolean },
 ): MissingParts | null {
   const { app } = query;
   const { isGranted } = differences;
@@ -36,17 +39,23 @@ export function describeMissing(
     ...hostnameCommands(app, hostnames),
     ...(isGranted ? [] : [["grants", "add", "--host", host, "--app", app]]),
   ];
-  if (commands.length === 0) return null;
+  // Every site has this default, and works without it.
+  const hasOnlyDefault = settings.every(
+    ([path, value]) => path === "limit_profile" && value === "relaxed",
+  );
+  if (isGranted && hasOnlyDefault && hostnames.length === 0) return null;
   const parts = isGranted
     ? [...settings.map(([path]) => path), ...hostnames.map(({ id }) => `the hostname ${id}`)]
     : ["a grant for this host"];
   const listed = parts.length > PARTS_MAX ? [...parts.slice(0, PARTS_MAX), "and more"] : parts;
-  const isClosed = !isGranted || settings.some(([path]) => rules.includes(path));
+  const isClosed = !isGranted || !isOpen;
   return {
     message:
       `the app ${app} ${isClosed ? "is closed, and " : ""}needs a change on a member:` +
-      ` ${listed.join(", ")} (patina status on ${host} prints the command)`,
-    command: commands.map((words) => `patina ${words.map(shellWord).join(" ")}`).join(" && "),
+      ` ${listed.join(", ")} (${canApprove ? `run patina grants approve ${host} there` : `patina status on ${host} prints the command`})`,
+    command: canApprove
+      ? null
+      : commands.map((words) => `patina ${words.map(shellWord).join(" ")}`).join(" && "),
     isCritical: isClosed || hostnames.length > 0,
   };
 }

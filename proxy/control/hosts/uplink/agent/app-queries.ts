@@ -1,11 +1,14 @@
-/** Sends the queries of `../app-comparison.ts` to the connected member, one at a time. */
+/** Sends the queries of `../app-comparison.ts` to the member one at a time, and responds to its `describe`. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { withinLimit } from "../../../../../watchdog/time-limit.ts";
 import { type AppDifferences, type AppQuery, QUERY_HOSTNAMES_MAX } from "../app-comparison.ts";
 import { BYTES_PER_UNIT, type MemberMessage } from "../messages.ts";
 import type { Link } from "./member-links.ts";
+import { type DefinedApp, listRequests } from "./request-list.ts";
 
 export class AppQueries {
+  /** Each source adds a function that returns its current definitions. */
+  readonly sources = new Map<string, () => readonly DefinedApp[]>();
   #link: Link | null = null;
   /** Resolves when the next query may be sent. Each source has at most one query waiting. */
   #idle: Promise<unknown> = Promise.resolve();
@@ -16,6 +19,16 @@ export class AppQueries {
   get obstacle(): string | null {
     if (this.#link === null) return "no member is connected";
     return this.#link.canCompare === true ? null : "the member must be upgraded to 0.6 or later";
+  }
+
+  /** False while the host is connected to a member of 0.6, which lacks `patina grants approve`. */
+  get canApprove(): boolean {
+    return this.#link === null || this.#link.canApprove === true;
+  }
+
+  describe({ seq, app }: Extract<MemberMessage, { kind: "describe" }>): void {
+    const all = [...this.sources.values()].flatMap((list) => list());
+    this.#link?.frames.send({ kind: "described", seq, requests: listRequests(all, app) });
   }
 
   setLink(link: Link | null): void {

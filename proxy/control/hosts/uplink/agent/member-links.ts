@@ -32,6 +32,7 @@ export interface Link {
   canReach?: boolean;
   /** Whether the member responds to `compare`. */
   canCompare?: boolean;
+  canApprove?: boolean;
 }
 
 /** The reason why a connection has ended or could not be made. */
@@ -112,6 +113,7 @@ export class MemberLinks {
         kind: "hello",
         nonce: link.offer?.nonce ?? "",
         instance: this.instance,
+        canDescribe: true,
         ...(this.#copy.isCopy && { isCopy: true }),
         ...(this.#copy.wasAccepted && { isResuming: true }),
         ...(this.#options.wantsRemovals() && { hasRelay: true }),
@@ -175,6 +177,7 @@ export class MemberLinks {
     } else if (message.kind === "welcome") {
       link.canReach = message.canReach === true;
       link.canCompare = message.canCompare === true;
+      link.canApprove = message.canApprove === true;
       this.#copy.accepted();
       this.#welcomed = link;
       this.#options.onLink(link);

@@ -316,6 +316,7 @@ export class Uplink {
     if (message.kind === "result") this.#sender.receive(message);
     else if (message.kind === "reached") this.#onReached(message.isCutOff);
     else if (message.kind === "compared") this.apps.receive(message);
+    else if (message.kind === "describe") this.apps.describe(message);
     else if (message.kind === "removals") void this.directory.addRemovals(message.removals);
     else if (message.kind === "relayTested") this.status.relayTested(message);
     else if (message.kind === "retry") this.#sender.retry();

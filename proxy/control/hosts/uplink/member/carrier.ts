@@ -78,9 +78,9 @@ export class Carrier {
       const hello = readHostMessage(frame.value);
       if (hello?.kind !== "hello" || hello.nonce !== nonce)
         return this.#reject(connection, "the first message is not a valid hello");
-      const { instance, isCopy, isResuming } = hello;
+      const { instance, isCopy, isResuming, canDescribe } = hello;
       void this.#open(
-        { ...connection, isCopy, isResuming },
+        { ...connection, isCopy, isResuming, canDescribe },
         instance,
         performance.now() - sentMs,
       ).then((session) => {
@@ -117,8 +117,12 @@ export class Carrier {
     return null;
   }
 
+  sessionOfHost(name: string): HostSession | null {
+    return this.#hosts.get(name)?.session ?? null;
+  }
+
   sessionOf(machineId: string): HostSession | null {
-    return this.#hosts.get(restrictedHostOf(machineId) ?? "")?.session ?? null;
+    return this.sessionOfHost(restrictedHostOf(machineId) ?? "");
   }
 
   /**

@@ -6,15 +6,18 @@ import { randomUUID, type X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { PatinaError } from "#base/errors.ts";
 import { addressValue } from "#base/net/network-set.ts";
+import { failure, success } from "#base/result.ts";
 import { isOutboundOnly, restrictedMachineId } from "#model/rows/grants.ts";
 import type { HostedMachine } from "#model/rows/hosted-machine.ts";
 import type { ActorId } from "../../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../../routing/autostart/autostart-message.ts";
+import { withinLimit } from "../../../../../watchdog/time-limit.ts";
 import { clientAddress } from "../../../../sockets/core/client-address.ts";
 import type { CertifiedHost } from "../../../../tls/restricted-claim.ts";
 import type { EdgeGoal } from "../../../apps/objects/drain/drain-message.ts";
 import type { DrainResult } from "../../../apps/objects/drain/machine-drains.ts";
 import type { AppDifferences, AppQuery } from "../app-comparison.ts";
+import type { AppRequests } from "../app-requests.ts";
 import type { Hello, LeaseKeeper } from "../core/lease-keeper.ts";
 import type { MachineMirror, UpdateResult } from "../core/machine-mirror.ts";
 import type { FrameSocket } from "../frame-socket.ts";
@@ -27,6 +30,7 @@ import {
   readHostMessage,
 } from "../messages.ts";
 import { readHostedMachine } from "./machine-reader.ts";
+import type { FetchedRequests } from "./request-fetcher.ts";
 
 export interface Connection {
   readonly socket: TLSSocket;
@@ -36,6 +40,7 @@ export interface Connection {
   /** From the host's hello. */
   readonly isCopy?: boolean | undefined;
   readonly isResuming?: boolean | undefined;
+  readonly canDescribe?: boolean | undefined;
 }
 
 export interface SessionOptions extends Connection {
@@ -71,6 +76,9 @@ export class HostSession {
   readonly #draining = new Set<string>();
   /** The machines whose grant has to be checked again. */
   #unchecked: string[] = [];
+  /** The operators' commands that wait for a `described`, by its `seq`. */
+  readonly #describing = new Map<number, (requests: AppRequests | null) => void>();
+  #describeSeq = 0;
   #hasRejections = false;
   #isYielding = false;
   #isReaching = false;
@@ -145,6 +153,23 @@ export class HostSession {
     return frames.send({ kind: "autostart", edge, message: { ...message, machineId } });
   }
 
+  /** Fetches the host's requests for an operator. Never rejects. */
+  async describe(app?: string): Promise<FetchedRequests> {
+    if (this.options.canDescribe !== true)
+      return failure("it runs 0.6; upgrade it, or run patina status on it for the commands");
+    const seq = (this.#describeSeq += 1);
+    const response = new Promise<AppRequests | null>((resolve) =>
+      this.#describing.set(seq, resolve),
+    );
+    this.options.frames.send({ kind: "describe", seq, app });
+    const requests = await withinLimit(response, DESCRIBE_MS, undefined);
+    this.#describing.delete(seq);
+    if (requests === undefined) return failure("it has not responded; try again");
+    return requests === null
+      ? failure("its response is malformed or too large")
+      : success(requests);
+  }
+
   #handle(message: HostMessage): void {
     const { identity, mirror, keeper, sendToEdge } = this.options;
     switch (message.kind) {
@@ -171,6 +196,8 @@ export class HostSession {
         return void this.#reach();
       case "compare":
         return void this.#compare(message);
+      case "described":
+        return this.#describing.get(message.seq)?.(message.requests);
       case "problems":
         return void (this.problems = message.problems);
       case "leave":
@@ -262,6 +289,7 @@ export function reject(
 /** A drain sends messages to every edge. */
 const DRAIN_UNITS = 10;
 const DRAIN_MS = 1_000;
+const DESCRIBE_MS = 5_000;
 const SLICE_MS = 2;
 /** Spreads out the work after a grant has changed, which concerns all hosts at the same time. */
 const CHECKS_PER_TICK = 200;

@@ -3,6 +3,8 @@
  * `nodes` table.
  */
 import { splitHostPort } from "#base/net/host-port.ts";
+import { failure, type Result, success } from "#base/result.ts";
+import { parseIdentity } from "#model/rows/grants.ts";
 import type { ActorId } from "../../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../../routing/autostart/autostart-message.ts";
 import { acceptsRestrictedHosts, hasRoutingTable } from "../../../../config/host-role.ts";
@@ -13,10 +15,12 @@ import { RemovalStore } from "../../../../removals/removal-store.ts";
 import type { HostSessions } from "../../../../table-builder/views/dashboard-types.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
 import type { Expiry, GoneHosts } from "../../expiry/service.ts";
+import { readGrantRow } from "../../grants/grant-rows.ts";
 import type { Grants } from "../../grants/grants.ts";
 import type { ObjectBackend } from "../../../apps/objects/object-backend.ts";
 import type { ProblemBoard } from "../../../monitoring/problems/problem-board.ts";
 import type { ControlContext } from "../../../service.ts";
+import type { AppRequests } from "../app-requests.ts";
 import type { NamedEdge } from "../messages.ts";
 import { QUERY_PROTOCOL } from "../queries.ts";
 import type { Carrier } from "./carrier.ts";
@@ -29,6 +33,7 @@ import type { QueryServer } from "./query-server.ts";
 import { UplinkListener } from "./uplink-listener.ts";
 import { RelayEntrance } from "./relay-entrance.ts";
 import { RelayReach } from "./relay-reach.ts";
+import { RequestFetcher } from "./request-fetcher.ts";
 import { SessionPoll } from "./session-poll.ts";
 
 interface Parts {
@@ -58,6 +63,7 @@ export class RestrictedHosts {
   readonly #contact: EdgeContact;
   readonly #reach: RelayReach;
   readonly #sessions: SessionPoll;
+  readonly #requests: RequestFetcher;
   readonly #presence: PresenceDriver | null;
   readonly #removals: RemovalStore;
   readonly #evidence: ClientEvidence = {
@@ -92,6 +98,12 @@ export class RestrictedHosts {
     this.#reach = new RelayReach(replica);
     const listOwn = () => listHostSessions(stateFolder);
     this.#sessions = new SessionPoll({ self: replica.actorId, direct: replica.direct, listOwn });
+    this.#requests = new RequestFetcher({
+      self: replica.actorId,
+      direct: replica.direct,
+      describe: async (host, app) =>
+        (await this.#carrier?.sessionOfHost(host)?.describe(app)) ?? failure(NOT_CONNECTED),
+    });
     const members = {
       isUp: (member: ActorId) => this.#isMemberUp(member),
       rttMs: (member: ActorId) => (member === replica.actorId ? 0 : replica.rttMs(member)),
@@ -151,6 +163,20 @@ export class RestrictedHosts {
     return this.#sessions.collect([...this.view.outboundHosts].toSorted(), sorted);
   }
 
+  /** Fetches a host's requests through its member, and adds its pool. Returns null for an unknown host. */
+  async requestsOf(
+    name: string,
+    app?: string,
+  ): Promise<Result<AppRequests & { pool: string | null }, string> | null> {
+    const column = await readGrantRow(this.#context.replica, { kind: "identity", name });
+    const identity = parseIdentity(name, column ?? "");
+    if (identity === null) return null;
+    const lease = this.view.book.holders.get(name);
+    if (lease?.isUp !== true || !this.#isMemberUp(lease.member)) return failure(NOT_CONNECTED);
+    const fetched = await this.#requests.fetch(lease.member, name, app);
+    return fetched.ok ? success({ ...fetched.value, pool: identity.pool }) : fetched;
+  }
+
   /** Returns the member that carries the restricted host with this actor ID, or null for any other ID. */
   memberOf(actorId: ActorId): ActorId | null {
     return this.view.book.holders.get(this.view.hostByActor.get(actorId) ?? "")?.member ?? null;
@@ -183,6 +209,7 @@ export class RestrictedHosts {
     this.#contact.stop();
     this.#reach.stop();
     this.#sessions.stop();
+    this.#requests.stop();
     this.view.stop();
   }
 
@@ -303,6 +330,7 @@ export class RestrictedHosts {
   }
 }
 
+const NOT_CONNECTED = "it is not connected to a member; run patina status on it";
 const TICK_MS = 1_000;
 /** Time after a failed write during which hosts prefer other members. */
 const IMPAIRED_MS = 30_000;

@@ -5,10 +5,14 @@ import { GRANTS_SERVICE } from "../../grants/service.ts";
 import { OBJECTS_SERVICE } from "../../../apps/objects/service.ts";
 import { PROBLEMS_SERVICE } from "../../../monitoring/problems/service.ts";
 import type { ControlService } from "../../../service.ts";
+import { REQUEST_ROUTE } from "./request-route.ts";
 import type { RestrictedHosts } from "./restricted-hosts.ts";
 
 export const RESTRICTED_HOSTS_SERVICE: ControlService<RestrictedHosts> = {
   name: "restricted hosts",
+  routes: [REQUEST_ROUTE],
+  needsMembership: true,
+  describe: () => import("./operations.ts"),
   async start(context) {
     const [grants, objects] = [context.find(GRANTS_SERVICE), context.find(OBJECTS_SERVICE)];
     if (grants === null || objects === null || context.config.gossip.standalone) return null;

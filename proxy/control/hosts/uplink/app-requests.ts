@@ -1,0 +1,61 @@
+/**
+ * Defines the requests that `patina grants approve` fetches from a restricted host. Members neither store nor
+ * interpret them. They check only the form and size, and the command validates the values.
+ */
+import { OBJECT_ID } from "#model/rows/object-id.ts";
+import { isObject } from "#model/settings/setting-values.ts";
+import type { WantedHostname } from "./app-comparison.ts";
+
+/** The definition of one app in a host's sources. Paths are those of `AppQuery`. */
+export interface AppRequest {
+  readonly app: string;
+  readonly set: Readonly<Record<string, unknown>>;
+  readonly unset: readonly string[];
+  readonly hostnames: readonly WantedHostname[];
+}
+
+export interface AppRequests {
+  readonly apps: readonly AppRequest[];
+  /** Whether the host has omitted an app that waits for approval, because of the limits. */
+  readonly is_partial: boolean;
+}
+
+/** The limits of one response keep the command's output readable, and bound its API calls. */
+export const REQUESTED_APPS_MAX = 100;
+export const REQUESTED_HOSTNAMES_MAX = 1_000;
+
+/** Returns a copy that has only the known fields, or null if the value is malformed or exceeds a limit. */
+export function readAppRequests(value: unknown): AppRequests | null {
+  const { apps: sent, is_partial: isPartial } = isObject(value) ? value : {};
+  if (!Array.isArray(sent) || sent.length > REQUESTED_APPS_MAX) return null;
+  const apps = sent.flatMap((one) => readAppRequest(one) ?? []);
+  if (new Set(apps.map(({ app }) => app)).size !== sent.length) return null;
+  if (apps.flatMap(({ hostnames }) => hostnames).length > REQUESTED_HOSTNAMES_MAX) return null;
+  return { apps, is_partial: isPartial === true };
+}
+
+function readAppRequest(value: unknown): AppRequest | null {
+  const { app, set, unset, hostnames: sent } = isObject(value) ? value : {};
+  if (typeof app !== "string" || !OBJECT_ID.test(app)) return null;
+  if (!isObject(set) || !isWithinDepth(set, DEPTH_MAX)) return null;
+  if (!Array.isArray(unset) || !unset.every((path) => typeof path === "string")) return null;
+  if (!Array.isArray(sent)) return null;
+  const hostnames = sent.flatMap((one) => readHostname(one) ?? []);
+  return hostnames.length === sent.length ? { app, set, unset, hostnames } : null;
+}
+
+function readHostname(value: unknown): WantedHostname | null {
+  const { id, service, tcp, tls } = isObject(value) ? value : {};
+  const isField = (one: unknown) => one === undefined || typeof one === "string";
+  return typeof id === "string" && isField(service) && isField(tcp) && isField(tls)
+    ? { id, service, tcp, tls }
+    : null;
+}
+
+function isWithinDepth(value: unknown, depth: number): boolean {
+  if (typeof value !== "object" || value === null) return true;
+  return depth > 0 && Object.values(value).every((one) => isWithinDepth(one, depth - 1));
+}
+
+/** No setting is nested this deeply. A much deeper value would overflow the stack in `JSON.stringify`. */
+const DEPTH_MAX = 12;

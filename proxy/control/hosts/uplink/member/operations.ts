@@ -1,0 +1,24 @@
+/** Describes the route that fetches a restricted host's requests. */
+import { z } from "zod";
+import type { ApiDescription } from "../../../../../replica/api/api-description.ts";
+
+const field = z.string().optional();
+const AppRequest = z.object({
+  app: z.string(),
+  set: z.record(z.string(), z.unknown()).describe("Values by path, which are not validated."),
+  unset: z.array(z.string()),
+  hostnames: z.array(z.object({ id: z.string(), service: field, tcp: field, tls: field })),
+});
+
+export const OPERATIONS: ApiDescription["OPERATIONS"] = {
+  "GET /v1/grants/hosts/{name}/requests": {
+    id: "getHostRequests",
+    summary: "Fetch the apps that a restricted host's sources define",
+    query: { app: z.string().optional().describe("Selects one app and its auth app.") },
+    response: z.object({
+      apps: z.array(AppRequest),
+      is_partial: z.boolean(),
+      pool: z.string().nullable(),
+    }),
+  },
+};

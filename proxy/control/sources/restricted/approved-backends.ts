@@ -1,0 +1,51 @@
+/**
+ * Finds the machines that a site no longer declares, but to which its approved `paths` or `forward_auth`
+ * still send requests. They stay published until a member approves the new definition.
+ */
+import { isObject } from "#model/settings/setting-values.ts";
+import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { Rule } from "../../../../routing/rules/rule-settings.ts";
+import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
+import { authAppOf } from "../sites/auth-app.ts";
+import type { Declaration } from "../source-update.ts";
+
+/** Returns the app of each such machine's site, by machine ID. Rejects if the store cannot be read. */
+export async function findApprovedBackends(
+  declarations: readonly Declaration[],
+  approved: ReadonlyMap<string, ReadonlyMap<string, unknown>>,
+  backend: Pick<ObjectBackend, "list">,
+): Promise<Map<string, string>> {
+  const declared = declarations.flatMap(({ kind, document }) => {
+    if (kind !== "machines") return [];
+    const { appId, services } = document as MachineDocument;
+    return services.map(({ name, address }) => ({ appId, name, address }));
+  });
+  const byApp = Map.groupBy(declared, ({ appId }) => appId);
+  const byAddress = Map.groupBy(declared, ({ address }) => address);
+  const siteById = new Map<string, string>();
+  for (const { kind, document, site } of declarations) {
+    if (kind !== "apps" || document.id !== site) continue;
+    const values = approved.get(site);
+    const rules = [values?.get("routes") ?? []].flat() as Rule[];
+    const routed = new Set(rules.flatMap(({ to = [] }) => to.flatMap((one) => one.service ?? [])));
+    const removed = routed.difference(new Set(byApp.get(site)?.map(({ name }) => name)));
+    const auth = values?.get("forward_auth");
+    const authApp = authAppOf(site);
+    const lacksAuth = isObject(auth) && auth["app"] === authApp && !byApp.has(authApp);
+    for (const appId of [...(removed.size > 0 ? [site] : []), ...(lacksAuth ? [authApp] : [])]) {
+      const machines = await backend.list("machines", { appId, after: "", limit: MACHINES_MAX });
+      for (const { id, services } of machines) {
+        const isUsed = appId === authApp || services.some(({ name }) => removed.has(name));
+        // The site's requests must not reach another app that now has the address.
+        const isReused = services.some(({ address }) =>
+          byAddress.get(address)?.some((one) => one.appId !== appId),
+        );
+        if (isUsed && !isReused) siteById.set(id, site);
+      }
+    }
+  }
+  return siteById;
+}
+
+/** The default quota of a host. */
+const MACHINES_MAX = 1_000;

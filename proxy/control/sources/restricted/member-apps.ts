@@ -98,6 +98,8 @@ export class MemberApps {
     backend: Pick<ObjectBackend, "list">,
   ): Promise<{ retained: Set<string>; warnings: string[] }> {
     const warnings: string[] = [];
+    // The commands for a member of 0.6 remove no setting, so the backends would stay forever.
+    if (!this.#options.queries.canApprove) return { retained: new Set(), warnings };
     try {
       const all = [...declarations.values()].flat();
       this.#retained = await findApprovedBackends(all, this.#confirmed.approved, backend);

@@ -3,10 +3,11 @@
  * test cluster. Every address that it publishes belongs to a machine of this test.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
+import { once } from "node:events";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
-import * as terminal from "../../bin/terminal/confirm.ts";
 import { sentMachine, SimulatedHost } from "../../proxy/control/hosts/uplink/host-fixture.ts";
 import type { MemberMessage } from "../../proxy/control/hosts/uplink/messages.ts";
 import { REMOVED_TEXT } from "../../proxy/removals/own-removal.ts";
@@ -208,20 +209,14 @@ test("grants approve rejects malformed and excessive requests, and names a host 
 
 test("grants approve applies only the named app as it was shown, unless the cluster has changed", async () => {
   using _host = await connectAs("asker");
-  const flags = ["asker", "--app=wiki", "--yes"];
+  const flags = ["asker", "--app=wiki"];
   const wiki = requestFor("wiki", "wiki.test", { "request_headers.x-plan": "shown" });
   ask(wiki, requestFor("wiki:auth"), requestFor("victim"));
-  using confirm = vi.spyOn(terminal, "confirm");
-  confirm.mockImplementationOnce(async () => {
-    await edge.put("/v1/hostnames/wiki.test", { app: "victim" });
-  });
-  expect((await approve(...flags)).stderr).toContain("have changed in the cluster");
+  const claim = () => edge.put("/v1/hostnames/wiki.test", { app: "victim" });
+  expect((await confirmAfter(claim, flags)).stderr).toContain("have changed in the cluster");
   await edge.api("DELETE", "/v1/hostnames/wiki.test");
-  confirm.mockImplementationOnce(() => {
-    ask(requestFor("wiki", "victim.test", { "request_headers.x-plan": "swapped" }));
-    return Promise.resolve();
-  });
-  expect(await approve(...flags)).toMatchObject({ code: 0, stdout: "Approved wiki\n" });
+  const swap = () => ask(requestFor("wiki", "victim.test", { "request_headers.x-plan": "other" }));
+  expect(await confirmAfter(swap, flags)).toMatchObject({ code: 0, stdout: "Approved wiki\n" });
   const read = async (path: string): Promise<unknown> =>
     JSON.parse((await edge.api("GET", path)).text);
   expect(await read("/v1/apps/wiki")).toHaveProperty("settings", {
@@ -340,6 +335,17 @@ function ask(...apps: object[]): void {
 
 function approve(...words: string[]): ReturnType<typeof callPatina> {
   return callPatina(["grants", "approve", ...words, "--api-addr", edge.apiAddress]);
+}
+
+/** Runs the command at a terminal, and calls `meanwhile` while it waits for the confirmation. */
+async function confirmAfter(meanwhile: () => unknown, words: string[]): ReturnType<typeof approve> {
+  const terminal = Object.assign(new PassThrough(), { isTTY: true });
+  using _stdin = vi.spyOn(process, "stdin", "get").mockReturnValue(terminal as never);
+  const outcome = approve(...words);
+  await Promise.race([once(terminal, "resume"), outcome]);
+  await meanwhile();
+  terminal.write("y\n");
+  return await outcome;
 }
 
 let edgeActor = "";

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
+import { AppQueries } from "../../hosts/uplink/agent/app-queries.ts";
 import { declareWorkload, machineIdOf } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";
 import { FileSource } from "./file-source.ts";
@@ -171,7 +172,7 @@ test("a running app can be deployed while its file is invalid", async () => {
 test("a restricted host withdraws a running app's machines of all sources while its file has an access rule", async () => {
   await host[Symbol.asyncDispose]();
   host = await PublishingFixture.start({ isRestrictedHost: true });
-  const queries = { obstacle: "no member is connected", compare: async () => null };
+  const queries = new AppQueries();
   reconciler = host.reconciler("files", { queries, stateFolder: directory });
   const machines = [...ROUTES.machines, { id: "open-1", app: "open", state: "started" }];
   write("staff.json", { machines });

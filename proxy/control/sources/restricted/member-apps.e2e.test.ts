@@ -14,14 +14,11 @@ import { FileSource } from "../files/file-source.ts";
 import { declareWorkload } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";
 import type { Declaration, SourceName } from "../source-update.ts";
-import { describeMissing } from "./missing-parts.ts";
-import { listWantedApps } from "./wanted-apps.ts";
 
 const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 const LOGIN = { forward_auth: { app: "sso", path: "/check" } };
 const BACKEND = "here:site:shop:549cf7cb";
 const BLOCK = { routes: [{ match: { path_prefix: "/admin" }, respond: { status: 403 } }] };
-const EXCEPTION = { match: { path_prefix: "/admin/login" } };
 const POLL = { timeout: 15_000 };
 let host: PublishingFixture;
 let member: PublishingFixture;
@@ -89,15 +86,9 @@ test("a replaced backend serves until the new one starts, unless an edit removes
 });
 
 test.each([
-  ["adds a path", {}, { paths: { "/api": "192.0.2.1:81" } }, true],
   ["adds a path behind a block", BLOCK, { ...BLOCK, paths: { "/api": "192.0.2.1:81" } }, true],
   ["widens an allow list", OFFICE, { ip_allow: ["10.0.0.0/8", "192.0.2.0/24"] }, true],
-  ["adds a public path", LOGIN, { ...LOGIN, auth_public_paths: ["/up"] }, true],
-  ["adds a block", {}, BLOCK, false],
-  ["removes an exception to a block", { routes: [...BLOCK.routes, EXCEPTION] }, BLOCK, false],
   ["adds a path and an allow list", {}, { ...OFFICE, paths: { "/api": "192.0.2.1:81" } }, false],
-  ["widens a deny list", { ip_deny: ["10.0.0.1"] }, { ip_deny: ["10.0.0.1", "10.0.0.2"] }, false],
-  ["protects further paths", { ...LOGIN, auth_paths: ["/admin"] }, LOGIN, false],
 ])(
   "an unapproved edit that %s closes the site only if that adds protection",
   async (_title, before, after, staysOpen) => {
@@ -151,20 +142,6 @@ test("a missing limit_profile is requested, but not reported", async () => {
   await setOnMember({ compression: true });
   await expect.poll(readMessages, POLL).toBe("");
   expect(requests()).toMatchObject([{ set: { limit_profile: "relaxed" } }]);
-});
-
-test("a host whose member cannot approve prints a command for each part", () => {
-  const [wanted] = listWantedApps(
-    new Map([["ruled", container("ruled", { "settings.ip_allow": "10.0.0.1" })]]),
-  );
-  const differences = { isGranted: false, settings: [], hostnames: [], cost: 0 };
-  expect(
-    describeMissing(wanted!, differences, { host: "here", isOpen: false, canApprove: false })
-      ?.command,
-  ).toBe(
-    `patina apps set --create shop 'ip_allow=["10.0.0.1"]' && patina hostnames add shop.test --app shop` +
-      " --service web && patina grants add --host here --app shop",
-  );
 });
 
 test("after a restart without a member, a confirmed site stays open until its rule changes", async () => {

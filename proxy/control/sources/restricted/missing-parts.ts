@@ -18,7 +18,7 @@ export interface MissingParts {
  * served. A member of 0.6 cannot approve, so it needs a command for each part.
  */
 export function describeMissing(
-  { query, values }: WantedApp,
+  { query, values }: Pick<WantedApp, "query" | "values">,
   differences: AppDifferences,
   { host, isOpen, canApprove }: { host: string; isOpen: boolean; canApprove: boolean },
 ): MissingParts | null {

@@ -12,7 +12,14 @@ import { findOnPath } from "../../bin/setup/command.js";
 import { type Peer, PEER_DIRECTORY, PEERS, type PeerSource } from "./peer-catalog.ts";
 
 /** Packages that would start a service of the same name. */
-const SERVICE_PACKAGES = new Set(["bind9", "nginx", "prometheus", "redis-server", "unbound"]);
+const SERVICE_PACKAGES = new Set([
+  "bind9",
+  "gdnsd",
+  "nginx",
+  "prometheus",
+  "redis-server",
+  "unbound",
+]);
 /** A download can fail briefly, for example while a mirror is being updated. */
 const DOWNLOAD_ATTEMPTS = 3;
 const RETRY_DELAY_MS = 5_000;

@@ -85,6 +85,7 @@ export const PEERS = {
       data: { module: "sigs.k8s.io/gateway-api", path: "config/crd/standard" },
     },
   ),
+  gdnsd: fromApt(["gdnsd"], { gdnsd: "3.8." }),
   gunicorn: fromApt(["gunicorn"], { gunicorn: "20.1.0-" }),
   "kubernetes-helm": { executables: ["helm"], source: { kind: "conda", version: "4.2.0" } },
   "kubernetes-server": {

@@ -181,12 +181,12 @@ test("a healthy region is preferred to a local machine that refuses connections"
 test("findHealthy returns a local machine or else a gateway, but none that refuses connections", () => {
   const { router } = edge([...FAR, has("nrt")], machine("m1"));
   const found = Array.from({ length: 3 }, () => {
-    const upstream = router.findHealthy(request({}));
+    const upstream = router.findHealthy(request({}), []);
     if (upstream !== null) router.connectFailed(upstream, "ECONNREFUSED");
     return upstream?.machineId;
   });
   expect(found).toEqual(["m1", "gateway/nrt-1", undefined]);
-  expect(router.findHealthy(request({ isLocal: true }))).toBeNull();
+  expect(router.findHealthy(request({ isLocal: true }), [])).toBeNull();
 });
 
 test("a request from another region is only routed to a local machine", () => {

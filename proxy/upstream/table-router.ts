@@ -97,7 +97,7 @@ export class TableRouter implements Router {
     this.#picked.appId = candidate.appId;
     if (candidate.isRegion && reason === "overflow")
       return this.#overflow(request, candidate, nowMs);
-    if (candidate.isRegion) return this.#pickGateway(request, candidate, nowMs);
+    if (candidate.isRegion) return this.#pickGateway(request, request.excluded, candidate, nowMs);
     if (reason === "lastResort" && this.isHostDown(candidate) && request.mayDecline === true)
       return HOST_DOWN;
     this.#picked.upstream = candidate;
@@ -105,11 +105,11 @@ export class TableRouter implements Router {
     return this.#picked;
   }
 
-  findHealthy(request: PickRequest): Upstream | null {
+  findHealthy(request: PickRequest, excluded: readonly string[]): Upstream | null {
     const nowMs = (this.#pickedAtMs = this.#nowMs());
-    const { candidate, reason } = this.#picker.pick(request, request.excluded, nowMs);
+    const { candidate, reason } = this.#picker.pick(request, excluded, nowMs);
     if (candidate?.isRegion !== true) return reason === "lastResort" ? null : candidate;
-    const pick = this.#pickGateway(request, candidate, nowMs);
+    const pick = this.#pickGateway(request, excluded, candidate, nowMs);
     if (pick.kind === "none" || pick.reason === "lastResort") return null;
     const gateway = pick.upstream as Candidate;
     const isUnreachable =
@@ -164,8 +164,12 @@ export class TableRouter implements Router {
    * 5. a healthy gateway of a region that has declined this request, because its hosts are down;
    * 6. an unreachable gateway of a region that the request has not tried.
    */
-  #pickGateway(request: PickRequest, first: Candidate, nowMs: number): Pick {
-    const tried = request.excluded;
+  #pickGateway(
+    request: PickRequest,
+    tried: readonly string[],
+    first: Candidate,
+    nowMs: number,
+  ): Pick {
     const missed = this.#misses.keysOf(first.appId, nowMs);
     const recentDeclines = this.#recentDeclines(request, nowMs);
     const untried: Candidate[] = [];
@@ -309,7 +313,6 @@ export class TableRouter implements Router {
     return this.#table.serviceOf(host);
   }
 
-  /** Like `appOf`, but also returns "" for a route that names an app which does not exist. */
   existingAppOf(route: string): string {
     return isAppRoute(route) && !this.#table.hasApp(route) ? "" : this.#table.appOf(route);
   }

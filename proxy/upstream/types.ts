@@ -161,8 +161,11 @@ export type AttemptOutcome = "answered" | "aborted" | "failed" | "retried";
 export interface Router {
   /** Picks the upstream for one attempt. Never returns one whose key is in `excluded`. */
   pick(request: PickRequest): Pick;
-  /** Returns an upstream that `pick` could return and that is healthy, or null. It reports no panic. */
-  findHealthy(request: PickRequest): Upstream | null;
+  /**
+   * Returns an upstream that `pick` could return and that is healthy, or null. `excluded` replaces the
+   * request's own list. It reports no panic.
+   */
+  findHealthy(request: PickRequest, excluded: readonly string[]): Upstream | null;
   /**
    * Counts an attempt as in flight, before it connects. Returns false, counting nothing, if the
    * upstream has filled up since the pick. The next pick takes that into account.
@@ -183,6 +186,8 @@ export interface Router {
   broadRouteOf(host: string): RouteParts | null;
   /** Returns the service that a host names, or else its app's default service, or else `""`. */
   serviceOf(host: string): string;
+  /** Like `appOf`, but also returns "" for a route that names an app which does not exist. */
+  existingAppOf(route: string): string;
   /**
    * Returns the settings of a host's app, or null if it has none. The same object is returned until
    * they change.

@@ -79,7 +79,7 @@ test("server errors count as failures of the machine, and so does its ejection",
   await edge.machine("bad", (_request, response) => void response.writeHead(500).end());
   expect(await edge.answerers(1)).toEqual(["bad"]);
   await edge.machine("good", ok);
-  // The ejection needs a success of the peer. No POST is hedged, so each request is one attempt.
+  // The ejection needs a success of the peer.
   const answerers = ["bad"];
   while (!edge.logged.some(({ event }) => event === "outlier-ejected"))
     answerers.push(...(await edge.answerers(1, { body: "x" })));

@@ -32,6 +32,8 @@ export interface AttemptFacts {
   subject: Candidate | null;
   /** Number of other requests and active streams when the attempt began. The router sets it. */
   load: number;
+  /** The endpoint's count of started requests, including this one. The router sets it. */
+  endpointStarts: number;
   /** For a retest, the time in which a healthy machine usually responds, and otherwise -1. The router sets it. */
   hedgeAfterMs: number;
   /** How the response continues after its head, once that has been reported. */
@@ -58,6 +60,7 @@ export function createAttemptFacts(): AttemptFacts {
     variant: 0,
     subject: null,
     load: 0,
+    endpointStarts: 0,
     hedgeAfterMs: -1,
     open: "",
     countedPeriod: 0,

@@ -51,7 +51,7 @@ export class AttemptTracker {
     const isAwaited = facts.load > 0;
     if (subject.isRegion || cells.streams(subject.cell) > 0)
       facts.load += activeStreams(health, at, nowMs);
-    this.#recorder.recordStart(at, subject, nowMs);
+    this.#recorder.recordStart(at, subject, facts, nowMs);
     facts.needsVariant = hasEndpointFailed(this.#table, at, facts, nowMs);
     if (health.time(at, TIME.retested) === nowMs)
       facts.hedgeAfterMs = this.#recorder.patienceMs(at, facts, nowMs);

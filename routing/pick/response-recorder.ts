@@ -12,6 +12,7 @@ import type { Candidate } from "../types.ts";
 import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
 import { isBrokenPage, isServed } from "./broken-pages.ts";
 import { learnSensitivity } from "./load-sensitivity.ts";
+import { countStart, isConfirmedPoll, isPolled, mayBePolled, recordWait } from "./long-polls.ts";
 import {
   classify,
   decayRequests,
@@ -36,13 +37,16 @@ export class ResponseRecorder {
     this.#endpoints = table.endpoints;
   }
 
-  recordStart(at: number, { appId }: Candidate, nowMs: number): void {
+  recordStart(at: number, { appId }: Candidate, facts: AttemptFacts, nowMs: number): void {
     const health = this.#health;
     if (health.words[at + HEALTH.appHash] === 0)
       health.words[at + HEALTH.appHash] = hashText(appId, ...this.#table.memory.salt) >>> 2 || 1;
     // The count decays in steps, which saves an exponential for most requests.
     if (nowMs - health.time(at, TIME.sent) > DECAY_STEP_MS) decayRequests(health, at, nowMs);
     (health.floats[at + AVERAGE.requests] as number) += 1;
+    const entry = this.#endpoints.find(health.words[at + HEALTH.appHash] as number, facts.endpoint);
+    if (entry === 0) facts.endpointStarts = 0;
+    else countStart(this.#endpoints, entry, facts, nowMs | 0);
   }
 
   /** Returns the whole milliseconds within which most responses to this request arrive from a healthy machine. */
@@ -71,8 +75,20 @@ export class ResponseRecorder {
     if (samples < ENDPOINT_SAMPLES_MIN) this.#seedEndpoint(at, entry, facts, nowMs);
     const isKnown =
       (this.#endpoints.floats[entry + ENDPOINT.samples] as number) >= ENDPOINT_SAMPLES_MIN;
-    this.#learn(at, entry, facts, isKnown, nowMs);
-    learnSensitivity(health, at, facts, this.#endpoints.floats, entry);
+    if (isKnown && recordWait(this.#endpoints, entry, at, facts))
+      this.#forgetDelay(at, entry, facts, nowMs);
+    else this.#learn(at, entry, facts, isKnown, nowMs);
+    // Polls wait longer when there are more of them, although another region would not shorten that wait.
+    if (mayBePolled(this.#endpoints, entry)) health.words[at + HEALTH.busyLoad] = 0;
+    else learnSensitivity(health, at, facts, this.#endpoints.floats, entry);
+  }
+
+  /** Discards a delay that the first waiting polls may have caused, unless a later response has updated it. */
+  #forgetDelay(at: number, entry: number, facts: Readonly<AttemptFacts>, nowMs: number): void {
+    const health = this.#health;
+    if (!isConfirmedPoll(this.#endpoints, entry)) return;
+    if (health.time(at, TIME.timed) < nowMs - facts.latencyMs)
+      health.words[at + HEALTH.samples] = 0;
   }
 
   /**
@@ -85,6 +101,7 @@ export class ResponseRecorder {
     const entry = this.#entryOf(at, facts, nowMs);
     const { floats } = this.#endpoints;
     if ((floats[entry + ENDPOINT.samples] as number) < ENDPOINT_SAMPLES_MIN) return;
+    if (isPolled(this.#endpoints, entry)) return;
     const usualMs = floats[entry + ENDPOINT.usualMs] as number;
     const spreadMs = floats[entry + ENDPOINT.spreadMs] as number;
     const overdueMs = health.time(at, TIME.overdue) || Infinity;
@@ -257,6 +274,7 @@ export class ResponseRecorder {
     const entry = facts.latencyMs < PATIENCE_MIN_MS ? 0 : this.#entryOf(at, facts, nowMs);
     const { floats } = this.#endpoints;
     if (entry === 0 || (floats[entry + ENDPOINT.samples] as number) < SAMPLES_MIN) return "none";
+    if (isPolled(this.#endpoints, entry)) return "none";
     const usualMs = floats[entry + ENDPOINT.usualMs] as number;
     const spreadMs = floats[entry + ENDPOINT.spreadMs] as number;
     if (facts.latencyMs < 2 * (usualMs + spreadMs)) return "none";

@@ -34,7 +34,7 @@ export function patina(options: EdgeOptions = {}): BalancerFactory {
   return (platform, clock, random) => new VirtualEdge(platform, clock, random, options);
 }
 
-class VirtualEdge implements Balancer {
+export class VirtualEdge implements Balancer {
   readonly #table: RoutingTable;
   /** One router for each of two threads. */
   readonly #routers: readonly TableRouter[];
@@ -79,6 +79,12 @@ class VirtualEdge implements Balancer {
     const node = `host-${rttMs}`;
     this.#table.apply(rowsEvent(machineRows(name, { node, region })));
     this.#table.sampleRtt({ nodeId: node }, rttMs);
+  }
+
+  /** Returns whether `patina explain` would report a machine as slow, failing or ejected. */
+  hasAvoidedMachine(): boolean {
+    const { candidates } = this.#table.explain(HOST, this.#clock.nowMs);
+    return candidates.some(({ avoidedFor }) => avoidedFor !== "");
   }
 
   send(arrival: Arrival | null): Attempt {

@@ -70,6 +70,7 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   writeField(out, LABELS.pick, summary.pickReason);
   out.label(LABELS.attempts);
   out.integer(summary.attempts);
+  if (summary.isHedged === true) out.text(',"hedged":true');
   if (summary.reroutes > 0) out.text(`,"replays":${summary.reroutes}`);
   if (summary.isRouteCached) out.text(',"replay_cached":true');
   writeField(out, LABELS.cache, summary.cacheResult ?? "");

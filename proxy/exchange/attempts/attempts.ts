@@ -367,10 +367,8 @@ export class Attempts {
 
   #hasHealthyHostBesides(upstream: Upstream): boolean {
     const record = this.#record;
-    const { excluded } = record;
-    record.excluded = [...excluded, upstream.key];
-    const other = this.#parts.settings.router.findHealthy(record);
-    record.excluded = excluded;
+    const excluded = [...record.excluded, upstream.key];
+    const other = this.#parts.settings.router.findHealthy(record, excluded);
     return other !== null && !isSameHost(upstream, other);
   }
 

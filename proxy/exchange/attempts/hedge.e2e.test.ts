@@ -1,6 +1,9 @@
 /** Tests hedged retests with a real data plane. The test makes a retest due, and then controls both responses. */
 import { once } from "node:events";
+import { mkdtemp, readFile, rm } from "node:fs/promises";
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { type MachineFacts, settingsRow } from "../../../routing/rows-fixture.ts";
 import { AVERAGE, HEALTH, TIME } from "../../../routing/table/cells/health-cells.ts";
@@ -40,7 +43,7 @@ async function startApp({ settings = {}, proxy, healthy = {} }: Options = {}) {
   const { reader } = edge.table;
   const candidate = reader.pick("a.test", [], 0).candidate!;
   await edge.machine("good", good.listener, healthy);
-  edge.apply([settingsRow(settings)]);
+  edge.apply([settingsRow({ hedge_retests: true, ...settings })]);
   const { health, cells } = reader;
   const at = health.need(candidate);
   health.floats[at + AVERAGE.unsuccessful] = health.floats[at + AVERAGE.failures] = 0.6;
@@ -157,7 +160,12 @@ test.each<[string, Options, TestRequest]>([
   ["a GET with a body", {}, { method: "GET", body: "x" }],
   ["a DELETE", {}, { method: "DELETE" }],
   ["an upgrade", {}, { headers: { connection: "upgrade", upgrade: "websocket" } }],
-  ["an app that opts out", { settings: { hedge_retests: false } }, {}],
+  ["an app with the default settings", { settings: { hedge_retests: null } }, {}],
+  [
+    "an app that opts out of the edge's default",
+    { settings: { hedge_retests: false }, proxy: { app_defaults: { hedge_retests: true } } },
+    {},
+  ],
   ["an edge without retries", { proxy: { attempts_max: 1 } }, {}],
   ["a steered request", { settings: { preferred_regions: ["ams"] } }, {}],
   [
@@ -173,6 +181,33 @@ test.each<[string, Options, TestRequest]>([
   expect([(await reply).status, good.responses.length]).toEqual([500, 0]);
 });
 
+test("an auth check is not hedged, although the auth app has hedging", async () => {
+  const { edge, bad, good } = await startApp({ settings: { auth_from: ["shop"] } });
+  good.isAutomatic = true;
+  await edge.machine("web", (_, response) => response.end(), { app: "shop" });
+  edge.apply([settingsRow({ forward_auth: { app: "a", path: "/verify" } }, "shop")]);
+  const reply = edge.ask("/", { host: "shop.test" });
+  (await bad.next()).writeHead(500).end();
+  expect([answererOf(await reply), good.responses.length]).toEqual(["AUTH_UNAVAILABLE", 0]);
+});
+
+test.each([
+  ["bad", "nearest"],
+  ["good", "hedge"],
+] as const)("the access log marks a hedged request that %s serves", async (winner, pick) => {
+  const directory = await mkdtemp(join(tmpdir(), "patina-hedge-"));
+  stack.defer(() => rm(directory, { recursive: true }));
+  const path = join(directory, "access.log");
+  const { bad, good, ask } = await startApp({ proxy: { access_log: path } });
+  const reply = ask();
+  const held = { bad: await bad.next(), good: await good.next() };
+  held[winner].end();
+  await reply;
+  await expect
+    .poll(async () => JSON.parse(await readFile(path, "utf8")), { timeout: 20_000 })
+    .toMatchObject({ machine: winner, pick, attempts: 2, hedged: true });
+});
+
 test("a retest is not hedged to a machine at its hard limit", async () => {
   const { edge, bad, badKey, ask } = await startApp({ healthy: { hard: 1 } });
   const { reader } = edge.table;
@@ -183,7 +218,7 @@ test("a retest is not hedged to a machine at its hard limit", async () => {
 });
 
 test("a request that is not a retest is not hedged", async () => {
-  const edge = await TestEdge.start(stack);
+  const edge = await TestEdge.start(stack, { app_defaults: { hedge_retests: true } });
   let received = 0;
   for (const id of ["one", "two"]) {
     await edge.machine(id, (_, response) => {

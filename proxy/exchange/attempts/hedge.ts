@@ -1,7 +1,8 @@
 /**
  * Keeps a visitor from paying for a retest, which is a request that load balancing sends to a slow or failing
  * machine to learn whether it has recovered. If the retest takes longer than usual or gets a server error,
- * the request is also sent to a healthy machine. The first response with a status below 500 is used.
+ * the request is also sent to a healthy machine. The first response with a status below 500 is used. Apps must
+ * opt in with `hedge_retests`, because real GET requests have effects.
  *
  * The exchange forwards one of the two attempts, and the other is a `DetachedAttempt`. They change places if
  * the detached attempt responds first, or if the exchange's attempt fails.
@@ -122,6 +123,7 @@ export class Hedge implements DetachedListener {
   }
 
   #send(pick: UpstreamPick): void {
+    this.#exchange.record.isHedged = true;
     this.#attempts.begin();
     if (this.#exchange.use(pick)) this.#exchange.sendAgain();
   }
@@ -131,13 +133,11 @@ export class Hedge implements DetachedListener {
     const { parts, record } = this.#exchange;
     const { policies, queue, retryBudget, settings } = parts;
     const { pool, router, sizes } = settings;
-    const { excluded, upstreamApp: appId } = record;
+    const appId = record.upstreamApp;
     const retested = record.upstream as Upstream;
     if (sizes.attemptsMax < 2 || retryBudget.isSpent(appId)) return null;
     if (queue.has(queueKeyOf(record, router))) return null;
-    record.excluded = [...excluded, retested.key];
-    const upstream = router.findHealthy(record);
-    record.excluded = excluded;
+    const upstream = router.findHealthy(record, [...record.excluded, retested.key]);
     if (upstream === null || policies.hasNewRules(record)) return null;
     if (!record.mayOverflow && !isEquallyNear(retested.rttMs, upstream.rttMs)) return null;
     if (router.appOf(record.route) !== appId) return null;

@@ -39,7 +39,10 @@ export class RequestRecord implements PickRequest, RequestSummary {
   pickReason = "";
   /** Whether the gateway of the current attempt may decline the request. */
   isDeclinable = false;
+  /** Whether a filter has sent the request as an auth check, on this edge or on another region's. */
+  isSubrequest = false;
   attempts = 0;
+  isHedged = false;
   retrySkipped = "";
   /** The key of an upstream that has received the request on this route and then failed, or "". */
   lostByKey = "";
@@ -153,9 +156,10 @@ export class RequestRecord implements PickRequest, RequestSummary {
     return this.policy.mayOverflow && !this.isTunnel;
   }
 
-  /** Whether two machines may process the request concurrently. */
+  /** Whether two machines may process the request concurrently. An auth check can spend a one-time proof. */
   get canBeHedged(): boolean {
-    if (!this.policy.hedgesRetests || this.#hasBody || this.isTunnel) return false;
+    if (!this.policy.hedgesRetests || this.#hasBody || this.isTunnel || this.isSubrequest)
+      return false;
     return HEDGED_METHODS.has(this.methodId) && !isSteered(this.steering);
   }
 
@@ -217,6 +221,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.upstream = null;
     this.pickReason = "";
     this.attempts = 0;
+    this.isSubrequest = this.isHedged = false;
     this.retrySkipped = "";
     this.wasReused = false;
     this.hasContinued = false;

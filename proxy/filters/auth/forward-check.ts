@@ -126,8 +126,11 @@ export function decisionOf(
 function decisionOfFailure(result: Extract<SubrequestResult, { failure: string }>): Decision {
   const { status = 0, headers = [] } = result.errorResponse ?? {};
   const error = REJECTION_BY_STATUS[status];
-  // An invalid rule also gives 403, but no client has caused that.
-  if (error === undefined || result.failure === "ACCESS_RULE_INVALID")
+  // An invalid rule and missing settings also give 403, but no client has caused them.
+  if (
+    error === undefined ||
+    ["ACCESS_RULE_INVALID", "APP_SETTINGS_MISSING"].includes(result.failure)
+  )
     return unavailable(result.failure);
   const lines = linesOf(headers.filter(([name]) => REJECTION_HEADERS.includes(name)));
   return { error, hint: `The check failed with ${result.failure}.`, lines };

@@ -8,7 +8,7 @@
  * Writes are not atomic, because a race loses only one sample of an average.
  */
 
-/** Offsets of an entry's fields. `key` is in `words`, and the others are in `floats`. */
+/** Offsets of an entry's fields. `key` and those of `POLLS` are in `words`, and the others are in `floats`. */
 export const ENDPOINT = {
   key: 0,
   samples: 1,
@@ -16,6 +16,20 @@ export const ENDPOINT = {
   /** Mean difference between consecutive latencies. Unlike the variance, it ignores a lasting shift. */
   spreadMs: 3,
   lastMs: 4,
+  /** Usual time between the starts of two requests. */
+  gapMs: 6,
+} as const;
+
+/** Offsets of the integers of `long-polls.ts`. */
+export const POLLS = {
+  /** Number of requests that have started. It wraps around. */
+  starts: 7,
+  /** Number of further ordinary responses for which the endpoint is treated as a long poll. */
+  credit: 8,
+  /** The health record of the machine on which a request has last waited, or 0. */
+  waitedAt: 9,
+  /** The low 32 bits of the time of the latest start. */
+  startedAt: 10,
 } as const;
 
 /** The endpoint that collects the first response of each of an app's other endpoints. */
@@ -24,29 +38,39 @@ export const NEW_ENDPOINTS = 63;
 /** One thread's view of the table. */
 export class EndpointCells {
   readonly floats: Float32Array;
+  readonly words: Int32Array;
   /** Time between the latest `use` and the previous use of the same entry, in whole milliseconds. */
   idleMs = 0;
-  readonly #words: Int32Array;
 
   constructor(buffer: SharedArrayBuffer) {
     this.floats = new Float32Array(buffer);
-    this.#words = new Int32Array(buffer);
+    this.words = new Int32Array(buffer);
   }
 
-  /** Allocates the table, which uses at most 6 MiB. */
+  /** Allocates the table, which uses at most 11 MiB. */
   static allocate(): SharedArrayBuffer {
     return new SharedArrayBuffer((ENTRIES + 2 * ENDPOINTS_PER_APP + 1) * WORDS * 4);
   }
 
+  /** Returns the offset of an endpoint's main entry, or 0 if it has none. Unlike `use`, it changes nothing. */
+  find(appHash: number, endpoint: number): number {
+    const index = endpoint & (ENDPOINTS_PER_APP - 1);
+    for (let choice = 0; choice < CHOICES; choice += 1) {
+      const at = positionOf(appHash, index, choice);
+      if (this.words[at + ENDPOINT.key] === (appHash ^ index)) return at;
+    }
+    return 0;
+  }
+
   /** Returns the offset of an endpoint's entry, or 0 if active endpoints occupy all of its positions. */
   use(appHash: number, endpoint: number, isRedirect: boolean, nowMs: number): number {
-    const words = this.#words;
+    const { words } = this;
     const index = (endpoint & (ENDPOINTS_PER_APP - 1)) + (isRedirect ? ENDPOINTS_PER_APP : 0);
     const key = appHash ^ index;
     const now = nowMs | 0;
     let free = 0;
     for (let choice = 0; choice < CHOICES; choice += 1) {
-      const at = (1 + ((appHash >>> (choice * 4)) & (ENTRIES - 1)) + index) * WORDS;
+      const at = positionOf(appHash, index, choice);
       const idleMs = Math.abs((now - (words[at + USED_AT] as number)) | 0);
       if (words[at + ENDPOINT.key] === key) {
         this.idleMs = Math.min(idleMs, PROTECTED_MS);
@@ -107,12 +131,16 @@ export function variantOf(bytes: Uint8Array, methodEnd: number): number {
   return hasDetail ? Math.imul(hash, 0x9e37_79b1) >>> 2 : 0;
 }
 
+function positionOf(appHash: number, index: number, choice: number): number {
+  return (1 + ((appHash >>> (choice * 4)) & (ENTRIES - 1)) + index) * WORDS;
+}
+
 const ENDPOINTS_PER_APP = 64;
 const ENTRIES = 2 ** 18;
 const CHOICES = 4;
 /** Offset of the low 32 bits of the time of an entry's latest use. */
 const USED_AT = 5;
-const WORDS = 6;
+const WORDS = 11;
 /** An entry that was used this recently is not replaced. */
 const PROTECTED_MS = 60_000;
 const PATH_BYTES_MAX = 96;

@@ -226,6 +226,14 @@ const apps = {
       "Default values for the settings that an app does not set itself; see" +
         " docs/reference/app-settings.md.",
     ),
+  require_app_settings: z
+    .boolean()
+    .default(false)
+    .describe(
+      "Denies an app's requests with 403 `APP_SETTINGS_MISSING` until the edge has received the" +
+        " app's settings, which may be empty. Docker and Consul apps without settings are denied" +
+        " too; see docs/operations/security.md.",
+    ),
   region_groups: z
     .record(z.string(), z.array(z.string().min(1, "a region")).min(1, "at least one region"))
     .default({})

@@ -24,6 +24,7 @@ export interface EngineConfig {
   readonly overload: OverloadRules;
   readonly filters: FilterSetup;
   readonly appDefaults: AppSettings;
+  readonly requiresSettings: boolean;
 }
 
 /** The values that filters read in addition to the `[proxy]` section. */
@@ -65,6 +66,7 @@ export function engineConfigOf(
       } satisfies FilterConfig,
     },
     appDefaults: proxy.app_defaults,
+    requiresSettings: proxy.require_app_settings,
     forwarding: {
       viaName,
       sendsVia: proxy.via !== false,

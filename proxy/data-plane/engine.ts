@@ -140,6 +140,7 @@ export class Engine implements ListenerEngine {
       overload,
       filters: options.filters,
       appDefaults,
+      requiresSettings: options.requiresSettings,
       forwarding,
       times,
       sizes,

@@ -104,7 +104,7 @@ export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loo
       if (request.target === livelockPath) spinForEver();
       return router.pick(request);
     },
-    findHealthy: (request) => router.findHealthy(request),
+    findHealthy: (request, excluded) => router.findHealthy(request, excluded),
     started: (upstream) => router.started(upstream),
     finished: (upstream, outcome) => router.finished(upstream, outcome),
     connectFailed: (upstream, code) => router.connectFailed(upstream, code),
@@ -114,6 +114,7 @@ export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loo
     recordOpen: (upstream, facts) => router.recordOpen(upstream, facts),
     recordBody: (facts) => router.recordBody(facts),
     recordEnd: (upstream, facts) => router.recordEnd(upstream, facts),
+    existingAppOf: (route) => router.existingAppOf(route),
     settingsOf: (host) => router.settingsOf(host),
     appOf: (host) => router.appOf(host),
     broadRouteOf: (host) => router.broadRouteOf(host),

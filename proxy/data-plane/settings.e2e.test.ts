@@ -302,6 +302,22 @@ test("explain lists the settings in effect and those that are invalid", async ()
   });
 });
 
+test("an edge that requires settings denies an app until it has them, even if they are empty", async () => {
+  const proxy = { require_app_settings: true, app_defaults: { via: false } };
+  const edge = await TestEdge.start(stack, proxy);
+  await edge.machine("a1", mirror);
+  const denied = await edge.ask();
+  expect([denied.status, answererOf(denied)]).toEqual([403, "APP_SETTINGS_MISSING"]);
+  expect(await edge.answerers(1, B)).toEqual(["ROUTE_NO_APP"]);
+  // Sync can deliver an app's row without the settings that a later transaction has overwritten.
+  edge.apply([rowOf("apps", ["a"], { id: "a", default_service: "web" })]);
+  expect(await edge.answerers(1)).toEqual(["APP_SETTINGS_MISSING"]);
+  edge.apply([settingsRow({})]);
+  expect(await edge.answerers(1)).toEqual(["a1"]);
+  edge.apply([rowOf("apps", ["a"], null)]);
+  expect(await edge.answerers(1)).toEqual(["APP_SETTINGS_MISSING"]);
+});
+
 test("explain redacts the values of an app's header rules", async () => {
   const { table } = await edgeWith({ request_headers: { "x-key": "hunter2" } });
   expect(answerAdmin(table, { kind: "explain", host: "a.test" }, 0)).toMatchObject({

@@ -18,6 +18,7 @@ import type { RateTable } from "../../routing/rates/rate-table.ts";
 import type { UpstreamOverrides } from "../../routing/rules/rule-effects.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { StoredSettings } from "../../routing/types.ts";
+import type { ProxyError } from "../http/proxy-error.ts";
 import type { AttemptRequest } from "../upstream/attempt-request.ts";
 import type { Router } from "../upstream/types.ts";
 import type { SizeLimits, TimeLimits } from "./engine-limits.ts";
@@ -92,8 +93,8 @@ export interface AppPolicy
   readonly settings: AppSettings;
   /** The app's valid settings, without the platform's defaults. */
   readonly ownSettings: AppSettings;
-  /** Access rules that cannot be applied. If there is one, every request is denied. */
-  readonly brokenRules: readonly string[];
+  /** The error that every request gets, if the edge lacks the app's settings or cannot apply a rule. */
+  readonly denial: ProxyError | null;
   /** The app's own access rules that keep clients out, whether or not they can be applied. */
   readonly guardedRules: readonly string[];
   readonly filters: FilterChain;
@@ -143,6 +144,8 @@ export interface PolicySources {
   readonly sizes: SizeLimits;
   /** The platform's default app settings, which override `times` and `sizes`. */
   readonly appDefaults: AppSettings;
+  /** The value of `proxy.require_app_settings`. */
+  readonly requiresSettings: boolean;
   readonly filters: FilterSetup;
   readonly shared: SharedWithFilters;
 }
@@ -154,6 +157,8 @@ export class AppPolicies implements FilterThread {
   readonly config: unknown;
   readonly rates: RateTable;
   readonly sharedNowMs: () => number;
+  /** The policy of apps without settings, if the edge requires them. */
+  readonly #denied: AppPolicy;
   readonly #sources: PolicySources;
   readonly #clock: { readonly nowMs: number };
   readonly #load: { readonly isLagging: boolean };
@@ -175,6 +180,7 @@ export class AppPolicies implements FilterThread {
     this.rates = sources.shared.rates;
     this.sharedNowMs = sources.shared.nowMs;
     this.fallback = this.#compile({ column: "" });
+    this.#denied = { ...this.fallback, denial: PROXY_ERRORS.APP_SETTINGS_MISSING };
   }
 
   get isOverloaded(): boolean {
@@ -190,9 +196,10 @@ export class AppPolicies implements FilterThread {
    * app.
    */
   of(route: string): AppPolicy {
-    const { router } = this.#sources;
+    const { router, requiresSettings } = this.#sources;
     const stored = router.settingsOf(route);
-    if (stored === null) return this.fallback;
+    if (stored === null)
+      return requiresSettings && router.existingAppOf(route) !== "" ? this.#denied : this.fallback;
     const policy = this.#compiled(stored);
     // Long settings are stored in a separate row. Until that row arrives, the app's access rules
     // are missing, so every request is denied.
@@ -214,6 +221,7 @@ export class AppPolicies implements FilterThread {
   hasNewRules({ route, policy }: AttemptRequest): boolean {
     const current = this.of(route);
     if (current === policy) return false;
+    if (current === this.#denied) return true;
     // Public apps gain deny lists while they serve, which must not fail the requests in progress.
     for (const name of current.guardedRules)
       if (!policy.guardedRules.includes(name) && !DENY_LISTS.includes(name)) return true;
@@ -273,7 +281,7 @@ export class AppPolicies implements FilterThread {
       longRoute: longRow === "" ? "" : appRouteOf(longRow),
       settings,
       ownSettings: own,
-      brokenRules,
+      denial: brokenRules.length > 0 ? PROXY_ERRORS.ACCESS_RULE_INVALID : null,
       guardedRules: guardedRulesOf(column),
       filters: chain,
       ...transferLimitsOf(settings, this.#sources),
@@ -289,7 +297,7 @@ export class AppPolicies implements FilterThread {
       ),
       bufferBytesMax: settings.buffer_bytes_max ?? 0,
       mayOverflow: allowsOverflow(all),
-      hedgesRetests: settings.hedge_retests !== false && settings.limit_by !== "connections",
+      hedgesRetests: settings.hedge_retests === true && settings.limit_by !== "connections",
       limitsConnections: settings.limit_by === "connections",
       hasVia: settings.via,
       upstreamHost: chain.upstreamHost,

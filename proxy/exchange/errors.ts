@@ -22,6 +22,7 @@ type EngineErrorCode =
   | "UPSTREAM_RESPONSE_TIMEOUT"
   | "UPSTREAM_STALLED"
   | "ACCESS_RULE_INVALID"
+  | "APP_SETTINGS_MISSING"
   | "TCP_DENIED"
   | "PROXY_LOOP"
   | "PROXY_TRANSFORM"
@@ -177,6 +178,12 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   ACCESS_RULE_INVALID: {
     status: 403,
     meaning: "The app has an access rule that this edge cannot apply, so it denies all requests.",
+    effect: KEEPS,
+    isRetryable: false,
+  },
+  APP_SETTINGS_MISSING: {
+    status: 403,
+    meaning: "The edge requires each app's settings, and has not received any for this app.",
     effect: KEEPS,
     isRetryable: false,
   },

@@ -63,6 +63,7 @@ export class Pipeline {
     if (context.client.copy !== undefined) return this.#beginCopy(context.client.copy);
     this.#identifyClient();
     this.#route(this.#firstRoute());
+    record.isSubrequest = request.isSubrequest;
     record.trace = parts.settings.tracer?.start(request, context.client, head.lines.names) ?? null;
     let verdict: RouteVerdict = admit(context, request, this.#received);
     if (verdict === CONTINUE) verdict = this.#filterRequest();
@@ -238,8 +239,8 @@ export class Pipeline {
     const { record } = this.#context;
     const { request } = this;
     for (let routes = 0; routes < ROUTES_MAX; routes += 1) {
-      const { brokenRules, filters } = record.policy;
-      if (brokenRules.length > 0) return request.fail(PROXY_ERRORS.ACCESS_RULE_INVALID);
+      const { denial, filters } = record.policy;
+      if (denial !== null) return request.fail(denial);
       request.reuseAppLookup(true);
       const verdict = filters.onRequest(this.#received.head.lines.names, request);
       const app = verdict === REROUTE ? request.app : "";

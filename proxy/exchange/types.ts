@@ -92,6 +92,8 @@ export interface RequestSummary {
   readonly isLocal?: boolean;
   /** Number of upstream attempts. */
   readonly attempts: number;
+  /** Whether a hedge has sent the request to a second machine, whichever response was used. */
+  readonly isHedged?: boolean;
   /** Number of responses that made a filter reroute the request. */
   readonly reroutes: number;
   /** Whether a filter took the route from a cache. */

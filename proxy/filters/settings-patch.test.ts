@@ -11,9 +11,9 @@ test.each([
     '{"via":true,"later":1,"limit_by":"bytes"}',
   ],
   ['{"VIA":"on"}', { via: false }, [], '{"via":false}'],
-  ['{"Limit-By":"bytes"}', {}, ["limit_by"], null],
+  ['{"Limit-By":"bytes"}', {}, ["limit_by"], "{}"],
   ["no JSON", { via: true }, [], '{"via":true}'],
-  ['{"request_headers":{"A.b":"1"}}', {}, ["request_headers.a.B"], null],
+  ['{"request_headers":{"A.b":"1"}}', {}, ["request_headers.a.B"], "{}"],
   [
     '{"request_headers":{"a":"1"}}',
     { request_headers: { b: null } },

@@ -36,6 +36,11 @@ export function storedSettingsOf(table: RoutingTable, appId: string) {
   return APP_SETTINGS.readColumn(settingsColumnOf(table, longRowOf(own)) || own);
 }
 
+/** Returns whether the routing table has an app but not its settings, which `proxy.require_app_settings` denies. */
+export function lacksSettings({ inspector, reader }: RoutingTable, appId: string): boolean {
+  return inspector.hasApp(appId) && reader.settingsOf(appRouteOf(appId)) === null;
+}
+
 export function withSettings(
   plain: Explanation,
   table: RoutingTable,

@@ -143,7 +143,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
         if (upstream === undefined) return { kind: "none", code: "ROUTE_NO_MACHINE" };
         return { kind: "upstream", upstream, reason: "first" };
       },
-      findHealthy: ({ excluded }) => upstreams.find(({ key }) => !excluded.includes(key)) ?? null,
+      findHealthy: (_, excluded) => upstreams.find(({ key }) => !excluded.includes(key)) ?? null,
       started: () => {
         if (losesRace()) return false;
         inFlight += 1;
@@ -163,6 +163,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       settingsOf: () => null,
       serviceOf: () => "",
       appOf: (host) => host,
+      existingAppOf: (host) => host,
       broadRouteOf: () => null,
       isGone: () => false,
       isHostDown: () => options.isHostDown === true,

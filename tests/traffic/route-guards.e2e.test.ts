@@ -34,18 +34,29 @@ const settings =
   (store, id) =>
     store.putObject("apps", { id, name: "", settings: APP_SETTINGS.toColumn(values) }, TS);
 const protect = settings({ ip_allow: ["10.0.0.0/8"] });
+const deny = settings({ ip_deny: ["192.0.2.9"] });
 const changeRule = settings({ ip_allow: ["10.1.0.0/16"] });
 const hostname: Step = (store, appId) =>
   store.putObject("hostnames", { id: `${appId}.test`, appId }, TS);
 const machineIn =
-  (state: string, suffix = ""): Step =>
+  (state: string, suffix = "", port = 80): Step =>
   (store, appId) => {
-    const web = { name: "web", address: "192.0.2.1:80", protocol: "http" };
+    const web = { name: "web", address: `192.0.2.1:${port}`, protocol: "http" };
     const services = [{ ...web, softLimit: 0, hardLimit: 0 }];
     const document = { id: appId + suffix, appId, region: "ams", state, services, checks: [] };
     return store.putObject("machines", document, TS);
   };
 const machine = machineIn("started");
+const servicesAt =
+  (ports: Record<string, number>, status = "passing"): Step =>
+  (store, id) => {
+    const services = Object.entries(ports).map(([name, port]) => {
+      return { name, address: `192.0.2.1:${port}`, protocol: "http", softLimit: 0, hardLimit: 0 };
+    });
+    const checks = [{ service: "web", name: "up", status }];
+    const document = { id, appId: id, region: "ams", state: "started", services, checks };
+    return store.putObject("machines", document, TS);
+  };
 const removeApp: Step = (store, id) => store.deleteObject("apps", id, TS).commit;
 const removeHostname: Step = (store, id) =>
   store.deleteObject("hostnames", `${id}.test`, TS).commit;
@@ -109,6 +120,59 @@ test.each(
   }
 });
 
+/** Changes that add private backends to a public app, after its rule. Only port 80 is public. */
+const PRIVATE_BACKENDS: Record<string, Step[]> = {
+  "a changed address": [servicesAt({ web: 81 })],
+  "an address that changes three times": [81, 82, 83].map((web) => servicesAt({ web })),
+  "a new service": [servicesAt({ web: 80, api: 81 })],
+  "changes to two services in turn": [
+    servicesAt({ web: 80, api: 81 }),
+    servicesAt({ web: 82, api: 81 }),
+    servicesAt({ web: 82, api: 83 }),
+  ],
+  "a second machine": [machineIn("started", "-2", 81)],
+  "a second machine that moves": [81, 82].map((port) => machineIn("started", "-2", port)),
+};
+
+test.each(
+  Object.keys(PRIVATE_BACKENDS).flatMap((name) => ["broadcast", "sync"].map((way) => [name, way])),
+)("%s is not served by an edge that receives it by %s before the app's rule", (name, way) => {
+  const [one, edge] = [open("one"), open("edge")];
+  const steps = PRIVATE_BACKENDS[name] as Step[];
+  for (const order of permutations([...steps.keys()])) {
+    const app = `app${++count}x`;
+    for (const step of [hostname, servicesAt({ web: 80 })]) step(one, app);
+    copyAll(one, edge);
+    protect(one, app);
+    const commits = steps.map((step) => step(one, app) as LocalCommit);
+    const isPrivate = edge.databaseForTests.prepare(
+      "SELECT 1 FROM services WHERE instr(machine_id, ?) AND address GLOB '*:8[1-9]'",
+    );
+    for (const at of order) {
+      const { version, changesets } = commits[at] as LocalCommit;
+      const synced = serve(one, one.actorId, { start: version, end: version });
+      apply(edge, way === "sync" ? synced : changesets);
+      if (isPrivate.get(app) !== undefined)
+        expect(stateOf(edge, app), `order ${order.join()}`).toBe("closed");
+    }
+    expect(stateOf(edge, app)).toBe("closed");
+    copyAll(one, edge);
+    expect(stateOf(edge, app)).toBe("protected");
+  }
+});
+
+test("a check result writes no guard, and a removed service loses its guards", () => {
+  const store = open("one");
+  for (const step of [servicesAt({ web: 80 }), protect, servicesAt({ web: 80 }, "critical")])
+    step(store, "shop");
+  expect(guardsOf(store)).toEqual([]);
+  for (const api of [81, 82]) servicesAt({ web: 80, api })(store, "shop");
+  const first = "shop/machines/shop/ip_allow";
+  expect([sweep(store), guardsOf(store)]).toEqual([null, [first, `${first}@api`]]);
+  servicesAt({ web: 80 })(store, "shop");
+  expect(guardsOf(store)).toEqual([first]);
+});
+
 test.each<[string, Step[]]>([
   ["removing its rule", [protect, machine, hostname, settings({})]],
   [
@@ -133,19 +197,20 @@ test("republishing a protected app and its routes unchanged writes nothing", () 
   ]);
 });
 
-test("a new machine of an app that ran before it became protected has no guard", () => {
+test("the new backends of a running app that has gained only a deny list have no guard", () => {
   const store = open("one");
-  for (const step of [hostname, machine, protect, machineIn("started", "-2")]) step(store, "shop");
+  for (const step of [hostname, machine, deny, machineIn("started", "-2"), servicesAt({ web: 81 })])
+    step(store, "shop");
   expect(guardsOf(store)).toEqual([]);
 });
 
 test("a machine's write inspects only a fixed number of the app's other machines", () => {
   const store = open("one");
-  protect(store, "shop");
+  deny(store, "shop");
   for (let at = 0; at < MACHINES_SAMPLED; at++) machineIn("started", `-${at}`)(store, "shop");
   write(store, "INSERT INTO machines (id, app_id, state) VALUES ('shop-sql', 'shop', 'started')");
   machineIn("started", "-new")(store, "shop");
-  expect(guardsOf(store)).toContain("shop/machines/shop-new/ip_allow");
+  expect(guardsOf(store)).toContain("shop/machines/shop-new/ip_deny");
 });
 
 test("a deleted app stays closed when its only machine changes", () => {

@@ -43,7 +43,7 @@ beforeAll(async () => {
     certificates: [await certificates.write("a", ["admin.test"])],
   };
   const sections = {
-    proxy: { http: `127.0.0.1:${http}`, tls, body_bytes_max: 1_000 },
+    proxy: { http: `127.0.0.1:${http}`, tls, body_bytes_max: 1_000, require_app_settings: true },
     api: { addr: `127.0.0.1:${api}`, authz: { "bearer-token": TOKEN } },
     telemetry: { prometheus: { addr: `127.0.0.1:${health}` } },
     sources: { files: { path: sites } },
@@ -110,7 +110,23 @@ test("the dashboard's socket rejects another hostname, and a request that did no
   expect(await statusOf("admin.test", "http")).toBe(403);
 });
 
+test("an app without settings is denied until patina apply stores empty ones, and explain names the cause", async () => {
+  await put("/v1/apps/bare", {});
+  await put("/v1/hostnames/bare.test", { app: "bare" });
+  const services = [{ name: "web", address: backend }];
+  await put("/v1/machines/bare-1", { app: "bare", state: "started", services });
+  await until("the app is denied", async () => (await upload("bare.test", 1)) === 403);
+  const { stdout } = await patina("explain", `http://bare.test:${http}/`);
+  expect(stdout).toContain("has not received the settings of bare");
+  const path = join(certificates.folder, "bare.json");
+  writeFileSync(path, JSON.stringify({ apps: [{ id: "bare", settings: {} }] }));
+  expect((await patina("apply", path)).stdout).toContain("1 changed");
+  await until("the app is served", async () => (await upload("bare.test", 1)) === 200);
+  expect((await patina("apply", path)).stdout).toContain("1 unchanged");
+});
+
 test("only sites lose the limit on uploads, and patina apply gives them the same defaults", async () => {
+  await put("/v1/apps/tenant", { settings: {} });
   await put("/v1/hostnames/tenant.test", { app: "tenant" });
   const services = [{ name: "web", address: backend }];
   await put("/v1/machines/tenant-1", { app: "tenant", state: "started", services });

@@ -1,4 +1,5 @@
 /** `patina apply`: publishes the objects in a file or directory, or shows what would change. */
+import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
 import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
@@ -138,13 +139,29 @@ async function applyObject({ declaration, body }: FileObject, run: Run): Promise
       empty_rules: emptyRulesIn(APP_SETTINGS, isObject(body) ? body["settings"] : null),
     };
     const lines = diffObjects(isNew ? {} : found, wanted);
-    if (!isNew && lines.length === 0) return { result: "unchanged", lines, warnings: [] };
+    if (!isNew && lines.length === 0) {
+      const isEmpty = !dryRun && "settings" in document && document.settings === EMPTY_SETTINGS;
+      const isChanged = isEmpty && (await storeEmptySettings(api, url, body));
+      return { result: isChanged ? "changed" : "unchanged", lines, warnings: [] };
+    }
     const warnings = dryRun ? [] : await put(api, { url, body, label });
     return { result: isNew ? "created" : "changed", lines, warnings };
   } catch (error) {
     if (!(error instanceof PatinaError)) throw error;
     throw new PatinaError(error.code, `${label}: ${error.message}`, { cause: error });
   }
+}
+
+/**
+ * The API prints absent settings like empty ones, so only a write shows whether they differ. Returns false if
+ * they do not, or if another host owns the app.
+ */
+async function storeEmptySettings(api: ApiOptions, path: string, body: unknown): Promise<boolean> {
+  const response = await callApi(api, { method: "PUT", path, body });
+  if (response.status !== 409)
+    return (JSON.parse(await requireSuccess(response)) as { version: unknown }).version !== null;
+  await response.text();
+  return false;
 }
 
 type Stored = Record<string, unknown> | "absent" | "unknown";

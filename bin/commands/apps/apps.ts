@@ -132,7 +132,8 @@ async function putRow(
     );
   }
   const emptyRules = Object.fromEntries((app?.empty_rules ?? []).map((name) => [name, null]));
-  const settings = { ...emptyRules, ...app?.settings };
+  // Empty settings would make a new app public until the patch has added its rules.
+  const settings = app && { ...emptyRules, ...app.settings };
   const body = { name: app?.name, settings, default_service: service || null };
   const call = { method: "PUT", path: objectPath("apps", id), body } as const;
   return (await callJson<{ version: number | null }>(apiTarget(options), call)).version;

@@ -77,6 +77,7 @@ interface Explained {
   /** Omitted by older edges, which do not support routing rules. */
   readonly plan?: RequestPlan;
   readonly brokenRules?: readonly string[];
+  readonly appWithoutSettings?: string;
   /** Omitted by 0.4 and earlier releases. */
   readonly steps?: readonly Step[];
   readonly problems?: readonly FleetProblem[];
@@ -230,7 +231,14 @@ function printShares({ candidates }: Explained): void {
   if (rows.length > 0) print(["share of this edge's recent requests:", ...formatListing(rows)]);
 }
 
-function printSettings({ settings = [], ignoredSettings = [], brokenRules = [] }: Explained): void {
+function printSettings(explained: Explained): void {
+  const { settings = [], ignoredSettings = [], brokenRules = [], appWithoutSettings } = explained;
+  if (appWithoutSettings !== undefined) {
+    print(
+      `All requests are denied, because this edge has not received the settings of ${appWithoutSettings}` +
+        " (proxy.require_app_settings).",
+    );
+  }
   for (const name of brokenRules) {
     print(`All requests are denied, because this edge cannot apply the access rule ${name}.`);
   }

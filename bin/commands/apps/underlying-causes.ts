@@ -76,7 +76,7 @@ const KEYS_BY_STEP: Readonly<Record<Step["step"], RegExp>> = {
   hostname: /^sources\b/,
   certificate: /^(?:proxy\.tls|acme|certificates)\b/,
   redirect: /^proxy\.tls\b/,
-  access: /^proxy\.app_defaults\b/,
+  access: /^proxy\.(?:app_defaults|require_app_settings)\b/,
   route: /^(?:sources|routing)\b/,
   gateway: /^global\b/,
   relay: /^relay\b/,

@@ -9,6 +9,7 @@ import { differingFields } from "../apps/objects/documents/object-diff.ts";
 import { printObject } from "../apps/objects/documents/print-object.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import { hasAny } from "./app-holds.ts";
+import { hasFieldsOf } from "./document-equality.ts";
 import type { Declaration } from "./source-update.ts";
 
 export class ObjectAudit {
@@ -48,10 +49,8 @@ export class ObjectAudit {
 
   /** Names only the fields, because their values can be secrets. */
   async #difference({ kind, document }: Declaration, stored: StoredObject): Promise<string | null> {
-    const values = new Map<string, unknown>(Object.entries(stored));
-    const isEqual = Object.entries(document).every(([name, value]) => values.get(name) === value);
     // Printing parses all of an app's settings.
-    if (kind === "apps" && isEqual) return null;
+    if (kind === "apps" && hasFieldsOf(stored, document)) return null;
     const fields = new Set(
       differingFields(
         printObject(kind, stored, APP_SETTINGS),

@@ -22,6 +22,7 @@ import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts
 import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, protectsRoutes } from "./app-holds.ts";
 import type { PassResult } from "./handover-state.ts";
+import { hasFieldsOf } from "./document-equality.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
 import type { Handovers } from "./machine-handover.ts";
 import {
@@ -463,8 +464,7 @@ export class Reconciler {
       if (source === owner) policy.checkTakeOver?.(stored, wanted);
     const { isAuthoritative } = this.#policy;
     if (isAuthoritative && stored.nodeId === publisher.nodeId) return false;
-    const fields = new Map<string, unknown>(Object.entries(stored));
-    if (Object.entries(document).every(([name, value]) => fields.get(name) === value))
+    if (hasFieldsOf(stored, document))
       return !(isAuthoritative && publisher.expiredHosts.isTurnToSucceed(stored.nodeId));
     if (isAuthoritative) return false;
     const { appId, nodeId } = stored as StoredObject<"hostnames">;

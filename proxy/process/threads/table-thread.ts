@@ -13,6 +13,7 @@ import { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { TableQuery } from "../../table-builder/edge-query.ts";
 import { attachCells, NextTable } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
+import { lacksSettings } from "../../table-builder/settings-view.ts";
 import { answerAdmin } from "../../table-builder/admin-answers.ts";
 import { type RequestPlan, withLiveFilters } from "../../table-builder/request-explanation.ts";
 import { TableWorker } from "../../table-builder/table-worker.ts";
@@ -150,7 +151,9 @@ async function handleCall(call: TableCall): Promise<unknown> {
 
 async function answer({ builder }: TableWorker, question: TableQuery): Promise<unknown> {
   const { table } = builder;
-  const defaults = data.effective.config.proxy.app_defaults;
+  const { app_defaults: defaults, require_app_settings: requiresSettings } =
+    data.effective.config.proxy;
+  const context = { table, defaults, requiresSettings };
   switch (question.kind) {
     case "omissions":
       return await builder.omissions(AbortSignal.timeout(question.limitMs));
@@ -161,17 +164,21 @@ async function answer({ builder }: TableWorker, question: TableQuery): Promise<u
     case "appSettings":
     case "appMachines":
     case "servingCounts":
-      return (await loadViews()).viewOf({ table, defaults, nowMs: sharedNowMs() }, question);
+      return (await loadViews()).viewOf({ ...context, nowMs: sharedNowMs() }, question);
     case "routeDecision": {
-      const view = (await loadViews()).viewRoute(
-        { table, defaults, nowMs: sharedNowMs() },
-        question,
-      );
+      const view = (await loadViews()).viewRoute({ ...context, nowMs: sharedNowMs() }, question);
       return await withLiveFilters(view, question, data.effective.config);
     }
     case "explain": {
       const { host, request } = question;
-      const view = answerAdmin(table, question, sharedNowMs(), defaults) as { plan?: RequestPlan };
+      const plain = answerAdmin(table, question, sharedNowMs(), defaults) as {
+        app: string | null;
+        plan?: RequestPlan;
+      };
+      // A routing rule can lead to another app, which needs settings too.
+      const apps = requiresSettings ? [table.appOf(host), plain.app] : [];
+      const appWithoutSettings = apps.find((app) => app !== null && lacksSettings(table, app));
+      const view = { ...plain, ...(appWithoutSettings && { appWithoutSettings }) };
       if (view.plan === undefined || request === undefined) return view;
       return {
         ...view,

@@ -9,7 +9,7 @@ import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { type Destination, Split } from "../../../routing/rules/split.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { planRequest } from "../request-explanation.ts";
-import { storedSettingsOf } from "../settings-view.ts";
+import { lacksSettings, storedSettingsOf } from "../settings-view.ts";
 import { machineView, viewDestination, type Verdict } from "./machine-views.ts";
 import { ruleView, settingText, truncate } from "./setting-text.ts";
 
@@ -17,6 +17,8 @@ export interface ViewContext {
   readonly table: RoutingTable;
   /** The config's `proxy.app_defaults`. */
   readonly defaults: AppSettings;
+  /** The config's `proxy.require_app_settings`. */
+  readonly requiresSettings?: boolean;
   readonly nowMs: number;
 }
 
@@ -136,9 +138,12 @@ function countServing({ table, nowMs }: ViewContext, apps: readonly string[]): (
   });
 }
 
-function settingsOf({ table, defaults }: ViewContext, app: string) {
+function settingsOf({ table, defaults, requiresSettings }: ViewContext, app: string) {
   const { settings: own, problems, brokenRules } = storedSettingsOf(table, app);
   const warnings = [
+    ...(requiresSettings === true && lacksSettings(table, app)
+      ? ["All requests are denied, because this edge has not received the app's settings."]
+      : []),
     ...brokenRules.map(
       (name) => `All requests are denied, because this edge cannot apply the access rule ${name}.`,
     ),

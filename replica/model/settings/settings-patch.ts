@@ -4,7 +4,12 @@
  */
 import { failure, success, type Result } from "#base/result.ts";
 import { flag, isObject } from "./setting-values.ts";
-import { type AppSettings, SETTINGS_LENGTH_MAX, type SettingsSchema } from "./settings-schema.ts";
+import {
+  type AppSettings,
+  EMPTY_SETTINGS,
+  SETTINGS_LENGTH_MAX,
+  type SettingsSchema,
+} from "./settings-schema.ts";
 
 /** Names a setting, or one lower-case key of a setting that is a map or an object. */
 export interface SettingPath {
@@ -120,7 +125,9 @@ export function patchSettingsColumn(
   // An access rule that cannot be read keeps denying requests until a patch sets or unsets it.
   const brokenRules = rules.filter((name) => !replaced.has(name));
   const patched = schema.toColumn({ ...settings, ...Object.fromEntries(unread) }, brokenRules);
-  if ((patched?.length ?? 0) <= SETTINGS_LENGTH_MAX) return success(patched);
+  // An app whose last setting is removed must stay public on edges that require settings.
+  if (patched === null) return success(column ? EMPTY_SETTINGS : null);
+  if (patched.length <= SETTINGS_LENGTH_MAX) return success(patched);
   return failure(`settings: allowed: at most ${SETTINGS_LENGTH_MAX} characters of JSON`);
 }
 

@@ -43,6 +43,8 @@ interface ParsedColumn<Settings = AppSettings> extends ParsedSettings<Settings> 
 
 /** Maximum number of characters of JSON. Every edge keeps the settings of every app in memory. */
 export const SETTINGS_LENGTH_MAX = 524_288;
+/** The column of an app that is public on purpose. Null is also the value of a row that has partly arrived. */
+export const EMPTY_SETTINGS = "{}";
 
 export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
   /** All names, in the order in which settings are stored. */

@@ -4,6 +4,7 @@
  */
 import type Database from "better-sqlite3";
 import {
+  DENY_LISTS,
   type Guard,
   GUARD_PREFIX,
   guardColumn,
@@ -52,15 +53,40 @@ export class GuardRows<Writer extends WriterIdentity> {
     if (app === undefined && isNew) return this.#reopenIfNew(route);
     const rules = guardedRulesOf(app?.settings);
     if (rules.length === 0 || appId.includes("/")) return;
-    // An app that was running before it became protected is not exposed by another machine. A guard
-    // would only interrupt it on an edge that receives the machine first.
+    // Public apps gain deny lists while they serve. A guard for those would only interrupt a running app on
+    // an edge that receives another machine first.
+    const strict = withoutDenyLists(rules);
     const prefix = `${GUARD_PREFIX}${appId}/machines/`;
-    if (
+    const skipsDenyLists =
       route.kind === "machines" &&
-      this.#prepare(UNGUARDED_MACHINE).get(appId, route.id, prefix, prefix)
-    )
-      return;
-    this.#put(route, rules, writer);
+      strict.length < rules.length &&
+      this.#prepare(UNGUARDED_MACHINE).get(appId, route.id, prefix, prefix) !== undefined;
+    this.#put(route, skipsDenyLists ? strict : rules, writer);
+  }
+
+  /**
+   * Guards the addresses that a write has added to an existing machine, or has changed. Both maps have the
+   * address of each service.
+   *
+   * The transaction must carry a guard even if the machine has one, because an edge may lack both. Rewriting
+   * that guard would remove it from its own transaction during sync. Each service therefore has a further row,
+   * which changes exactly when the address does.
+   */
+  addressesWritten(
+    machine: Route,
+    writer: Writer,
+    { before, after }: Record<"before" | "after", ReadonlyMap<string, unknown>>,
+  ): void {
+    for (const name of before.keys())
+      if (!after.has(name)) this.#prepare(DELETE_OF_SERVICE).run(rangeOf(machine), `@${name}`);
+    const changed = [...after.keys()].filter((name) => before.get(name) !== after.get(name));
+    if (changed.length === 0 || machine.appId.includes("/")) return;
+    for (const rule of withoutDenyLists(guardedRulesOf(this.#app(machine.appId)?.settings))) {
+      const first = guardToId(machine, rule);
+      const isFirst = this.#app(first) === undefined;
+      for (const id of isFirst ? [first] : changed.map((name) => `${first}@${name}`))
+        this.#replaceRow(id, guardColumn([rule]), writer);
+    }
   }
 
   routeRemoved(route: Route): void {
@@ -142,6 +168,13 @@ export class GuardRows<Writer extends WriterIdentity> {
     for (const rule of rules) this.#putRow(guardToId(guard, rule), guardColumn([rule]), writer);
   }
 
+  /** Writes all columns again. A row that is inserted with the same timestamp would not be replicated. */
+  #replaceRow(id: string, column: string, writer: Writer): void {
+    const isSameMs = Number(this.#app(id)?.updated_at) === Math.trunc(writer.nowMs);
+    this.remove([id]);
+    this.#putRow(id, column, isSameMs ? { ...writer, nowMs: writer.nowMs + 1 } : writer);
+  }
+
   #app(id: string): GuardRow | undefined {
     return this.#prepare(`${SELECT} WHERE id = ?`).get(id) as GuardRow | undefined;
   }
@@ -157,6 +190,10 @@ interface AppFacts {
   readonly row: GuardRow | undefined;
   /** Whether the app's row lacks a rule, by the `settings` column of the guard that names the rule. */
   readonly isLackingByColumn: Map<unknown, boolean>;
+}
+
+function withoutDenyLists(rules: readonly string[]): readonly string[] {
+  return rules.filter((name) => !DENY_LISTS.includes(name));
 }
 
 function deletionOf(appId: string): Guard {
@@ -184,6 +221,7 @@ const SELECT = "SELECT id, settings, node_id, updated_at FROM patina_apps";
 const PAGE = `${SELECT} WHERE id > ? AND id < ? ORDER BY id LIMIT ${PAGE_ROWS}`;
 const DELETE = "DELETE FROM patina_apps WHERE id = ?";
 const DELETE_RANGE = "DELETE FROM patina_apps WHERE id > ? AND id < ?";
+const DELETE_OF_SERVICE = `${DELETE_RANGE} AND id GLOB '*' || ?`;
 const ANY_IN_RANGE = "SELECT 1 FROM patina_apps WHERE id > ? AND id < ? LIMIT 1";
 const DISTINCT_COLUMNS = "SELECT DISTINCT settings FROM patina_apps WHERE id > ? AND id < ?";
 const DELETE_BY_COLUMN = "DELETE FROM patina_apps WHERE id > ? AND id < ? AND settings = ?";

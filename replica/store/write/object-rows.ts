@@ -90,15 +90,15 @@ export class ObjectRows {
     return "updated";
   }
 
-  /** Replaces a machine's services or checks, except for the check that cordons it. */
+  /** Replaces a machine's services or checks, except for the check that cordons it. Returns the earlier rows. */
   replaceParts(
     table: keyof typeof SELECT_PARTS,
     machineId: string,
     rows: readonly Pick<RowWrite, "key" | "values">[],
     writer: ObjectWriter,
-  ): void {
+  ): readonly Row[] {
     const stored = this.prepare(SELECT_PARTS[table]).all(machineId).map(toRow);
-    if (stored.length === 0 && rows.length === 0) return;
+    if (stored.length === 0 && rows.length === 0) return stored;
     const keyOf = (row: Row) => TABLES[table].keyColumns.map((column) => row[column] as SqlValue);
     const storedByLabel = new Map(stored.map((row) => [JSON.stringify(keyOf(row)), row]));
     const kept = new Set<string>();
@@ -114,6 +114,7 @@ export class ObjectRows {
       const check = { service: String(row["service"]), name: String(row["name"]) };
       if (table !== "checks" || !isCordonCheck(check)) this.delete(table, keyOf(row));
     }
+    return stored;
   }
 
   #insert({ table, key, values }: RowWrite, stamp: bigint): void {

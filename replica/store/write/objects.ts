@@ -220,14 +220,13 @@ export class ObjectStore {
     const present = this.#checkOwner(kind, id, writer);
     if (kind === "apps" && writer.ofCustomer !== undefined) this.#assertNotDeleted(id);
     if (isMachine(kind, document)) this.#assertPartsFit(document, writer);
-    const isRunning = present?.["state"] === "started";
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
     const row = { table: kind, key: [id], values, writer };
     if (kind === "hostnames") this.#putTls(id, document as HostnameDocument, writer);
     if (kind === "apps") this.#putApp(id, row);
     else if (kind === "nodes") this.#rows.put(row, present);
     else this.#putRoute({ kind, id, appId: String(values["app_id"]) }, row, present);
-    if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
+    if (isMachine(kind, document)) this.#putMachineParts(document, writer, present);
   }
 
   /**
@@ -496,8 +495,9 @@ export class ObjectStore {
     return typeof present === "string" ? present : isRunning ? "passing" : "critical";
   }
 
-  #putMachineParts(machine: MachineDocument, writer: ObjectWriter, isRunning: boolean): void {
+  #putMachineParts(machine: MachineDocument, writer: ObjectWriter, present: Row | null): void {
     const { nodeId } = writer;
+    const isRunning = present?.["state"] === "started";
     this.putDefinitions(machine);
     const services = machine.services.map((service) => ({
       key: [machine.id, service.name],
@@ -517,8 +517,17 @@ export class ObjectStore {
       const values = { node_id: nodeId, status: machine.version };
       checks.push({ key: [machine.id, VERSION_ROW.service, VERSION_ROW.name], values });
     }
-    this.#rows.replaceParts("services", machine.id, services, writer);
+    const earlier = this.#rows.replaceParts("services", machine.id, services, writer);
     this.#rows.replaceParts("checks", machine.id, checks, writer);
+    if (appIdOf(present) !== machine.appId) return;
+    this.guards.addressesWritten(
+      { kind: "machines", id: machine.id, appId: machine.appId },
+      writer,
+      {
+        before: new Map(earlier.map((row) => [String(row["name"]), row["address"]])),
+        after: new Map(machine.services.map((service) => [service.name, joinVia(service)])),
+      },
+    );
   }
 
   #toObject<Kind extends ObjectKind>(kind: Kind, row: Row): StoredObject<Kind> {

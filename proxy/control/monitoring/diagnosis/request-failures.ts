@@ -20,7 +20,7 @@ export function recentFailures(edge: DiagnosedEdge, wanted: string): RecordedReq
 export function isServerFailure({ kind, status, error, attempts }: RecordedRequest): boolean {
   if (kind !== "failed") return false;
   if (error === null) return attempts.length > 0 && status !== 501 && status !== 505;
-  if (error === "ACCESS_RULE_INVALID") return true;
+  if (error === "ACCESS_RULE_INVALID" || error === "APP_SETTINGS_MISSING") return true;
   if (status === null) return /^(?:UPSTREAM|ROUTE)_/.test(error);
   return status >= 500 && !/^(?:CLIENT|REQUEST|FRAMING)_/.test(error);
 }

@@ -129,7 +129,17 @@ function redirectSteps(config: PatinaConfig, name: string): Step[] {
   ];
 }
 
-function accessSteps({ app: destination, plan, brokenRules }: ExplainedRoute): Step[] {
+function accessSteps(route: ExplainedRoute): Step[] {
+  const { app: destination, plan, brokenRules, appWithoutSettings } = route;
+  if (appWithoutSettings !== undefined) {
+    return [
+      failed(
+        "access",
+        `this edge has not received the settings of ${appWithoutSettings}, and proxy.require_app_settings is on`,
+        'Publish the app with its settings, or with "settings": {} if it is public',
+      ),
+    ];
+  }
   const broken = brokenRules.map((rule) =>
     failed(
       "access",

@@ -66,6 +66,8 @@ export interface ExplainedRoute {
   /** The settings of the app that receives the request. */
   readonly settings: readonly ExplainedSetting[];
   readonly brokenRules: readonly string[];
+  /** The app because of which `proxy.require_app_settings` denies the request. */
+  readonly appWithoutSettings?: string;
   readonly plan?: RequestPlan;
   /** The app that owns the hostname, and its setting `redirect_https`. A rule can lead to another app. */
   readonly owner: { readonly app: string; readonly redirectsHttps?: boolean | "when_ready" } | null;

@@ -231,7 +231,7 @@ test("a replaced machine and its access rules stay until the new one is healthy,
   expect(await settings()).toContain("192.0.2.0/24");
   await pass("new");
   await reconciler.retry();
-  expect([await host.ids(), await settings()]).toEqual([["new"], null]);
+  expect([await host.ids(), await settings()]).toEqual([["new"], "{}"]);
 });
 
 test("a machine that is replaced by one with an unresolved name stays until it is cordoned", async () => {

@@ -1,5 +1,7 @@
 import { expect, test } from "vitest";
 import { readDocumentFile } from "../files/document-file.ts";
+import { digestOf } from "../document-digest.ts";
+import { definitionsIn, settingsDigestOf } from "./coordination/site-states.ts";
 
 const read = (site: string, node = "one") =>
   readDocumentFile("a.yaml", Buffer.from(`sites:\n- {${site}}`), "yaml", node);
@@ -28,6 +30,20 @@ test.each([
     errors: [],
     warnings: Array(count).fill(expect.stringMatching(/^a.yaml:2:23: upstream_tls: has no effect/)),
   });
+});
+
+test("a site without settings stores empty ones, and has the same digests as on a host of 0.6", () => {
+  const { declaration } = read("hostnames: a.test, backends: 80").objects[0]!;
+  expect(declaration.document).toMatchObject({ settings: "{}" });
+  const document = { ...declaration.document, settings: null };
+  const [current, earlier] = [
+    declaration,
+    { ...declaration, document, digest: digestOf(document) },
+  ].map((app) => [
+    definitionsIn([{ ...app, unit: "a.yaml", site: "a.test" }]).get("a.test")?.digest,
+    settingsDigestOf(app.document),
+  ]);
+  expect(current).toEqual(earlier);
 });
 
 test("a site expands to an app, its hostnames and a started machine for each backend", () => {

@@ -9,6 +9,7 @@ import { parseObject } from "#model/settings/setting-values.ts";
 import { nestKeys, readSettingPath, type SettingsPatch } from "#model/settings/settings-patch.ts";
 import {
   type AppSettings,
+  EMPTY_SETTINGS,
   SETTINGS_LENGTH_MAX,
   type SettingsSchema,
 } from "#model/settings/settings-schema.ts";
@@ -38,7 +39,9 @@ export function checkApp(
 ): Result<AppDocument, readonly string[]> {
   const written: unknown = JSON.parse(document.settings ?? "{}");
   const read = parse(z.object({ settings: appSettings(schema) }), { settings: written });
-  return read.ok ? success({ ...document, settings: schema.toColumn(read.value.settings) }) : read;
+  if (!read.ok) return read;
+  const empty = typeof document.settings === "string" ? EMPTY_SETTINGS : null;
+  return success({ ...document, settings: schema.toColumn(read.value.settings) ?? empty });
 }
 
 /**

@@ -6,9 +6,11 @@ import {
   SITE_PREFIX,
   type SiteRecord,
 } from "#model/rows/site-records.ts";
+import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/publisher.ts";
+import { digestOf as documentDigestOf } from "../../document-digest.ts";
 import type { Wanted } from "../../source-update.ts";
 
 /** A site as this host's files define it. */
@@ -50,7 +52,7 @@ export function definitionsIn(wanted: Iterable<Wanted>): Map<string, SiteDefinit
   const definitions = new Map<string, SiteDefinition>();
   for (const app of ofSites.filter(({ kind }) => kind === "apps")) {
     const hostnames = hostnamesByApp.get(app.document.id) ?? [];
-    const digests = [app, ...hostnames].map(({ digest }) => digest).toSorted();
+    const digests = [appDigestOf(app), ...hostnames.map(({ digest }) => digest)].toSorted();
     definitions.set(app.document.id, { app, hostnames, digest: digestOf(digests.join()) });
   }
   return definitions;
@@ -62,7 +64,13 @@ export function keysOf({ app, hostnames }: SiteDefinition): string[] {
 }
 
 export function settingsDigestOf({ settings }: Pick<AppDocument, "id" | "settings">): string {
-  return digestOf(settings ?? "");
+  return digestOf(settings === EMPTY_SETTINGS ? "" : (settings ?? ""));
+}
+
+/** Hosts of 0.6 store empty settings as null, and must get the same digests for the same site. */
+function appDigestOf({ document, digest }: Wanted): string {
+  const isEmpty = (document as AppDocument).settings === EMPTY_SETTINGS;
+  return isEmpty ? documentDigestOf({ ...document, settings: null }) : digest;
 }
 
 /** Returns an entry for each of the apps. */

@@ -26,6 +26,8 @@ import { DATA_PLANE_FLAGS, helperThreadsFlag } from "../threads/data-plane-heap.
 
 /** The contents of the effective config file. The supervisor reads only `supervisor`. */
 export interface EffectiveConfig {
+  /** Version of this file's format. Files of 0.6 and earlier do not have it. */
+  readonly format?: 2;
   readonly mode: Mode;
   readonly config: PatinaConfig;
   /** SHA-256 of the config, in hex. */
@@ -115,6 +117,7 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
   };
   const effective: EffectiveConfig = {
     ...rest,
+    format: 2,
     installedAt: installedAt(),
     overrides,
     supervisor: upgradeId === undefined ? supervisor : { ...supervisor, upgradeId },

@@ -4,10 +4,11 @@ import { createLogger } from "#base/logger.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { joinVia, placeText, type ServiceTarget } from "#model/rows/service-via.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../proxy/relay/failures.ts";
 import { probeHost } from "../../../proxy/relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../proxy/relay/relay-peers.ts";
-import { probeRelay } from "../../../proxy/relay/edge/relay-probe.ts";
+import { probeRelay, probeSession } from "../../../proxy/relay/edge/relay-probe.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import { blockedNamesOf } from "../../../proxy/removals/removal.ts";
 import { parseServicePlace } from "../../../routing/table/service-place.ts";
@@ -25,6 +26,25 @@ export async function check(options: ObjectOptions): Promise<void> {
   const config = configOf(options);
   if (config.renewal === undefined)
     throw new PatinaError("USAGE", "the relay needs a cluster from patina init and patina join");
+  const results = await testRelays(config, options);
+  const rows = results.map(({ host, address, error }) =>
+    [host, address, error === null ? "ready" : (FAILURES[error]?.[0] ?? error)].map((text) =>
+      visibleText(text),
+    ),
+  );
+  if (options.json === true) printJson(results);
+  else if (rows.length === 0) remark("the cluster has no other host");
+  else print(alignColumns([["HOST", "ADDRESS", "RELAY"], ...rows]));
+  const remedies = new Set(results.flatMap(({ error }) => FAILURES[error ?? ""]?.[1] ?? []));
+  if (remedies.size > 0)
+    throw new PatinaError(
+      "RELAY_NOT_READY",
+      `this edge cannot use every relay. ${[...remedies].join(". ")}`,
+    );
+}
+
+/** Returns each other host's name, its relay's address, and the code of the failure or null. */
+export async function testRelays(config: PatinaConfig, options: ObjectOptions) {
   const isRemovedByName = blockedNamesOf(new RemovalStore(stateFolderOf(config)).all);
   const hosts = (await listObjects<Host>(apiTarget(options), "nodes")).filter(
     ({ id }) => id !== config.replica.node && isRemovedByName.get(id) !== true,
@@ -41,27 +61,17 @@ export async function check(options: ObjectOptions): Promise<void> {
       };
     }
     const relay = await relayOf(host, config.relay.port, options);
-    const error = relay ? await probeRelay({ peers, name: host.id, relay }) : "RELAY_UNREACHABLE";
+    const route = relay && { peers, name: host.id, relay };
+    const error = route
+      ? ((await probeRelay(route)) ?? (await probeSession(route)))
+      : "RELAY_UNREACHABLE";
     return { host: host.id, address: relay ? placeText(relay) : host.address, error };
   };
   const results = [];
   while (hosts.length > 0)
     results.push(...(await Promise.all(hosts.splice(0, PARALLEL).map(test))));
   peers.close();
-  const rows = results.map(({ host, address, error }) =>
-    [host, address, error === null ? "ready" : (FAILURES[error]?.[0] ?? error)].map((text) =>
-      visibleText(text),
-    ),
-  );
-  if (options.json === true) printJson(results);
-  else if (rows.length === 0) remark("the cluster has no other host");
-  else print(alignColumns([["HOST", "ADDRESS", "RELAY"], ...rows]));
-  const remedies = new Set(results.flatMap(({ error }) => FAILURES[error ?? ""]?.[1] ?? []));
-  if (remedies.size > 0)
-    throw new PatinaError(
-      "RELAY_NOT_READY",
-      `this edge cannot use every relay. ${[...remedies].join(". ")}`,
-    );
+  return results;
 }
 
 /** A restricted host's row has no port, so it is taken from the host's services, or else from this config. */

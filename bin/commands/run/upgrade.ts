@@ -42,6 +42,7 @@ import {
   SYSTEM_CONFIG,
   SYSTEM_DATA,
 } from "../../config/system-host.ts";
+import { requireUpgradePath } from "./upgrade-path.ts";
 
 /**
  * Resolves once the new edge process, whose config contains `upgradeId`, is serving. Rejects with
@@ -84,6 +85,7 @@ export async function replaceProcess(
   rejectPathChanges(inForce, config, stateFolderOf(config));
   const pid = runningSupervisor(stateFolder);
   if (pid === null) throw unreachable(stateFolder);
+  await requireUpgradePath(inForce);
   const next = writeEffectiveConfig({
     mode,
     config,

@@ -6,12 +6,14 @@ import type { UpstreamSocket } from "../../upstream/dial.ts";
 import type { NamedService } from "../protocol.ts";
 import { RelayConnection, type RelayRoute } from "./relay-connection.ts";
 
+type ProbedRoute = Pick<RelayRoute, "peers" | "name" | "relay">;
+
 /**
  * Returns the code of the failure, or null if the host accepts this edge and connects it to `service`.
  * `inspect` receives the connection to the service, which stays open until its promise settles.
  */
 export async function probeRelay(
-  route: Pick<RelayRoute, "peers" | "name" | "relay">,
+  route: ProbedRoute,
   service?: NamedService,
   inspect?: (stream: Duplex) => Promise<unknown>,
 ): Promise<string | null> {
@@ -35,6 +37,27 @@ export async function probeRelay(
       };
       return { buffer: () => buffer, callback };
     });
+  try {
+    return await promise;
+  } finally {
+    clearTimeout(timer);
+    connection.close();
+  }
+}
+
+/** Returns the code of the failure, or null if the host's relay agrees to a session, which those of 0.5 do not. */
+export async function probeSession(route: ProbedRoute): Promise<string | null> {
+  const { promise, resolve } = Promise.withResolvers<string | null>();
+  const buffer = new ReadBuffers().shared;
+  const connection = new RelayConnection(
+    { ...route, sockets: NODE_SOCKETS, oneWayMs: 0, buffer },
+    () => {
+      resolve(null);
+      return { buffer: () => buffer, callback: () => true };
+    },
+  );
+  const timer = setTimeout(resolve, TIMEOUT_MS, "RELAY_UNREACHABLE");
+  connection.onFailure = resolve;
   try {
     return await promise;
   } finally {

@@ -1,6 +1,6 @@
 /** Test fixture: the routes of the control services, on parts that a test supplies. */
 import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
-import type { DashboardOptions } from "../table-builder/views/dashboard-backend.ts";
+import type { DashboardOptions } from "./monitoring/dashboard/dashboard-backend.ts";
 import type { UsageBackend } from "../usage/usage-types.ts";
 import { apiHandlersOf } from "./control-plane.ts";
 import { DASHBOARD_SERVICE, findPage } from "./monitoring/dashboard/service.ts";

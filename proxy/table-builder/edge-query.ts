@@ -1,7 +1,7 @@
 /** The queries that the replica thread sends to the edge's routing table and quarantine. */
 import type { AdminEdgeQuery } from "../../replica/admin/admin-commands.ts";
 import type { ExplainedRequest } from "../../replica/types.ts";
-import type { HistoryQuery, MachinesQuery } from "./views/dashboard-backend.ts";
+import type { HistoryQuery, MachinesQuery } from "./views/view-queries.ts";
 
 /** The rows of other regions that a new row in this region would take priority over. */
 export interface GlobalClaims {

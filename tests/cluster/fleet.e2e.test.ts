@@ -3,7 +3,8 @@
  * cluster, and an edge and a worker host in `nrt`. It runs only in `npm run test:full`.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type * as Api from "../../proxy/table-builder/views/dashboard-types.ts";
+import type * as Views from "../../proxy/table-builder/views/view-schemas.ts";
+import type * as Api from "../../proxy/control/monitoring/dashboard/api-schemas.ts";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { globalListeners } from "../support/global-fixture.ts";
 import { runPatina } from "../support/process-fixture.ts";
@@ -25,7 +26,10 @@ describe.runIf(IS_FULL)("a fleet with a cluster per region", () => {
   let ams: TestHost;
   let nrt: TestHost;
   let worker: TestHost;
-  const hasProblem = async (kind: Api.FleetProblem["kind"], subject: string): Promise<boolean> => {
+  const hasProblem = async (
+    kind: Views.FleetProblem["kind"],
+    subject: string,
+  ): Promise<boolean> => {
     const { problems } = await read<Api.Fleet>(ams, "fleet");
     return problems.some((one) => one.kind === kind && one.subject === subject);
   };
@@ -154,7 +158,7 @@ describe.runIf(IS_FULL)("a fleet with a cluster per region", () => {
 
   test("the history names the writer of a change, and survives a restart", async () => {
     await ams.put("/v1/hostnames/blog.test", { app: "blog" });
-    const changesOf = async () => (await read<Api.History>(ams, "history?app=blog")).changes;
+    const changesOf = async () => (await read<Views.History>(ams, "history?app=blog")).changes;
     await until("the change is recorded", async () => (await changesOf()).length > 0);
     const before = await changesOf();
     expect(before).toMatchObject([{ kind: "hostname", action: "added", writer: "ams-1" }]);

@@ -11,7 +11,7 @@ import {
   formatPercent,
 } from "../../proxy/control/monitoring/dashboard/web/data/format.ts";
 import { trafficBetween } from "../../proxy/control/monitoring/dashboard/web/data/traffic-rates.ts";
-import type { AppTraffic } from "../../proxy/table-builder/views/dashboard-types.ts";
+import type { AppTraffic } from "../../proxy/control/monitoring/dashboard/api-schemas.ts";
 
 test("trafficBetween computes rates and percentiles from the growth of the totals", () => {
   expect(trafficBetween(sample(0, [500, 0, 0]), sample(2_000, [500, 100, 0]))).toMatchObject({

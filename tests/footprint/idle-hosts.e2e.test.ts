@@ -44,7 +44,7 @@ test.each([
   ["the X.509 library", "node_modules/@peculiar/", []],
   ["the YAML parser", "node_modules/yaml/", ["files"]],
   ["the schemas of documents", "documents/documents.ts", ["files"]],
-  ["the dashboard's schemas", "dashboard-types.ts", []],
+  ["the dashboard's schemas", "view-schemas.ts", []],
   ["zod", "node_modules/zod/", ["files", "replica"]],
 ])("an idle agent has loaded %s only where it is used", (_, module, expected) => {
   const directory = platform.path("worker", "modules");

@@ -4,8 +4,8 @@
  * When the log is full, it normally drops its oldest entry. An app or an import that occupies more
  * than its share loses its own oldest entry instead, so that it cannot displace everything else.
  */
-import type { HistoryQuery } from "../views/dashboard-backend.ts";
-import type { History, HistoryEntry } from "../views/dashboard-types.ts";
+import type { HistoryQuery } from "../views/view-queries.ts";
+import type { History, HistoryEntry } from "../views/view-schemas.ts";
 
 export interface NewEntry extends Omit<HistoryEntry, "id"> {
   /** Identifies the transaction, as `ACTOR:VERSION`. */

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { createLogger } from "#base/logger.ts";
-import type { HistoryQuery } from "../views/dashboard-backend.ts";
+import type { HistoryQuery } from "../views/view-queries.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import {
   hostnameRow,

@@ -1,7 +1,7 @@
 /** Determines for each machine whether this edge sends it traffic, and why. */
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { placeText } from "#model/rows/service-via.ts";
-import type { AppMachine, AppMachines } from "./dashboard-types.ts";
+import type { AppMachine, AppMachines } from "./view-schemas.ts";
 import { admitsVersion, type Steering } from "../../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import type { Destination } from "../../../routing/rules/split.ts";

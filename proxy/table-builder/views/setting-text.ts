@@ -1,5 +1,5 @@
 /** Formats app settings and routing rules for display, without the secrets that they can contain. */
-import type { AppRule } from "./dashboard-types.ts";
+import type { AppRule } from "./view-schemas.ts";
 import { describeEffects, effectsOf } from "../../../routing/rules/rule-effects.ts";
 import type { Rule, RuleMatch } from "../../../routing/rules/rule-settings.ts";
 import { redactSetting } from "../../filters/redacted-settings.ts";

@@ -1,8 +1,8 @@
 /** Responds to the dashboard's queries about the routing table. The results are plain data. */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
-import type { MachinesQuery } from "./dashboard-backend.ts";
-import type { AppDetail, AppMachines, RouteExplanation } from "./dashboard-types.ts";
+import type { MachinesQuery } from "./view-queries.ts";
+import type { AppDetail, AppMachines, RouteExplanation } from "./view-schemas.ts";
 import type { EdgeQuery } from "../edge-query.ts";
 import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";

@@ -2,7 +2,7 @@
 import { isUsable } from "../../../routing/pick/explanation.ts";
 import { isEquallyNear } from "../../../routing/pick/pick.ts";
 import type { SteeredExplanation } from "../settings-view.ts";
-import type { AppMachine } from "./dashboard-types.ts";
+import type { AppMachine } from "./view-schemas.ts";
 
 type RankedView = SteeredExplanation["candidates"][number];
 type Standing = Pick<AppMachine, "traffic" | "reason">;

@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { domainToASCII } from "node:url";
 import { PatinaError } from "#base/errors.ts";
-import type { TypedRequest } from "./dashboard-backend.ts";
+import type { TypedRequest } from "./view-queries.ts";
 import type { ExplainedRequest } from "../../../replica/types.ts";
 
 /** `typed` is a hostname or a URL. Its path is not normalized, because the edge's handling is of interest. */

@@ -1,5 +1,5 @@
 /**
- * Validates the requests of the routes that `dashboard-types.ts` describes, and confines app tokens
+ * Validates the requests of the routes that `operations.ts` describes, and confines app tokens
  * to their app. The server has already denied the routes that a token may not use at all.
  */
 import { lazyImport } from "#base/lazy-import.ts";
@@ -8,11 +8,8 @@ import { PatinaError } from "#base/errors.ts";
 import { scopeError } from "../../../../replica/api/server/route-access.ts";
 import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
-import type {
-  DashboardBackend,
-  DashboardOptions,
-} from "../../../table-builder/views/dashboard-backend.ts";
-import type { Whoami } from "../../../table-builder/views/dashboard-types.ts";
+import type { DashboardBackend, DashboardOptions } from "./dashboard-backend.ts";
+import type { Whoami } from "./api-schemas.ts";
 import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { limitOf, matches, pageOf, readFlag } from "../../list-pages.ts";
@@ -171,7 +168,7 @@ function readTraffic(backend: DashboardBackend, app: string): object {
   throw new HttpProblem(404, "this edge does not count traffic per app; see usage.enabled");
 }
 
-const loadSchemas = lazyImport(() => import("../../../table-builder/views/dashboard-types.ts"));
+const loadSchemas = lazyImport(() => import("./api-schemas.ts"));
 
 async function listStalls(backend: DashboardBackend, { parameters }: DataRequest): Promise<object> {
   const { options } = (await loadSchemas()).Stall.shape.kind;

@@ -1,7 +1,8 @@
 /** Describes the routes that supply the dashboard's data. */
 import { z } from "zod";
 import type { ApiDescription } from "../../../../replica/api/api-description.ts";
-import * as bodies from "../../../table-builder/views/dashboard-types.ts";
+import * as views from "../../../table-builder/views/view-schemas.ts";
+import * as bodies from "./api-schemas.ts";
 import {
   after,
   appFilter,
@@ -42,13 +43,13 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/apps/{id}/detail": {
     id: "getAppDetail",
     summary: "Read an app's hostnames, rules and effective settings",
-    response: bodies.AppDetail,
+    response: views.AppDetail,
   },
   "GET /v1/apps/{id}/machines": {
     id: "listAppMachines",
     summary: "List an app's machines as this edge routes to them",
     query: { after, limit: limitParameter(100, 500) },
-    response: bodies.AppMachines,
+    response: views.AppMachines,
   },
   "GET /v1/apps/{id}/traffic": {
     id: "getAppTraffic",
@@ -64,7 +65,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
       header: z.array(z.string()).optional().describe("Each has the form `Name: value`."),
       client: z.string().optional().describe("The client's IP address."),
     },
-    response: bodies.RouteExplanation,
+    response: views.RouteExplanation,
   },
   "GET /v1/history": {
     id: "listHistory",
@@ -76,7 +77,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
       cursor: z.int().optional().describe("The `next` of the previous page."),
       limit: limitParameter(100, 1_000),
     },
-    response: bodies.History,
+    response: views.History,
   },
   "GET /v1/fleet": {
     id: "getFleet",

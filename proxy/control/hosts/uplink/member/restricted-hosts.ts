@@ -12,7 +12,7 @@ import { listHostSessions } from "../../../../relay/outbound/hub-client.ts";
 import { OwnRemoval } from "../../../../removals/own-removal.ts";
 import { blockedNamesOf } from "../../../../removals/removal.ts";
 import { RemovalStore } from "../../../../removals/removal-store.ts";
-import type { HostSessions } from "../../../../table-builder/views/dashboard-types.ts";
+import type { HostSessions } from "../../../monitoring/dashboard/api-schemas.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
 import type { Expiry, GoneHosts } from "../../expiry/service.ts";
 import { readGrantRow } from "../../grants/grant-rows.ts";

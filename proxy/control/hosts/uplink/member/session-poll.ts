@@ -7,7 +7,7 @@
 import { hash, randomInt } from "node:crypto";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
-import type { HostSessions } from "../../../../table-builder/views/dashboard-types.ts";
+import type { HostSessions } from "../../../monitoring/dashboard/api-schemas.ts";
 import { resendQuery } from "../../../edge-queries.ts";
 import type { NamedEdge } from "../messages.ts";
 

@@ -3,7 +3,7 @@ import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
 import { reservedName } from "../../../../../replica/store/schema/own-tables.ts";
 import type { SqlValue, Statement } from "../../../../../replica/types.ts";
 import { REGION_APPS, ROOM } from "../../../../../routing/regions/global-rows.ts";
-import type { SearchQuery } from "../../../../table-builder/views/dashboard-backend.ts";
+import type { SearchQuery } from "../dashboard-backend.ts";
 
 export type Query = (statement: Statement) => Promise<readonly (readonly SqlValue[])[]>;
 

@@ -8,7 +8,7 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { readTime } from "../../../../../bin/commands/monitor/history.ts";
 import { ApiTokens } from "../../../apps/tokens/api-tokens.ts";
 import { ApiFixture } from "../../../../../replica/api/api-fixture.ts";
-import type { AppSearch } from "../../../../table-builder/views/dashboard-types.ts";
+import type { AppSearch } from "../api-schemas.ts";
 import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
 import { RoutingTable } from "../../../../../routing/routing-table.ts";
 import { machineRows, rowsEvent, settingsRow } from "../../../../../routing/rows-fixture.ts";

@@ -1,13 +1,13 @@
 /** Supplies the dashboard's API on an edge, from its databases, its routing table and its files. */
 import { PatinaError } from "#base/errors.ts";
+import type { DashboardBackend, SearchQuery } from "../dashboard-backend.ts";
 import type {
-  DashboardBackend,
   HistoryQuery,
   MachinesQuery,
-  SearchQuery,
   TypedRequest,
-} from "../../../../table-builder/views/dashboard-backend.ts";
-import type * as Api from "../../../../table-builder/views/dashboard-types.ts";
+} from "../../../../table-builder/views/view-queries.ts";
+import type * as Views from "../../../../table-builder/views/view-schemas.ts";
+import type * as Api from "../api-schemas.ts";
 import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
 import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import type { RouteView, SettingsView } from "../../../../table-builder/views/table-views.ts";
@@ -71,7 +71,7 @@ export class EdgeBackend implements DashboardBackend {
     };
   }
 
-  async detail(app: string): Promise<Api.AppDetail | null> {
+  async detail(app: string): Promise<Views.AppDetail | null> {
     const [{ isKnown, ...settings }, { hostnames, ...row }] = await Promise.all([
       this.#view<SettingsView>({ kind: "appSettings", app }),
       this.#catalog.read(app, HOSTNAMES_MAX + 1),
@@ -79,7 +79,7 @@ export class EdgeBackend implements DashboardBackend {
     if (!isKnown && row.node === null && hostnames.length === 0) return null;
     const listed = hostnames.slice(0, HOSTNAMES_MAX);
     const problems = await this.#parts.problems.ofApp(app);
-    const detail: Api.AppDetail = {
+    const detail: Views.AppDetail = {
       id: app,
       ...row,
       ...settings,
@@ -97,7 +97,7 @@ export class EdgeBackend implements DashboardBackend {
     }
   }
 
-  machines(query: MachinesQuery): Promise<Api.AppMachines> {
+  machines(query: MachinesQuery): Promise<Views.AppMachines> {
     return this.#view({ kind: "appMachines", ...query });
   }
 
@@ -105,7 +105,7 @@ export class EdgeBackend implements DashboardBackend {
     return this.#usage && readTraffic(this.#usage, app, Date.now());
   }
 
-  async explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
+  async explain(url: string, request: TypedRequest): Promise<Views.RouteExplanation> {
     const route = await this.#view<RouteView>({
       kind: "routeDecision",
       ...readRequest(url, request),
@@ -133,7 +133,7 @@ export class EdgeBackend implements DashboardBackend {
     return this.#collector.problemsElsewhere();
   }
 
-  history(query: HistoryQuery): Promise<Api.History> {
+  history(query: HistoryQuery): Promise<Views.History> {
     return this.#ask({ kind: "history", ...query });
   }
 

@@ -1,5 +1,5 @@
 /** Reads this edge's state, collects the reports of the other edges, and caches the overview. */
-import type { Fleet } from "../../../../table-builder/views/dashboard-types.ts";
+import type { Fleet } from "../api-schemas.ts";
 import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import { truncate } from "../../../../table-builder/views/setting-text.ts";
 import { firstProblems, type Problem, shortened, withoutApp } from "../../problems/problem.ts";

@@ -7,7 +7,7 @@ import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import type { DashboardBackend } from "../../../../table-builder/views/dashboard-backend.ts";
+import type { DashboardBackend } from "../dashboard-backend.ts";
 import type { Replica } from "../../../../../replica/replica.ts";
 import { ThreadBus } from "../../../../threads/thread-bus.ts";
 import type { PatinaConfig } from "../../../../config/config.ts";
@@ -18,7 +18,7 @@ import { REGION_FLOWS } from "../../../../data-plane/region-flows.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
 import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
-import type { HostSessions } from "../../../../table-builder/views/dashboard-types.ts";
+import type { HostSessions } from "../api-schemas.ts";
 import { FLEET_SEND, FLEET_RECEIVED, QUERY_GLOBAL } from "./topics.ts";
 import type { Step } from "../../diagnosis/steps.ts";
 

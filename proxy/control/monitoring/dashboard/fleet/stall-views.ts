@@ -3,7 +3,7 @@
  * which can contain an app's secrets.
  */
 import { isObject } from "#model/settings/setting-values.ts";
-import type { QuarantineEntry, Stall } from "../../../../table-builder/views/dashboard-types.ts";
+import type { QuarantineEntry, Stall } from "../api-schemas.ts";
 import type {
   BlamedChangeset,
   Hold,

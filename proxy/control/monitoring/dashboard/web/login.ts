@@ -1,7 +1,7 @@
 /** Determines the user's access, and asks for a token if the API requires one. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
-import type { Whoami } from "../../../../table-builder/views/dashboard-types.ts";
+import type { Whoami } from "../api-schemas.ts";
 import { code, notice } from "./components/elements.ts";
 import { ApiError, callApi, storedToken, storeToken } from "./data/api-client.ts";
 import { capitalize } from "./data/format.ts";

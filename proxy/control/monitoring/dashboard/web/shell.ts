@@ -9,7 +9,7 @@ import {
   useRef,
   useState,
 } from "preact/hooks";
-import type { Fleet, Whoami } from "../../../../table-builder/views/dashboard-types.ts";
+import type { Fleet, Whoami } from "../api-schemas.ts";
 import { badge, emptyState, notice, viewHeader } from "./components/elements.ts";
 import { icon, type IconName } from "./components/icons.ts";
 import { isEdgeIncomplete, type ApiError } from "./data/api-client.ts";

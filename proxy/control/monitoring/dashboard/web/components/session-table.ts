@@ -1,6 +1,6 @@
 /** The table of outbound-only hosts and their sessions to the edges. Hosts that lack a session are first. */
 import { h, type ComponentChild } from "preact";
-import type { HostSessions } from "../../../../../table-builder/views/dashboard-types.ts";
+import type { HostSessions } from "../../api-schemas.ts";
 import { formatDuration } from "../data/format.ts";
 import { badge, card } from "./elements.ts";
 import { table, type Column } from "./table.ts";

@@ -1,9 +1,6 @@
 /** The request, error and latency charts of the fleet or of one app. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
-import type {
-  TrafficFigures,
-  TrafficSeries,
-} from "../../../../../table-builder/views/dashboard-types.ts";
+import type { TrafficFigures, TrafficSeries } from "../../api-schemas.ts";
 import { formatDuration, formatNumber, formatPercent, formatRate } from "../data/format.ts";
 import { Chart } from "./chart.ts";
 

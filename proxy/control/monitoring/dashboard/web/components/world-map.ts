@@ -1,10 +1,7 @@
 /** The world map with regions, the traffic between them and their round-trip times. */
 import { h, type ComponentChild } from "preact";
 import { useRef } from "preact/hooks";
-import type {
-  FleetRegion,
-  RegionLink,
-} from "../../../../../table-builder/views/dashboard-types.ts";
+import type { FleetRegion, RegionLink } from "../../api-schemas.ts";
 import { formatDuration, formatRate } from "../data/format.ts";
 import { hrefOf } from "../data/location.ts";
 import { useElementSize } from "./element-size.ts";

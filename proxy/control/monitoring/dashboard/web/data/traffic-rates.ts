@@ -1,5 +1,5 @@
 /** Turns successive samples of an app's running totals into rates and latency percentiles. */
-import type { AppTraffic } from "../../../../../table-builder/views/dashboard-types.ts";
+import type { AppTraffic } from "../../api-schemas.ts";
 
 /** The traffic between two samples. All values are null if they cannot be computed. */
 export interface TrafficPoint {

@@ -6,7 +6,7 @@ import type {
   AppMachines,
   AppRule,
   AppSetting,
-} from "../../../../../table-builder/views/dashboard-types.ts";
+} from "../../../../../table-builder/views/view-schemas.ts";
 import {
   badge,
   buttonLink,

@@ -1,10 +1,7 @@
 /** The charts of one app. The edge stores only totals, so the series start when the view opens. */
 import { h, type ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import type {
-  AppTraffic,
-  TrafficFigures,
-} from "../../../../../table-builder/views/dashboard-types.ts";
+import type { AppTraffic, TrafficFigures } from "../../api-schemas.ts";
 import { Chart } from "../components/chart.ts";
 import { notice } from "../components/elements.ts";
 import { trafficCharts } from "../components/traffic-charts.ts";

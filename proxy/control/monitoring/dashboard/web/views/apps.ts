@@ -1,7 +1,7 @@
 /** The searchable list of apps. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import type { AppMatch, AppSearch } from "../../../../../table-builder/views/dashboard-types.ts";
+import type { AppMatch, AppSearch } from "../../api-schemas.ts";
 import {
   appLink,
   badge,

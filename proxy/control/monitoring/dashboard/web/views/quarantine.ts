@@ -1,11 +1,7 @@
 /** The edge's quarantined changes. An admin can release one after a confirmation. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type {
-  QuarantineEntry,
-  QuarantineList,
-  Whoami,
-} from "../../../../../table-builder/views/dashboard-types.ts";
+import type { QuarantineEntry, QuarantineList, Whoami } from "../../api-schemas.ts";
 import {
   appLink,
   card,

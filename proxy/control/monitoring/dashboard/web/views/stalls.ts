@@ -1,7 +1,7 @@
 /** The edge's quarantine, and its stall and crash reports with their stack traces. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import type { Stall, Stalls } from "../../../../../table-builder/views/dashboard-types.ts";
+import type { Stall, Stalls } from "../../api-schemas.ts";
 import {
   badge,
   card,

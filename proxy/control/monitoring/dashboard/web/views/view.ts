@@ -1,5 +1,5 @@
 /** The properties that the shell passes to every view. */
-import type { Fleet, Whoami } from "../../../../../table-builder/views/dashboard-types.ts";
+import type { Fleet, Whoami } from "../../api-schemas.ts";
 import type { PageLocation } from "../data/location.ts";
 import type { Resource } from "../data/resource.ts";
 

@@ -2,15 +2,22 @@
 import type {
   AppDetail,
   AppMachines,
+  History,
+  RouteExplanation,
+} from "../../../table-builder/views/view-schemas.ts";
+import type {
   AppSearch,
   AppTraffic,
   Fleet,
-  History,
   QuarantineList,
-  RouteExplanation,
   Stalls,
   Whoami,
-} from "./dashboard-types.ts";
+} from "./api-schemas.ts";
+import type {
+  HistoryQuery,
+  MachinesQuery,
+  TypedRequest,
+} from "../../../table-builder/views/view-queries.ts";
 
 export interface DashboardOptions {
   readonly host: Pick<Whoami, "node" | "region" | "kind">;
@@ -44,31 +51,4 @@ export interface SearchQuery {
   readonly after?: string | undefined;
   /** Whether matching prefixes are enough in a large fleet. */
   readonly isQuick?: boolean;
-}
-
-export interface MachinesQuery {
-  readonly app: string;
-  readonly after: string;
-  readonly limit: number;
-}
-
-/** The parts of a request to explain, apart from its URL. Each header has the form `Name: value`. */
-export interface TypedRequest {
-  readonly request?: string;
-  readonly header?: readonly string[];
-  readonly client?: string;
-  readonly localAddress?: string;
-}
-
-export interface HistoryQuery {
-  readonly app: string | null;
-  /** Whether a query for one app also returns the `bulk` entries that may stand for any app. */
-  readonly includesBulk: boolean;
-  /** Inclusive. */
-  readonly sinceMs: number;
-  /** Exclusive. */
-  readonly beforeMs: number;
-  /** Only entries with a lower ID are returned. */
-  readonly cursor: number;
-  readonly limit: number;
 }

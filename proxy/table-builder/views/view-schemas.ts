@@ -1,0 +1,200 @@
+/**
+ * Schemas of the table thread's views of apps, routes and changes, which the dashboard's API returns. Times are
+ * in Unix milliseconds. Only the OpenAPI document loads the schemas. Other code must import only their types.
+ */
+import { z } from "zod";
+import { PROBLEM_KINDS } from "#model/conditions/declarations.ts";
+import type { JsonOf } from "../../../replica/api/api-description.ts";
+
+export const AppHostname = z.object({
+  hostname: z.string(),
+  service: z.string().nullable(),
+  certificate: z
+    .object({
+      source: z.enum(["uploaded", "acme"]),
+      validity: z.enum(["valid", "expiring", "expired", "damaged"]),
+      issuer: z.string(),
+      not_after: z.int(),
+    })
+    .nullable()
+    .describe("The preferred stored certificate, or null. Certificates from files are not listed."),
+  acme: z
+    .object({ state: z.string(), reason: z.string() })
+    .nullable()
+    .describe("The progress of ACME, or null if it does not manage the hostname."),
+});
+export type AppHostname = JsonOf<typeof AppHostname>;
+
+export const AppRule = z.object({
+  name: z.string().nullable(),
+  match: z
+    .string()
+    .describe(
+      "The rule's conditions as text, such as `path_prefix /api`. Empty if it matches " +
+        "everything.",
+    ),
+  action: z.string().describe("The rule's effect as text."),
+});
+export type AppRule = JsonOf<typeof AppRule>;
+
+export const AppSetting = z.object({
+  name: z.string(),
+  value: z.string().describe("The value as JSON text."),
+  from: z.enum(["app", "proxy.app_defaults"]),
+});
+export type AppSetting = JsonOf<typeof AppSetting>;
+
+export const AppDetail = z.object({
+  id: z.string(),
+  name: z.string(),
+  node: z
+    .string()
+    .nullable()
+    .describe("The host that owns the app's row, or null if there is no such row."),
+  default_service: z.string().nullable(),
+  updated_at: z.int().nullable(),
+  hostnames: z.array(AppHostname).describe("The first 100 hostnames in alphabetical order."),
+  has_more_hostnames: z.boolean(),
+  rules: z
+    .array(AppRule)
+    .describe("The `routes` setting, in the order in which the rules are tried."),
+  settings: z
+    .array(AppSetting)
+    .describe("The other settings in effect. Secrets are replaced, and long values are truncated."),
+  warnings: z
+    .array(z.string())
+    .describe("Descriptions of the settings that this edge cannot apply, or that have no effect."),
+});
+export type AppDetail = JsonOf<typeof AppDetail>;
+
+const TrafficShare = z
+  .number()
+  .nullable()
+  .optional()
+  .describe("Fraction of the route's recent requests from this edge, or null if there were none.");
+
+export const AppMachine = z.object({
+  id: z.string(),
+  node: z.string(),
+  region: z.string(),
+  state: z.string(),
+  version: z.string(),
+  address: z.string().nullable(),
+  traffic: z
+    .enum(["active", "standby", "none"])
+    .describe("A `standby` machine gets requests when the `active` ones are busy or fail."),
+  reason: z
+    .string()
+    .describe("Why the machine does or does not get traffic, such as `the machine is cordoned`."),
+  share: TrafficShare,
+  rtt_ms: z.number().nullable(),
+  in_flight: z.int().describe("Requests in flight from this edge."),
+  soft_limit: z.int().describe("Limits on requests in flight, where 0 means unlimited."),
+  hard_limit: z.int(),
+});
+export type AppMachine = JsonOf<typeof AppMachine>;
+
+export const AppMachines = z.object({
+  machines: z.array(AppMachine),
+  regions: z
+    .array(z.object({ region: z.string(), rtt_ms: z.number(), share: TrafficShare }))
+    .describe("Other regions that can serve the app, if there is a cluster per region."),
+  total: z.int(),
+  next: z.string().nullable().describe("The value of `after` for the next page, or null."),
+});
+export type AppMachines = JsonOf<typeof AppMachines>;
+
+export const FleetProblem = z.object({
+  kind: z.enum(PROBLEM_KINDS),
+  severity: z.enum(["critical", "warning"]),
+  subject: z.string().describe("The host, hostname or app that the problem is about."),
+  message: z.string().describe("A complete sentence."),
+  code: z.string().optional().describe("The code of a host's condition, as in the runbook."),
+  remedy: z.string().optional(),
+});
+export type FleetProblem = JsonOf<typeof FleetProblem>;
+
+export const RouteExplanation = z.object({
+  host: z.string(),
+  app: z.string().nullable().describe("Null if no app has the hostname."),
+  rule: z
+    .object({ index: z.int(), name: z.string().nullable() })
+    .nullable()
+    .describe("The rule that matches, by its position in `routes`."),
+  response: z
+    .object({ status: z.int(), lines: z.array(z.string()) })
+    .nullable()
+    .describe("The edge's own response, if a rule gives one. No machine is then contacted."),
+  target: z.string().describe("The path and query that the machine receives."),
+  filters: z.array(
+    z.object({
+      app: z.string(),
+      name: z.string(),
+      effect: z.string(),
+    }),
+  ),
+  destinations: z
+    .array(
+      z.object({
+        app: z.string(),
+        service: z.string(),
+        version: z.string(),
+        share: z.number(),
+        is_forbidden: z
+          .boolean()
+          .describe("The destination's `route_from` does not allow the request, so it gets 502."),
+      }),
+    )
+    .describe("Sorted by `share`, which is from 0 to 1, with the largest first."),
+  machines: z
+    .array(AppMachine)
+    .describe("Up to 100 machines of the first destination, in the order in which they are tried."),
+  regions: AppMachines.shape.regions,
+  total: z.int(),
+  warnings: z.array(z.string()),
+  problems: z
+    .array(FleetProblem)
+    .describe(
+      "Up to 20 problems of sources and of the app's settings, which may affect the route.",
+    ),
+});
+export type RouteExplanation = JsonOf<typeof RouteExplanation>;
+
+export const HistoryEntry = z.object({
+  id: z.int().describe("Increases with every entry on this edge."),
+  time: z.number().describe("When this edge applied the change."),
+  app: z.string().describe("Empty if the change belongs to no single app."),
+  kind: z
+    .enum(["app", "hostname", "machine", "service", "check", "region", "bulk"])
+    .describe("A `bulk` entry stands for changes that were too many to record one by one."),
+  object: z
+    .string()
+    .describe(
+      "The object's ID, such as `shop-1` or `shop-1/web`. For `bulk`, a text such as `5000 " +
+        "changes`.",
+    ),
+  action: z.enum(["added", "changed", "removed"]),
+  fields: z
+    .array(
+      z.object({
+        name: z.string(),
+        old: z.string().nullable(),
+        new: z.string().nullable(),
+      }),
+    )
+    .describe(
+      "The fields that changed. Null stands for an absent value, and secrets are replaced.",
+    ),
+  writer: z
+    .string()
+    .describe(
+      "The name of the host that wrote the change, or its actor ID if the name is unknown.",
+    ),
+});
+export type HistoryEntry = JsonOf<typeof HistoryEntry>;
+
+export const History = z.object({
+  changes: z.array(HistoryEntry),
+  next: z.int().nullable().describe("The value of `cursor` for the next page, or null."),
+});
+export type History = JsonOf<typeof History>;

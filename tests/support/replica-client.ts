@@ -41,16 +41,16 @@ export class ReplicaClient {
 
   /** Stores a document and returns the parsed response. Throws if the replica rejects it. */
   async put(path: string, document: unknown): Promise<{ version: unknown }> {
-    return JSON.parse(await this.#expectOk("PUT", path, document)) as { version: unknown };
+    return JSON.parse(await this.expectOk("PUT", path, document)) as { version: unknown };
   }
 
   async status(): Promise<Status> {
-    return JSON.parse(await this.#expectOk("GET", "/v1/status")) as Status;
+    return JSON.parse(await this.expectOk("GET", "/v1/status")) as Status;
   }
 
   /** Runs a query and returns the first column of each row. */
   async queryColumn(sql: string): Promise<unknown[]> {
-    const lines = (await this.#expectOk("POST", "/v1/queries", sql)).trim().split("\n");
+    const lines = (await this.expectOk("POST", "/v1/queries", sql)).trim().split("\n");
     return lines.flatMap((line) => {
       const { row, error } = JSON.parse(line) as { row?: [number, unknown[]]; error?: string };
       if (error !== undefined) throw new Error(`${this.name}: ${sql} failed: ${error}`);
@@ -58,7 +58,8 @@ export class ReplicaClient {
     });
   }
 
-  async #expectOk(method: string, path: string, document?: unknown): Promise<string> {
+  /** Sends a request and returns the body of the response. Throws unless the status is 200. */
+  async expectOk(method: string, path: string, document?: unknown): Promise<string> {
     const { status, text } = await this.request(method, path, document);
     if (status !== 200) throw new Error(`${this.name}: ${method} ${path}: ${status} ${text}`);
     return text;

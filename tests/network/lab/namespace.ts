@@ -1,5 +1,7 @@
 /** A named network namespace, and the programs that run in it. */
 import { type ChildProcessWithoutNullStreams, execFile, spawn } from "node:child_process";
+import { dlopen } from "node:ffi";
+import { closeSync, openSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
@@ -48,9 +50,28 @@ export class Namespace {
     });
   }
 
+  /**
+   * Calls a synchronous function in the namespace. The sockets that it creates stay there. A server binds
+   * synchronously only if `listen` is called without an address.
+   */
+  enter(action: () => void): void {
+    const outer = openSync("/proc/thread-self/ns/net", "r");
+    const inner = openSync(`/run/netns/${this.name}`, "r");
+    try {
+      setNamespace(inner);
+      action();
+    } finally {
+      setNamespace(outer);
+      for (const fd of [outer, inner]) closeSync(fd);
+    }
+  }
+
   /** Sends a signal to every process in the namespace. Returns the number of processes. */
   async signal(signal: NodeJS.Signals): Promise<number> {
-    const pids = (await run(["ip", "netns", "pids", this.name])).split("\n").filter(Boolean);
+    const pids = (await run(["ip", "netns", "pids", this.name]))
+      .split("\n")
+      // This process is listed if it calls `enter` at that moment.
+      .filter((pid) => pid !== "" && Number(pid) !== process.pid);
     for (const pid of pids) {
       try {
         process.kill(Number(pid), signal);
@@ -76,4 +97,9 @@ export async function run(command: readonly string[], input = ""): Promise<strin
   // A program may exit without reading its input. Its exit code shows whether that is a failure.
   result.child.stdin?.on("error", () => undefined).end(input);
   return (await result).stdout;
+}
+
+function setNamespace(fd: number): void {
+  const { functions } = dlopen(null, { setns: { arguments: ["i32", "i32"], return: "i32" } });
+  if (functions.setns(fd, 0) !== 0) throw new Error("cannot enter a network namespace");
 }

@@ -49,6 +49,7 @@ export class Network {
    * them (`delay-line.ts`).
    */
   readonly #tableByDelay = new Map<string, number>();
+  readonly #delayRules: string[] = [];
 
   private constructor(labNumber: number) {
     this.#labNumber = labNumber;
@@ -139,9 +140,16 @@ export class Network {
       this.#attachments
         .filter((each) => from.some((host) => host.ip === each.ip))
         .flatMap(({ routerLink }) =>
-          to.map((host) => `rule add iif ${routerLink} to ${host.ip} lookup ${table}`),
+          to.map((host) => `iif ${routerLink} to ${host.ip} lookup ${table}`),
         );
-    await this.#router.ip([...new Set([...rules(one, other, forth), ...rules(other, one, back)])]);
+    const added = [...new Set([...rules(one, other, forth), ...rules(other, one, back)])];
+    await this.#router.ip(added.map((rule) => `rule add ${rule}`));
+    this.#delayRules.push(...added);
+  }
+
+  /** Removes all delays and rate limits. */
+  async removeDelays(): Promise<void> {
+    await this.#router.ip(this.#delayRules.splice(0).map((rule) => `rule delete ${rule}`));
   }
 
   /**

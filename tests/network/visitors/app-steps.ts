@@ -1,0 +1,158 @@
+/** Performs the steps that change an app, as the manual tells an operator to. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../support/request-fixture.ts";
+import type { Apps, Copy } from "./apps.ts";
+import { type Backend, CHECK_PATH } from "./backend.ts";
+import type { Cluster } from "./cluster.ts";
+import type { Host } from "./host.ts";
+import type { Journal } from "./journal.ts";
+import { ALIAS, APPS, type HostName, hostnameOf, WILDCARD } from "./layout.ts";
+import type { AppStep, Version } from "./plan.ts";
+
+/** The parts of a run on which steps act. */
+export interface World {
+  readonly cluster: Cluster;
+  readonly apps: Apps;
+  readonly journal: Journal;
+}
+
+export async function performAppStep(step: AppStep, world: World): Promise<void> {
+  const { apps, journal } = world;
+  if (step.kind === "add-host") return addHost(step, world);
+  const copy = apps.copy(step.app, step.host);
+  switch (step.kind) {
+    case "deploy":
+      return deploy(copy, step.version, world);
+    case "drain":
+      return drain(copy, world);
+    case "slow-down":
+      return slowDown(copy.backends[0]!);
+    case "edit":
+      copy.revision += 1;
+      break;
+    case "reorder":
+      copy.backends.reverse();
+      break;
+    case "protect":
+      copy.hasPassword = true;
+      journal.change(journal.passwords, copy.app, true);
+      if (!step.hasNewBackend) break;
+      copy.backends[0] = await apps.startBackend(copy);
+      apps.recordPlacement(copy.app);
+      break;
+    case "move-alias":
+      for (const app of ALIAS.apps) apps.copy(app, ALIAS.host).hasAlias = app === copy.app;
+      journal.change(journal.owners, ALIAS.hostname, copy.app);
+      break;
+    case "move":
+      await duplicate(copy, step.to, world);
+      remove(copy, world);
+      break;
+    case "delete":
+      remove(copy, world);
+      break;
+  }
+  apps.writeSites(copy.host);
+  await sleep(EDIT_MS);
+}
+
+async function addHost({ app, host }: AppStep, { cluster, apps }: World): Promise<void> {
+  const joined = await cluster.join(host);
+  const copy = apps.addCopy(app, host);
+  copy.backends.push(await apps.startBackend(copy));
+  apps.recordPlacement(app);
+  apps.writeSites(host);
+  await joined.start();
+  await waitUntilHealthy(joined, copy.backends[0]!);
+}
+
+/** Stops the old backend as soon as the deploy reports success. */
+async function deploy(copy: Copy, version: Version, { cluster, apps }: World): Promise<void> {
+  const isSite = APPS[copy.app].source === "site";
+  const use = (backend: Backend): void => {
+    copy.backends[0] = backend;
+    if (isSite) apps.writeSites(copy.host);
+  };
+  const old = copy.backends[0]!;
+  const next = await apps.startBackend(copy, version);
+  apps.recordPlacement(copy.app);
+  use(next);
+  const path = `/v1/apps/${copy.app}/deploy?timeout=${version === "broken" ? "3s" : "60s"}`;
+  const body = isSite ? {} : { to: next.address, check: CHECK_PATH };
+  const { text } = await cluster.host(copy.host).api.request("POST", path, body);
+  const { result } = JSON.parse(text.trim().split("\n").at(-1)!) as {
+    result?: { machines: string[] };
+  };
+  if ((result === undefined) !== (version === "broken"))
+    throw new Error(`the deploy of a ${version} version of ${copy.app} responded with ${text}`);
+  if (result === undefined) return use(old);
+  copy.machineId = result.machines[0]!;
+  old.stop();
+}
+
+/** Restarts a backend as soon as its drain has finished. */
+async function drain(copy: Copy, { cluster, apps }: World): Promise<void> {
+  const host = cluster.host(copy.host);
+  const backend = copy.backends[0]!;
+  const machine = await findMachine(host, backend);
+  if (machine === undefined) throw new Error(`${host.name} has not published ${backend.address}`);
+  const path = `/v1/machines/${encodeURIComponent(machine.id)}`;
+  apps.recordPlacement(copy.app, backend);
+  await host.api.expectOk("POST", `${path}/drain`);
+  backend.stop();
+  await sleep(RESTART_MS);
+  await backend.start();
+  apps.recordPlacement(copy.app);
+  await host.api.expectOk("POST", `${path}/uncordon`);
+}
+
+async function slowDown(backend: Backend): Promise<void> {
+  backend.delayMs = SLOW_DOWN.delayMs;
+  await sleep(SLOW_DOWN.durationMs);
+  backend.delayMs = 0;
+}
+
+/** Copies a site to another host, and waits until its backend there is healthy. */
+async function duplicate(copy: Copy, to: HostName, { cluster, apps }: World): Promise<void> {
+  const added = apps.addCopy(copy.app, to);
+  added.hasPassword = copy.hasPassword;
+  added.revision = copy.revision;
+  added.backends.push(await apps.startBackend(added));
+  apps.writeSites(to);
+  await waitUntilHealthy(cluster.host(to), added.backends[0]!);
+  await sleep(EDIT_MS);
+}
+
+/** The backends keep running, because a published definition may still need them. */
+function remove(copy: Copy, { apps, journal }: World): void {
+  apps.removeCopy(copy);
+  apps.recordPlacement(copy.app);
+  if (apps.copiesOf(copy.app).length > 0) return;
+  journal.change(journal.owners, hostnameOf(copy.app), WILDCARD.app);
+  if (copy.hasAlias) journal.change(journal.owners, ALIAS.hostname, WILDCARD.app);
+}
+
+async function waitUntilHealthy(host: Host, backend: Backend): Promise<void> {
+  await until(`${host.name} has a healthy machine at ${backend.address}`, async () => {
+    const machine = await findMachine(host, backend);
+    return machine?.checks.every(({ status }) => status === "passing") === true;
+  });
+}
+
+interface Machine {
+  readonly id: string;
+  readonly services: readonly { readonly address: string }[];
+  readonly checks: readonly { readonly status: string }[];
+}
+
+/** Every backend has another port, so its address identifies its machine. */
+async function findMachine(host: Host, backend: Backend): Promise<Machine | undefined> {
+  const text = await host.api.expectOk("GET", `/v1/machines?app=${backend.identity.app}`);
+  const { machines } = JSON.parse(text) as { machines: Machine[] };
+  return machines.find(({ services }) => services[0]?.address === backend.address);
+}
+
+/** Time in which an edit normally reaches the edges. */
+const EDIT_MS = 1_000;
+const RESTART_MS = 500;
+const SLOW_DOWN = { delayMs: 400, durationMs: 5_000 };

@@ -1,0 +1,125 @@
+/** One host, and the things that an operator can do to it. */
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { parse, stringify } from "smol-toml";
+import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
+import { HostRunner } from "../../support/host-runner.ts";
+import { ReplicaClient } from "../../support/replica-client.ts";
+import { until } from "../../support/request-fixture.ts";
+import { API_TOKEN, PORTS } from "../lab/host.ts";
+import type { Namespace } from "../lab/namespace.ts";
+import type { Attachment } from "../lab/network.ts";
+import type { Journal } from "./journal.ts";
+import { type HostName, isEdge } from "./layout.ts";
+
+export interface HostOptions {
+  readonly name: HostName;
+  readonly attachment: Attachment;
+  readonly directory: string;
+  /** The command line that runs `patina`. */
+  readonly program: readonly string[];
+  readonly journal: Journal;
+}
+
+export class Host {
+  readonly name: HostName;
+  readonly ip: string;
+  readonly managementIp: string;
+  readonly namespace: Namespace;
+  readonly api: ReplicaClient;
+  readonly #directory: string;
+  readonly #program: readonly string[];
+  readonly #log: (line: string) => void;
+  readonly #runner: HostRunner;
+
+  constructor({ name, attachment, directory, program, journal }: HostOptions) {
+    const ip = attachment.managementIp;
+    this.name = name;
+    this.ip = attachment.ip;
+    this.managementIp = ip;
+    this.namespace = attachment.namespace;
+    this.api = new ReplicaClient({
+      host: name,
+      cluster: "ams",
+      ip,
+      port: PORTS.api,
+      token: API_TOKEN,
+    });
+    this.#directory = directory;
+    this.#program = program;
+    this.#log = (line) => journal.log(name, line);
+    this.#runner = new HostRunner({
+      name,
+      isEdge: isEdge(name),
+      configFile: join(directory, "patina.toml"),
+      ip,
+      metricsPort: PORTS.metrics,
+      onLog: this.#log,
+    });
+    mkdirSync(directory, { mode: 0o700, recursive: true });
+  }
+
+  /** Runs a `patina` command in the host's directory, and returns its output. */
+  run(...args: string[]): Promise<string> {
+    return this.namespace.run(["env", `--chdir=${this.#directory}`, ...this.#program, ...args]);
+  }
+
+  /** Runs `patina init` or `patina join`, and gives the test the API, `/readyz` and an access log. */
+  async setUp(...args: string[]): Promise<void> {
+    await this.run(
+      ...args,
+      `--name=${this.name}`,
+      `--set=api.addr=${this.managementIp}:${PORTS.api}`,
+      `--set=api.authz.bearer-token=${API_TOKEN}`,
+      `--set=telemetry.prometheus.addr=${this.managementIp}:${PORTS.metrics}`,
+      ...(isEdge(this.name) ? ["--set=proxy.access_log=stdout"] : []),
+    );
+  }
+
+  /** Starts Patina, and waits until it is ready. */
+  async start(): Promise<void> {
+    const { child } = this.#runner.start({
+      command: this.#program,
+      launcher: this.namespace.launcher,
+      env: TOLERANT_CONFIG,
+      isOutputStored: false,
+    });
+    createInterface({ input: child.stdout! }).on("line", this.#log);
+    await until(`${this.name} is ready`, () => this.#runner.isReady());
+  }
+
+  async stop(): Promise<void> {
+    await this.#runner.process?.end();
+  }
+
+  async kill(): Promise<void> {
+    // A supervisor may start a new process between the listing and the signal.
+    while ((await this.namespace.signal("SIGKILL")) > 0);
+  }
+
+  /** Deletes everything that the stopped host has stored, except its keys and certificates. */
+  wipe(): void {
+    const data = join(this.#directory, "patina-data");
+    for (const name of readdirSync(data))
+      if (!KEY_DIRECTORIES.includes(name)) rmSync(join(data, name), { recursive: true });
+  }
+
+  setConfig(section: string, key: string, value: unknown): void {
+    const config = parse(readFileSync(join(this.#directory, "patina.toml"), "utf8"));
+    const table = { ...(config[section] as object | undefined), [key]: value };
+    this.#replaceFile("patina.toml", stringify({ ...config, [section]: table }));
+  }
+
+  writeSites(sites: readonly object[]): void {
+    this.#replaceFile("sites/sites.json", JSON.stringify({ sites }));
+  }
+
+  #replaceFile(path: string, text: string): void {
+    const draft = join(this.#directory, "draft");
+    writeFileSync(draft, text, { mode: 0o600 });
+    renameSync(draft, join(this.#directory, path));
+  }
+}
+
+const KEY_DIRECTORIES = ["ca", "tls", "edge-secrets"];

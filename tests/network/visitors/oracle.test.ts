@@ -153,6 +153,13 @@ describe("promise 4", () => {
     expect(check({ ...unserved, faults })).toEqual([4]);
   });
 
+  test("a connect timeout is a violation unless the edge has just restarted", () => {
+    const timedOut = { visit: { failure: "504 UPSTREAM_CONNECT_TIMEOUT" }, receipts: [] };
+    const faults = [fault("kill", "edge-1")];
+    expect(check({ ...timedOut, faults })).toEqual(["timeout after a restart"]);
+    expect(check(timedOut)).toEqual([4]);
+  });
+
   test("an overloaded edge may reject a request", () => {
     expect(check({ visit: { failure: "503 PROXY_OVERLOAD" } })).toEqual(["limit or overload"]);
   });

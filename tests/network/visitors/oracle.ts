@@ -25,6 +25,7 @@ export const EXCEPTIONS = {
   "isolated edge": "An isolated edge keeps its old routes, and may reach none of their machines.",
   "restarted edge": "That also goes for a restarted, restored or",
   "limit or overload": "Configured limits and timeouts reject requests",
+  "timeout after a restart": "Configured limits and timeouts reject requests",
   "outlasted a drain": "A connection that outlasts a",
 } as const;
 export type Exception = keyof typeof EXCEPTIONS;
@@ -142,9 +143,10 @@ function checkSuccess(context: Context): Finding {
   if (faults.some(({ kind, host }) => kind === "interrupt" && host === visit.edge))
     return "isolated edge";
   if (placements.flat().some((hosts) => hosts.every(isDown))) return "no healthy machine";
-  if (context.isEdgeRestarted && placements.some(({ length }) => length > 1))
-    return "restarted edge";
-  return "violated";
+  if (!context.isEdgeRestarted) return "violated";
+  if (placements.some(({ length }) => length > 1)) return "restarted edge";
+  // A restarted edge serves immediately, but has to wait until an outbound-only host dials it again.
+  return failure === "504 UPSTREAM_CONNECT_TIMEOUT" ? "timeout after a restart" : "violated";
 }
 
 /** Only WebSockets qualify, because every other request is much shorter than a drain's timeout. */

@@ -85,14 +85,14 @@ export class ReadTarget {
     this.#isBusy = length >= SMALL_READ_BYTES / 2;
   }
 
-  /** Stops counting the private buffer. It is not reused, because a caller may still be reading it. */
+  /** Stops counting the private buffer. If a read is in progress, `next` then returns it to the pool. */
   close(): void {
+    if (!this.#isClosed) socketMemory.usedBytes -= this.#own?.length ?? 0;
     this.#isClosed = true;
-    this.#setOwn(null);
   }
 
   #setOwn(buffer: Buffer | null): void {
-    socketMemory.usedBytes += (buffer?.length ?? 0) - (this.#own?.length ?? 0);
+    if (!this.#isClosed) socketMemory.usedBytes += (buffer?.length ?? 0) - (this.#own?.length ?? 0);
     this.#own = buffer;
   }
 }

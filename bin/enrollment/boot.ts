@@ -155,6 +155,7 @@ export function addSigners(file: string, config: PatinaConfig, added: readonly s
   if (text === before) return remark(`Set renewal.signers = ${list} in ${file}.`);
   writeFileSync(`${file}.new`, text, { mode: statSync(file).mode, flush: true });
   renameSync(`${file}.new`, file);
+  remark(`Added ${added.join(", ")} to renewal.signers. If the agent runs, run: patina reload`);
 }
 
 export function isOwnAddress(ip: string): boolean {

@@ -83,7 +83,8 @@ test("patina join saves a signer's DNS name on a joined host", async () => {
   const name = `localhost:${splitHostPort(address).port}`;
   const file = hosts.configFile("moved");
   writeFileSync(file, readFileSync(file, "utf8").replace(address, "127.0.0.1:1"));
-  await platform.succeed("moved", "join", token, `--signer=${name}`);
+  const { code, stderr } = await platform.run("moved", "join", token, `--signer=${name}`);
+  expect([code, stderr]).toEqual([0, expect.stringContaining("patina reload")]);
   expect(platform.config("moved").renewal?.signers).toEqual([name, "127.0.0.1:1"]);
 });
 

@@ -59,6 +59,18 @@ test.each([false, true])(
   },
 );
 
+test("an HTTP/2 upload that its machine does not read counts against the limit until it is cancelled", async () => {
+  const { edge, usedBytes } = await startEdge();
+  await edge.machine("stuck", () => undefined, { app: "c" });
+  const client = connect(`http://127.0.0.1:${edge.port}`);
+  stack.defer(() => client.destroy());
+  const upload = client.request({ ":authority": "c.test", ":method": "POST" });
+  upload.on("error", () => undefined).write(Buffer.alloc(2 * LIMIT_BYTES));
+  await expect.poll(usedBytes, POLL).toBeGreaterThan(0);
+  upload.destroy();
+  await expect.poll(usedBytes, POLL).toBe(0);
+});
+
 test(
   "unread HTTP/3 responses stay within their app's share, and do not affect another app",
   needs("quic-go"),

@@ -19,6 +19,7 @@ import type { Exchange } from "../exchange/exchange.ts";
 import type { ClientFacts, ListenerShare } from "../exchange/listener-share.ts";
 import { PREFACE } from "../http2/core/frames.ts";
 import { ReadTarget } from "../sockets/read-buffers.ts";
+import { isSocketMemoryFull, SMALL_READ_BYTES, socketMemory } from "../sockets/socket-memory.ts";
 
 /**
  * A client connection, which lives until its socket closes. Many connections may be idle, so each
@@ -46,6 +47,8 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
    * Buffered input: a partial head, a body that is waiting for its upstream, or pipelined requests.
    */
   #held: GrowingBuffer | null = null;
+  /** The size of `#held` that `socketMemory` counts. */
+  #countedBytes = 0;
   /** The parser of a partially received head. */
   #head: RequestHead | null = null;
   /** Time at which the partial head or the lingering close began. */
@@ -250,7 +253,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   }
 
   #parseHeld(held: GrowingBuffer): void {
-    this.#held = null;
+    this.#dropHeld();
     this.#parse(held.bytes, 0, held.length, held);
   }
 
@@ -370,6 +373,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   socketClosed(): void {
     this.#parts.deadlines.remove(this);
     this.#giveHead();
+    this.#dropHeld();
     this.#exchange?.clientClosed();
     this.#giveExchange();
     this.#share.onClosed(this.peer);
@@ -385,6 +389,16 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     (this.#held ??= new GrowingBuffer()).append(bytes, start, end);
   }
 
+  #dropHeld(): void {
+    this.#held = null;
+    this.#countHeld(0);
+  }
+
+  #countHeld(bytes: number): void {
+    socketMemory.usedBytes += bytes - this.#countedBytes;
+    this.#countedBytes = bytes;
+  }
+
   /**
    * Pauses or resumes reading according to backpressure. The socket is called only when the state
    * changes.
@@ -392,7 +406,10 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   #updateReading(): void {
     const isWaiting = this.#state === "busy" || (this.#state === "head" && this.#isBackpressured());
     const heldBytes = this.#held === null ? 0 : this.#held.length;
-    const isFull = heldBytes >= this.#parts.settings.sizes.pipelinedBytesMax;
+    if (heldBytes !== this.#countedBytes) this.#countHeld(heldBytes);
+    const isFull =
+      heldBytes >= this.#parts.settings.sizes.pipelinedBytesMax ||
+      (heldBytes >= SMALL_READ_BYTES / 2 && isSocketMemoryFull());
     const shouldPause = isWaiting && (this.#isHeldBack || isFull);
     if (shouldPause === this.#isPaused) return;
     this.#isPaused = shouldPause;

@@ -2,6 +2,7 @@
  * Tests large response bodies with a Content-Length, which the addon splices through one pipe
  * shared by all connections.
  */
+import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { untilTrue } from "../../../tests/support/request-fixture.ts";
@@ -65,6 +66,29 @@ test.runIf(TEST_SOCKETS.name === "native")(
       client.socket.destroy();
     }
     await untilTrue(() => socketMemory.usedBytes <= before.usedBytes);
+  },
+);
+
+test.runIf(TEST_SOCKETS.name === "native")(
+  "input that waits for a response counts as socket memory, and stops at the limit",
+  async () => {
+    const { promise: asked, resolve } = Promise.withResolvers<ServerResponse>();
+    const port = await stack.http((_request, response) => resolve(response));
+    const proxy = await stack.proxy({ ports: [port] });
+    const before = { ...socketMemory };
+    socketMemory.bytesMax = before.usedBytes + 1;
+    onTestFinished(() => void (socketMemory.bytesMax = before.bytesMax));
+    const client = await stack.client(proxy);
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    const response = await asked;
+    client.write("x");
+    await untilTrue(() => socketMemory.usedBytes === before.usedBytes + 1);
+    client.write("x".repeat(100_000));
+    for (let round = 0; round < 20; round += 1) await proxy.turn();
+    expect(socketMemory.usedBytes - before.usedBytes).toBe(1 + SMALL_READ_BYTES);
+    response.destroy();
+    client.socket.destroy();
+    await untilTrue(() => socketMemory.usedBytes === before.usedBytes);
   },
 );
 

@@ -68,7 +68,7 @@ export class MachineRetirement {
   readonly #options: RetirementOptions;
   readonly #handover: MachineHandover;
   /** The last result for each replacement without a check. Null means that it has accepted a connection. */
-  readonly #ports = new Map<string, { failure: string | null; isRunning: boolean }>();
+  #ports = new Map<string, { failure: string | null; isRunning: boolean }>();
   readonly #drains = new Map<string, { readonly abort: () => void; isDone: boolean }>();
   /** The settings that a restricted host declared in the previous pass, by app. */
   #unwritten = new Map<string, AppDocument["settings"]>();
@@ -117,7 +117,12 @@ export class MachineRetirement {
       if (hasOrigin && changesOnlyHosts(stored.settings, settings)) switched.add(id);
       if (weakened.has(id) || switched.has(id)) delayed.add(id);
     }
-    const evicted = new Set(old.filter(({ appId }) => exposed.has(appId)).map(({ id }) => id));
+    // A replacement that never accepted a connection must not receive requests if a server later uses its port.
+    const hasFailed = (id: string): boolean =>
+      ![undefined, null, NO_RESULT].includes(this.#ports.get(id)?.failure);
+    const evicted = new Set(
+      old.filter(({ id, appId }) => exposed.has(appId) || hasFailed(id)).map(({ id }) => id),
+    );
     return { ...pass, evicted, oldByApp, weakened, delayed, switched, settled };
   }
 
@@ -149,7 +154,12 @@ export class MachineRetirement {
     }
     const current = new Set(obsolete);
     for (const id of this.#drains.keys()) if (!current.has(id)) this.#endDrain(id);
-    if (obsolete.length === 0) this.#ports.clear();
+    // A result is valid for one handover, because a later one can return to an address whose server has stopped.
+    const waiting = new Set(
+      result.kept.values().flatMap(({ appId, state }) => (state === "waiting" ? [appId] : [])),
+    );
+    const probed = new Set(declared.flatMap(({ id, appId }) => (waiting.has(appId) ? id : [])));
+    this.#ports = new Map(this.#ports.entries().filter(([id]) => probed.has(id)));
     clearTimeout(this.#timer);
     if (result.isStarting || this.#drains.size >= DRAINS_MAX)
       this.#timer = setTimeout(this.#options.onChange, POLL_MS).unref();
@@ -181,7 +191,7 @@ export class MachineRetirement {
     if (rejection !== undefined) return `is rejected by the cluster: ${rejection}`;
     const service = services.find((one) => one.name === name && HTTP_PROTOCOLS.has(one.protocol));
     if (!service || checks.length > 0 || !isSiteMachine({ kind: "machines", id })) return null;
-    const port = this.#ports.getOrInsert(id, { failure: "no result yet", isRunning: false });
+    const port = this.#ports.getOrInsert(id, { failure: NO_RESULT, isRunning: false });
     if (port.failure === null) return null;
     if (!port.isRunning) {
       port.isRunning = true;
@@ -219,7 +229,6 @@ export class MachineRetirement {
   /** Returns a draining machine to service, because the edit that replaced it was reverted. */
   async #revive(id: string): Promise<void> {
     this.#endDrain(id);
-    this.#ports.delete(id);
     this.#handover.forget(id);
     const { backend, nodeId } = this.#options.publisher;
     if ((await backend.get("machines", id))?.nodeId === nodeId)
@@ -247,7 +256,7 @@ export class MachineRetirement {
 }
 
 /** Returns false if `upstream_tls` changes too, because the new origin cannot pass its check without it. */
-function changesOnlyHosts(...columns: AppDocument["settings"][]): boolean {
+export function changesOnlyHosts(...columns: AppDocument["settings"][]): boolean {
   const [before, after] = columns.map((column) => {
     const settings = APP_SETTINGS.decodeColumn(column ?? "").stored ?? {};
     const hosts = JSON.stringify([settings["upstream_host"], hostRulesIn(settings)]);
@@ -256,6 +265,7 @@ function changesOnlyHosts(...columns: AppDocument["settings"][]): boolean {
   return before?.hosts !== after?.hosts && before?.tls === after?.tls;
 }
 
+const NO_RESULT = "no result yet";
 /** Equals the time that a site gives a slow response. */
 const DRAIN_MS = 600_000;
 /** Limits the time for which an open WebSocket delays a change of the app's settings. */

@@ -62,6 +62,30 @@ test.each([
   await expect.poll(states, { timeout: 60_000 }).toEqual({ [NEW]: "declared" });
 });
 
+test("an earlier address is probed again while another site's handover is unfinished", async () => {
+  const [stuck, unused] = ["192.0.2.8:80", "192.0.2.9:80"];
+  const others = [{ hostnames: "blog.test", backends: stuck }];
+  host.closed.add(stuck);
+  await edit({ backends: OLD }, [{ hostnames: "blog.test", backends: unused }]);
+  for (const backends of [NEW, OLD]) {
+    await edit({ backends }, others);
+    await expect.poll(states, { timeout: 60_000 }).toEqual({ [backends]: "declared" });
+  }
+  host.closed.add(NEW);
+  await edit({ backends: NEW }, others);
+  await expect.poll(readReason, { timeout: 60_000 }).toContain("accepts no connection: refused");
+});
+
+test("a replacement that never accepted a connection leaves with the next edit", async () => {
+  const mistyped = "192.0.2.9:80";
+  host.closed.add(mistyped).add(NEW);
+  await edit({ backends: OLD });
+  await edit({ backends: mistyped });
+  await expect.poll(readReason, { timeout: 60_000 }).toContain("refused");
+  await edit({ backends: NEW });
+  expect(await states()).toEqual({ [OLD]: "waiting", [NEW]: "declared" });
+});
+
 test("a backend that another site shares serves until its replacement's check passes", async () => {
   const others = [{ hostnames: "blog.test", backends: OLD }];
   await edit({ backends: OLD }, others);
@@ -214,6 +238,12 @@ async function states(): Promise<Record<string, string>> {
   for (const { id, state } of (await describeHandover("shop", running)).machines)
     found[(await host.machine(id))?.services[0]?.address ?? id] = state;
   return found;
+}
+
+/** Returns why the site's old backend is still serving. */
+async function readReason(): Promise<string | undefined> {
+  await reconciler.retry();
+  return reconciler.lastPass?.kept?.get((await idOf(OLD)) ?? "")?.reason;
 }
 
 async function idOf(address: string): Promise<string | undefined> {

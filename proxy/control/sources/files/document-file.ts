@@ -254,6 +254,7 @@ function listSite(
   );
   const site = String(objects[0]?.value["id"]);
   const warnings = hasUnusedTls(fields, objects) ? [UNUSED_TLS] : [];
+  if ("check" in fields && !("backends" in fields)) warnings.push(UNUSED_CHECK);
   return objects.map((object, at) => ({ ...object, path, site, ...(at === 0 && { warnings }) }));
 }
 
@@ -269,6 +270,8 @@ function withCaFiles(settings: Fields, path: Path, reading: Reading, reject: Rej
   );
 }
 
+const UNUSED_CHECK =
+  "settings.check: has no effect without backends; give each of the paths its own check, or pass --check to patina deploy";
 const UNUSED_TLS =
   "settings.upstream_tls: has no effect, because all backends use plain HTTP; write https:// before their addresses, or remove it";
 const SITES_EXAMPLE = "sites: [{hostnames: example.com, backends: 3000}]";

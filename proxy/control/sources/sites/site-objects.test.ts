@@ -32,6 +32,13 @@ test.each([
   });
 });
 
+test("a check in a site without backends causes a warning", () => {
+  expect(read("hostnames: a.test, app: shop, check: /up")).toMatchObject({
+    errors: [],
+    warnings: [expect.stringContaining("check: has no effect")],
+  });
+});
+
 test("a site without settings stores empty ones, and has the same digests as on a host of 0.6", () => {
   const { declaration } = read("hostnames: a.test, backends: 80").objects[0]!;
   expect(declaration.document).toMatchObject({ settings: "{}" });
@@ -241,6 +248,11 @@ test.each([
 ])("the error for the file %j shows a list of sites", (text) => {
   const { errors } = readDocumentFile("a.yaml", Buffer.from(text), "yaml");
   expect(errors).toEqual([expect.stringContaining("sites: [{hostnames: ")]);
+});
+
+test("the error for an http:// hostname suggests tls: off", () => {
+  const { errors } = read("hostnames: 'http://a.test', backends: 81");
+  expect(errors).toEqual([expect.stringContaining("tls: off")]);
 });
 
 test("the error for a port as a site's hostname suggests the catch-all", () => {

@@ -41,6 +41,10 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     reject(["hostnames"], "expected a hostname or a list of hostnames");
     return [];
   }
+  if (hostnames.some((one) => /^http:\/\//i.test(one))) {
+    reject(["hostnames"], "omit http://, and set tls: off to serve the site without HTTPS");
+    return [];
+  }
   if (hostnames.some((one) => isPortClaim(one))) {
     reject(["hostnames"], 'a site cannot choose its port; write "*" to serve every hostname');
     return [];

@@ -88,9 +88,8 @@ test("a machine's cordon (closure to new requests) survives republishing, is exp
   expect((await patina(first, "machines cordon kept")).stdout).toBe("kept: already cordoned\n");
   await east.refuses("kept.test", 503);
   expect((await patina(east, "explain kept.test")).stdout).toContain("the machine is cordoned");
-  expect((await patina(first, "machines list --app kept")).stdout).toBe(
-    "machine  app   owner  region  state             checks\n" +
-      "kept     kept  first  test    started,cordoned  1/1\n",
+  expect((await patina(first, "machines list --app kept")).stdout).toMatch(
+    /^machine  app   owner  region  state             checks  address\nkept     kept  first  test    started,cordoned  1\/1     [\d.]+:\d+\n$/,
   );
   expect((await patina(first, "machines show kept")).stdout).toMatch(/cordoned +since 2/);
   expect((await patina(first, "machines uncordon kept")).stdout).toBe("kept: uncordoned\n");

@@ -147,12 +147,18 @@ test("an app token deploys a site without backends, but no other app and no othe
   expect(await idsOf("token")).toEqual([expect.stringMatching(/^ci-/)]);
 });
 
-test("a deploy is rejected for a misspelled app, and for a machine whose other service would be lost", async () => {
+test("a deploy is rejected for a misspelled app or service, and for a machine whose other service would be lost", async () => {
   const { port } = await publish("shopping");
   for (const name of ["shoping", "shopping.test"])
     expect((await patina(worker, `deploy ${name} --to ${port}`)).stderr).toContain(
       "did you mean shopping?",
     );
+  for (const [words, error] of [
+    ["unrelated", "there is no app unrelated."],
+    ["unrelated --service web", "there is no app unrelated."],
+    ["shopping --service wbe", "shopping has no service wbe"],
+  ])
+    expect((await patina(worker, `deploy ${words} --to ${port}`)).stderr).toContain(error);
   const services = ["web", "admin"].map((name) => ({ name, address: `127.0.0.1:${port}` }));
   await api("PUT", "machines/shopping-1", { app: "shopping", state: "started", services });
   const line = `deploy shopping --to ${(await startApp("new")).port}`;
@@ -185,6 +191,53 @@ test("for a site's backends, a deploy names the file, waits for a removed backen
     stderr: expect.stringContaining("file.json"),
   });
   writeSite(worker, { ...site, backends: [next.port] });
+});
+
+test("a deploy without --to fails while the old version's machine from the API still serves", async () => {
+  await publish("mixed");
+  writeSite(worker, {
+    hostnames: "mixed.test",
+    app: "mixed",
+    backends: (await startApp("new")).port,
+  });
+  await untilFails(() => patina(worker, "deploy mixed"), /mixed-1 still serves/);
+});
+
+test("a deploy without --to reports that the edit of an outdated copy was rejected", async () => {
+  const site = { hostnames: "stale.test", app: "stale", backends: (await startApp("old")).port };
+  for (const host of [worker, edge]) writeSite(host, site);
+  for (const host of [worker, edge]) expect((await patina(host, "deploy stale")).code).toBe(0);
+  writeSite(edge, { ...site, ip_allow: "192.0.2.0/24" });
+  await until("the worker host has the rule", async () =>
+    (await (await api("GET", "apps/stale")).text()).includes("ip_allow"),
+  );
+  writeSite(worker, { ...site, compression: true });
+  expect(await patina(worker, "deploy stale")).toMatchObject({
+    code: 12,
+    stderr: expect.stringContaining("lacks the ip_allow"),
+  });
+});
+
+test("apply keeps a replaced backend and its access rule until the new backend is healthy", async () => {
+  const path = join(directory, "applied.json");
+  const apply = (fields: object) => {
+    const sites = [{ hostnames: "applied.test", app: "applied", ...fields }];
+    writeFileSync(path, JSON.stringify({ sites }));
+    return patina(worker, `apply ${path}`);
+  };
+  const [old, next] = [await startApp("old"), await startApp("new")];
+  await apply({ backends: old.port, ip_deny: "192.0.2.0/24" });
+  await edge.routes("applied.test", "old");
+  const applying = apply({ backends: next.port, check: { path: "/hold", timeout: "1m" } });
+  await next.holds();
+  expect((await edge.request("applied.test")).text).toBe("old");
+  const readApp = async () => (await api("GET", "apps/applied")).text();
+  expect(await readApp()).toContain("ip_deny");
+  using _releases = setInterval(next.release, 20);
+  expect(await applying).toMatchObject({ code: 0 });
+  expect(await idsOf("applied")).toHaveLength(1);
+  expect(await readApp()).not.toContain("ip_deny");
+  await edge.routes("applied.test", "new");
 });
 
 test("machines drain warns only about the last healthy machine of an app", async () => {

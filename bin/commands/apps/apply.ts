@@ -18,10 +18,15 @@ import {
 } from "../../../proxy/control/apps/objects/documents/rule-warnings.ts";
 import { emptyRulesIn } from "../../../proxy/control/apps/objects/documents/empty-rules.ts";
 import { diffObjects } from "../../../proxy/control/apps/objects/documents/object-diff.ts";
-import { listObjects } from "../client/objects-client.ts";
+import { listObjects, objectPath } from "../client/objects-client.ts";
 import type { AppDocument, HostnameDocument } from "../../../replica/store/write/objects.ts";
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";
-import { type AppliedSites, matchBackends } from "./applied-sites.ts";
+import {
+  type AppliedSites,
+  awaitReplacement,
+  type Handover,
+  matchBackends,
+} from "./applied-sites.ts";
 import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts";
 
 interface ApplyOptions {
@@ -32,14 +37,14 @@ interface ApplyOptions {
 
 /**
  * Validates all files first, and publishes nothing if one has an error. It then publishes the
- * objects that differ from the replica's. It deletes only the backends that a site has replaced.
+ * objects that differ from the replica's. It deletes only the backends that a site has replaced, after a handover.
  */
 export async function apply(
   path: string,
   api: ApiOptions,
   { dryRun = false, readSiteDefaults = () => ({}) }: ApplyOptions,
 ): Promise<void> {
-  const { objects, replaced } = await loadObjects(path, api, readSiteDefaults);
+  const { objects, handovers } = await loadObjects(path, api, readSiteDefaults);
   const counts = { created: 0, changed: 0, unchanged: 0 };
   // A later hostname can resolve a warning about an app's rules, so only the last response counts.
   const ruleWarnings = new Map<string, readonly string[]>();
@@ -63,7 +68,20 @@ export async function apply(
       ...(dryRun ? lines.map((line) => `    ${line}`) : []),
     ]);
   };
-  for (const batch of batchesOf(objects)) {
+  const removeOld = async ({ old }: Handover): Promise<void> => {
+    progress.clear();
+    for (const id of old) {
+      const request = { method: "DELETE", path: objectPath("machines", id) } as const;
+      if (!dryRun) await requireSuccess(await callApi(api, request));
+      print(`- machine ${id}`);
+    }
+  };
+  for (const one of handovers) if (one.order === "evict") await removeOld(one);
+  const delayed = new Set(handovers.flatMap(({ app, order }) => (order === "delay" ? app : [])));
+  const { first = [], last = [] } = Object.groupBy(objects, ({ declaration: { kind, document } }) =>
+    kind === "apps" && delayed.has(document.id) ? "last" : "first",
+  );
+  for (const batch of batchesOf(first)) {
     const results = await Promise.allSettled(batch.map((object) => applyObject(object, run)));
     for (const [at, result] of results.entries())
       if (result.status === "fulfilled") record(batch[at] as FileObject, result.value);
@@ -75,11 +93,12 @@ export async function apply(
     }
   }
   progress.clear();
-  for (const id of replaced) {
-    const request = { method: "DELETE", path: `/v1/machines/${encodeURIComponent(id)}` } as const;
-    if (!dryRun) await requireSuccess(await callApi(api, request));
-    print(`- machine ${id}`);
+  for (const one of handovers.filter(({ order }) => order !== "evict")) {
+    if (!dryRun) await awaitReplacement(api, one);
+    await removeOld(one);
   }
+  for (const object of last) record(object, await applyObject(object, run));
+  progress.clear();
   for (const [app, lines] of dryRun ? await checkRules(api, objects) : ruleWarnings)
     remark(lines.map((line) => `app ${app}: ${line}`));
   const { created, changed, unchanged } = counts;
@@ -219,7 +238,7 @@ async function loadObjects(
 ): Promise<AppliedSites> {
   const objects = requireObjects([path]);
   remark(unusedProtections(objects, { hasOtherSources: true }));
-  if (objects.every(({ site }) => site === undefined)) return { objects, replaced: [] };
+  if (objects.every(({ site }) => site === undefined)) return { objects, handovers: [] };
   // A site's machines must get the same IDs as from the host's watched directory.
   const node = await nodeOf(api);
   const named = loadFiles([path], node);

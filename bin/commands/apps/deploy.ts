@@ -3,7 +3,11 @@ import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import type { DeployEvent, DeployRequest } from "../../../proxy/control/apps/deploys/operations.ts";
+import type {
+  DeployEvent,
+  DeployRequest,
+  DeployResult,
+} from "../../../proxy/control/apps/deploys/operations.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callApi } from "../client/api-client.ts";
 import { type ObjectOptions, objectPath, requireSupported } from "../client/objects-client.ts";
@@ -23,14 +27,24 @@ export async function deploy(
     body: { to, check, service },
     isLong: true,
   });
+  const result = await followDeploy(response, json === true ? remark : print);
+  if (json === true) printJson(result);
+  else print(`${app}: deployed`);
+}
+
+/** Passes a deploy's progress to `report`, and returns its result. Throws the deploy's error. */
+export async function followDeploy(
+  response: Awaited<ReturnType<typeof callApi>>,
+  report: (line: string) => void,
+): Promise<DeployResult> {
   if (response.status !== 200) await requireSupported(response);
   for await (const line of createInterface({ input: Readable.from(response.body) })) {
     const { progress, warning, result, error, code = "" } = JSON.parse(line) as DeployEvent;
-    if (progress !== undefined) (json === true ? remark : print)(progress);
+    if (progress !== undefined) report(progress);
     if (warning !== undefined) remark(`warning: ${warning}`);
     if (error !== undefined)
       throw new PatinaError(OWN_CODES.has(code) ? code : "API_REFUSED", visibleText(error));
-    if (result !== undefined) return json === true ? printJson(result) : print(`${app}: deployed`);
+    if (result !== undefined) return result;
   }
   throw new PatinaError(
     "API_UNREACHABLE",

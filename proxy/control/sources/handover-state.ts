@@ -11,6 +11,8 @@ export interface PassResult {
   /** The declared machines. */
   readonly machines: readonly Wanted[];
   readonly unpublished: ReadonlySet<Wanted>;
+  /** See `StaleEdits`. */
+  readonly frozen: ReadonlySet<string> | undefined;
   readonly kept: ReadonlyMap<string, KeptMachine> | null;
   /** See `RetirementPlan`. */
   readonly weakened: ReadonlySet<string>;
@@ -40,9 +42,12 @@ export async function describeHandover(
   for (const app of apps) {
     const query = { appId: app, nodeId: publisher.nodeId, after: "", limit: MACHINES_MAX };
     for (const { id } of await publisher.backend.list("machines", query)) {
-      const claim = publisher.origins.get(objectKey("machines", id))?.claim;
+      const key = objectKey("machines", id);
+      const claim = publisher.origins.get(key)?.claim;
       if (claim?.source !== source || machines.has(id)) continue;
-      const { state = "waiting", reason } = pass.kept?.get(id) ?? {};
+      // After a rejected edit, as after an invalid one, no handover is in progress.
+      const { state = pass.frozen?.has(key) ? "declared" : "waiting", reason } =
+        pass.kept?.get(id) ?? {};
       machines.set(id, { id, source, unit: claim.unit, state, reason });
     }
   }

@@ -278,7 +278,15 @@ export class Reconciler {
     if (this.#isStopped) return;
     const messages = this.#report(objects, conflicts, admission);
     const unpublished = new Set(machines.filter((one) => !this.#has(one)));
-    this.lastPass = { ...messages, machines, unpublished, kept, unread, weakened: plan.weakened };
+    this.lastPass = {
+      ...messages,
+      machines,
+      unpublished,
+      frozen: stale?.frozen,
+      kept,
+      unread,
+      weakened: plan.weakened,
+    };
     this.#appliedUpdates = updates;
   }
 

@@ -1,13 +1,14 @@
 /** Decides which machines a deploy to an address replaces, and builds the new machine from them. */
 import { randomBytes } from "node:crypto";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { closestName } from "#base/text/did-you-mean.ts";
+import { closestName, didYouMean } from "#base/text/did-you-mean.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import { socketPathOf } from "#model/rows/service-via.ts";
 import type { MachineDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { isServing } from "../../sources/machine-handover.ts";
+import { useOf } from "../../sources/sites/coordination/service-use.ts";
 import { MAIN_SERVICE, servicesOf } from "../../sources/sites/site-backends.ts";
 import { readDocument } from "../objects/documents/documents.ts";
 import { printTarget } from "../objects/documents/hostname-target.ts";
@@ -37,12 +38,10 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
     throw rejectedError(`${app} comes from Kubernetes; update its Deployment instead`);
   const own = await listOwnMachines(deploy);
   const sample = await backend.list("machines", { appId: app, after: "", limit: SAMPLE_SIZE });
-  const name = request.service ?? (await chooseService(deploy, own, sample));
+  const name = await chooseService(deploy, request.service, { own, sample });
   const hasService = ({ services }: Machine) => services.some((one) => one.name === name);
   const current = own.filter(hasService);
   for (const { id } of current) assertNotDeclared(deploy, id);
-  if (current.length === 0 && own.length > 0 && request.service !== undefined)
-    deploy.send({ warning: `this host has no machine of ${app} with the service ${name}` });
   const [written = {}] = servicesOf([request.to], name);
   // App tokens cannot publish DNS names.
   const to = String(written["address"]).replace(/^localhost:/, grant ? "127.0.0.1:" : "$&");
@@ -78,11 +77,15 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
   return { machine: read.value.document, isNew: existing === undefined, old };
 }
 
-/** Returns the only service of this host's machines, or the one to which the app's requests go. */
+/**
+ * Returns the requested service, the only service of this host's machines, or the one to which the app's requests
+ * go. Rejects unknown names, because such a deploy replaces nothing, and its script would then stop the process
+ * that still serves.
+ */
 async function chooseService(
   deploy: Deploy,
-  own: readonly Machine[],
-  sample: readonly Machine[],
+  requested: string | undefined,
+  { own, sample }: Readonly<Record<"own" | "sample", readonly Machine[]>>,
 ): Promise<string> {
   const { app, backend } = deploy;
   const stored = await backend.get("apps", app);
@@ -95,6 +98,20 @@ async function chooseService(
   const ofHostnames = hostnames.flatMap((one) => printTarget(one).service ?? []);
   const ofApp = stored?.defaultService ? [stored.defaultService] : [];
   const lists = [namesOf(own), ofApp, ofHostnames, namesOf(sample)];
+  if (requested !== undefined) {
+    const isKnown =
+      [own, sample]
+        .flat()
+        .some(({ services }) => services.some(({ name }) => name === requested)) ||
+      ofHostnames.includes(requested) ||
+      (stored !== null && useOf(stored, requested) === "named");
+    if (isKnown || own.length === 0) return requested;
+    // A restricted host cannot read the rules that lead to a new service.
+    const fix = deploy.isRestricted ? "publish its first machine" : "first route requests to it";
+    throw rejectedError(
+      `${app} has no service ${requested}${didYouMean(requested, lists.flat()) || "."} To add the service, ${fix}`,
+    );
+  }
   const [name = MAIN_SERVICE, ...others] = new Set(lists.find((list) => list.length > 0));
   if (others.length === 0) return name;
   throw rejectedError(
@@ -102,7 +119,7 @@ async function chooseService(
   );
 }
 
-/** A deploy to a misspelled app would succeed, and its script would then stop the process that still serves. */
+/** Only warns on a host without machines, which has no old process to stop. */
 async function checkUnknownApp(deploy: Deploy): Promise<void> {
   const { app, backend, publisher, isRestricted, send } = deploy;
   // A restricted host cannot read apps or hostnames, and its grant rejects a wrong name.
@@ -116,10 +133,9 @@ async function checkUnknownApp(deploy: Deploy): Promise<void> {
     (await backend.get("hostnames", app))?.appId ??
     closestName(app, new Set(machines.map(({ appId }) => appId)));
   const fix = `add a site that names it, or run "patina hostnames add HOSTNAME --app ${app}"`;
-  if (meant !== null)
-    throw rejectedError(
-      `there is no app ${app}; did you mean ${meant}? To create the app, first ${fix}`,
-    );
+  const hint = meant === null ? "." : `; did you mean ${meant}?`;
+  if (meant !== null || machines.length > 0)
+    throw rejectedError(`there is no app ${app}${hint} To create the app, first ${fix}`);
   send({ warning: `no hostname in this cluster leads to the app ${app}; ${fix}` });
 }
 

@@ -10,7 +10,13 @@ export const DeployRequest = z
     to: text.describe("The new address. Without it, the deploy waits for a source's change."),
     check: text.describe("The path of the new machine's HTTP check."),
     service: text.describe("The service to replace, if the app has several."),
+    wait_for: z
+      .array(z.string())
+      .min(1)
+      .optional()
+      .describe("Only waits until one of these machines of this host is in service."),
   })
+  .refine((body) => !(body.to && body.wait_for), 'only one of "to" and "wait_for"')
   .refine(
     ({ to, check, service }) => to !== undefined || (check ?? service) === undefined,
     '"check" and "service" only together with "to"',

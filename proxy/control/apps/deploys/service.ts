@@ -85,11 +85,11 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
     signal: AbortSignal.any([closed.signal, state.host.stopping]),
     send,
   };
-  const { to, ...options } = body.value;
+  const { to, wait_for: ids, ...options } = body.value;
   try {
     if (to === undefined) {
-      const { awaitSourceChange } = await import("./source-deploy.ts");
-      send({ result: await awaitSourceChange(deploy) });
+      const { awaitAnyMachine, awaitSourceChange } = await import("./source-deploy.ts");
+      send({ result: await (ids ? awaitAnyMachine(deploy, ids) : awaitSourceChange(deploy)) });
     } else {
       using _lock = await lockApp(state, deploy);
       const { deployAddress } = await import("./address-deploy.ts");

@@ -1,7 +1,8 @@
-/** Waits until a change to a file, a container or a Consul service has been handed over and drained. It writes nothing. */
+/** Implements the deploys that write nothing, and only wait for a change that a source or the client has made. */
 import { PatinaError } from "#base/errors.ts";
 import { HIDDEN_PROBLEM } from "../../sources/handover-route.ts";
-import { usesDashboard } from "../objects/publisher.ts";
+import { isServing } from "../../sources/machine-handover.ts";
+import { objectKey, usesDashboard } from "../objects/publisher.ts";
 import {
   type Deploy,
   findHealthProblem,
@@ -14,6 +15,7 @@ import {
 } from "./deploy.ts";
 import type { DeployResult } from "./operations.ts";
 
+/** Waits until a change to a file, a container or a Consul service has been handed over and drained. */
 export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
   const { app, publisher, send } = deploy;
   const starting = new Phase(deploy, "DEPLOY_FAILED");
@@ -39,7 +41,8 @@ export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
     return progress.waiting ?? progress.draining;
   });
   // A source removes some machines without a drain, such as a backend that has no replacement.
-  const present = new Set((await listOwnMachines(deploy)).map(({ id }) => id));
+  const own = await listOwnMachines(deploy);
+  const present = new Set(own.map(({ id }) => id));
   const removed = [...publisher.removedMachines].flatMap(([id, appId]) =>
     appId === app && !present.has(id) ? id : [],
   );
@@ -47,11 +50,56 @@ export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
     throw rejectedError(
       `no file, container or Consul service declares a running machine of ${app} on this host; check the app's name, or add --to ADDRESS`,
     );
+  if (removed.length === 0) assertNoUndeclared(deploy, own, declared);
+  if (declared.length === 0)
+    send({ warning: `this host's sources no longer declare a running machine of ${app}` });
   const pending = new Set(removed);
   await draining.until(() => pollDrains(deploy, pending, "removed"));
   for (const id of removed) publisher.removedMachines.delete(id);
   if (removed.length === 0) send({ progress: "this host has no old machine to drain" });
   return { machines: declared.map(({ id }) => id), removed };
+}
+
+/** Waits until one of this host's machines in `ids` is healthy and the edges have it. */
+export async function awaitAnyMachine(
+  deploy: Deploy,
+  ids: readonly string[],
+): Promise<DeployResult> {
+  const phase = new Phase(deploy, "DEPLOY_FAILED");
+  let readyId = "";
+  await phase.until(async () => {
+    const machines = (await listOwnMachines(deploy)).filter(
+      ({ id, cordonedAtMs }) => ids.includes(id) && cordonedAtMs === undefined,
+    );
+    let problem: string | null = "the machines are cordoned or not published";
+    for (const one of machines) {
+      problem = usesDashboard(one) ? null : await findHealthProblem(deploy, one);
+      readyId = one.id;
+      if (problem === null) break;
+    }
+    return problem;
+  });
+  await phase.until(() => pollEdges(deploy, readyId, "routed"));
+  return { machines: [readyId], removed: [] };
+}
+
+/** Throws if the old version comes from the API, because no source removes it before the script stops it. */
+function assertNoUndeclared(
+  { publisher }: Deploy,
+  own: readonly Machine[],
+  declared: readonly Machine[],
+): void {
+  const names = declared.flatMap(({ services }) => services.map(({ name }) => name));
+  const old = own.find(
+    (one) =>
+      !publisher.origins.get(objectKey("machines", one.id))?.claim &&
+      names.some((name) => isServing(one, name)),
+  );
+  if (old === undefined) return;
+  throw new PatinaError(
+    "DEPLOY_FAILED",
+    `${old.id} still serves, because no file or container declares it; run "patina machines drain ${old.id}" and "patina machines rm ${old.id}"`,
+  );
 }
 
 /** Returns the declared machines that are meant to serve, and the reasons why the handover has not finished. */

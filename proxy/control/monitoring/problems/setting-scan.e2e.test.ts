@@ -282,7 +282,7 @@ test("hostnames of apps that exist in no region share one warning", async () => 
   ).toMatchObject([
     {
       message: expect.stringMatching(
-        /a\.test leads to the app a, which does not exist.*3 more apps/,
+        /a\.test leads to the app a, which does not exist.*3 similar problems/,
       ),
     },
   ]);

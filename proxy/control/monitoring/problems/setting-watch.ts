@@ -73,7 +73,7 @@ export class SettingWatch {
     const [first] = group;
     if (first === undefined || group.length <= SEPARATE_MAX) return group;
     const count = `${group.length === LISTED_MAX ? "at least " : ""}${group.length - 1}`;
-    return [{ ...first, message: `${first.message} (likewise ${count} more apps)` }];
+    return [{ ...first, message: `${first.message} (and ${count} similar problems)` }];
   }
 
   #run(): Promise<void> {

@@ -60,7 +60,7 @@ describe("the guide to custom domains", needs("pebble", "bind", "dig", "curl"), 
     };
     const worker = {
       api: { authz: { "bearer-token": ADMIN_TOKEN }, ...workerKeys?.["api"] },
-      certificates: { edge_key_file: "../edge/edge.key.pub" },
+      certificates: { edge_key_file: "../edge/edge.key.pub", internal_zones: ["office.net"] },
     };
     cluster = await Cluster.create([
       { name: "edge", kind: "edge", config: edge },
@@ -126,7 +126,8 @@ describe("the guide to custom domains", needs("pebble", "bind", "dig", "curl"), 
       await statusOf(`PUT /v1/hostnames/${ONE}`, { app: "rival" }),
       await statusOf(`DELETE /v1/hostnames/${ONE}`),
       await statusOf("PUT /v1/hostnames/login.your-saas.com", { app: "rival" }),
-    ]).toEqual([404, 404, 403, 403, 403]);
+      await statusOf("PUT /v1/hostnames/nas.office.net", { app: "rival" }),
+    ]).toEqual([404, 404, 403, 403, 403, 403]);
     for (const query of ["", "?app=saas", "?state=active"]) {
       const { body } = await call(`GET /v1/certificates${query}`, undefined, rivalToken);
       expect(body).toEqual({ certificates: [], next: null });

@@ -111,7 +111,10 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       regions,
       machineListeners,
       addresses,
-      reservedDomains: config.api.reserved_domains ?? [],
+      reservedDomains: [
+        ...(config.api.reserved_domains ?? []),
+        ...config.certificates.internal_zones,
+      ],
       findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
       stop() {
         lookups.stop();

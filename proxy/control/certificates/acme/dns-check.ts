@@ -50,10 +50,11 @@ export class DnsCheck {
   }
 
   /** Returns all problems together, so that the hostname's owner can correct them in one step. */
-  async #diagnose({ hostname, purpose, hasCertificate }: DnsTask): Promise<DnsProblem | null> {
+  async #diagnose(task: DnsTask): Promise<DnsProblem | null> {
+    const { hostname, purpose, hasCertificate } = task;
     // A resolver can keep the records of a hostname that has moved away for a day or more.
     const view = purpose === "inspect" ? "current" : "cached";
-    const problem = await this.#findProblem(hostname, view);
+    const problem = await this.#findProblem(task, view);
     const findings =
       problem === null
         ? []
@@ -69,7 +70,10 @@ export class DnsCheck {
     return { cause, reason: findings.map(({ message }) => message).join(". "), findings };
   }
 
-  async #findProblem(hostname: string, view: DnsView): Promise<DnsProblem | null> {
+  async #findProblem(
+    { hostname, hasCertificate }: DnsTask,
+    view: DnsView,
+  ): Promise<DnsProblem | null> {
     const { config, dnsChallenges } = this.#options;
     if (config.dns_providers.length > 0 && this.#usesOnlyDns(hostname)) {
       try {
@@ -84,28 +88,36 @@ export class DnsCheck {
       }
     }
     if (!config.check_dns) return null;
-    if (view === "cached" && (await this.#checkAddresses(hostname, view)) === null) return null;
+    if (view === "cached") {
+      const problem = await this.#checkAddresses(hostname, view);
+      // The authoritative servers are found through the same resolver, so only a renewal is worth a try.
+      if (problem === null || (problem.cause === "lookup" && hasCertificate !== true))
+        return problem;
+    }
     return await this.#checkAddresses(hostname, "current");
   }
 
   /** Returns null if the hostname has addresses and all of them are ours. The CA may use any of them. */
   async #checkAddresses(hostname: string, view: DnsView): Promise<DnsProblem | null> {
+    const { lookup } = this.#options;
+    const name = hostname.replace(/^\*/, WILDCARD_LABEL);
     let addresses: string[];
     try {
-      addresses = await this.#options.lookup.addresses(
-        hostname.replace(/^\*/, WILDCARD_LABEL),
-        view,
-      );
+      addresses = await lookup.addresses(name, view);
     } catch (error) {
       return { cause: "lookup", reason: `the DNS lookup failed: ${errorText(error)}` };
     }
-    if (addresses.length === 0)
-      return { cause: "missing", reason: `${hostname} has no A or AAAA record` };
     const foreign = addresses.find((address) => !this.#isListed(address));
-    if (foreign === undefined) return null;
+    if (addresses.length > 0 && foreign === undefined) return null;
+    // The CNAME is the record that the owner must correct. It is only a hint, so its lookup may fail.
+    const alias = view === "current" ? await lookup.aliasOf(name).catch(() => null) : null;
+    const hint =
+      alias !== null && /^[\w.-]+$/.test(alias) ? `; its CNAME record leads to ${alias}` : "";
+    if (foreign === undefined)
+      return { cause: "missing", reason: `${hostname} has no A or AAAA record${hint}` };
     return {
       cause: "elsewhere",
-      reason: `${hostname} points at ${foreign}, which is not an address of this platform`,
+      reason: `${hostname} points at ${foreign}, which is not an address of this platform${hint}`,
     };
   }
 

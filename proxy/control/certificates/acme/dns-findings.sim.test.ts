@@ -105,6 +105,23 @@ test.each([
   },
 );
 
+test("300 names without DNS are all checked again, at no more than two checks per second", () => {
+  const fleet = new Fleet({ edges: 1 });
+  const checked: string[] = [];
+  fleet.appOf = () => "saas";
+  fleet.findingsOf = () => [LOOKUP];
+  fleet.dnsMs = (hostname) => {
+    checked.push(hostname);
+    return 4_000;
+  };
+  for (let at = 0; at < 300; at += 1) fleet.set(`${at}.test`, "isManaged", true);
+  fleet.run(MINUTE);
+  checked.length = 0;
+  fleet.run(5 * MINUTE);
+  expect(new Set(checked).size).toBe(300);
+  expect(checked.length).toBeLessThanOrEqual(2 * 5 * 60);
+});
+
 test("without the DNS check, orders for names without DNS leave their app's slots to its next name", () => {
   const fleet = new Fleet({ edges: 1 });
   fleet.appOf = () => "saas";

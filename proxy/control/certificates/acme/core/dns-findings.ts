@@ -34,7 +34,7 @@ export class DnsFindings {
   inspected(state: FindingsState, findings: readonly DnsFinding[], nowMs: number): boolean {
     const wasUnresolved = state.isUnresolved;
     state.inspectedAtMs = nowMs;
-    state.isUnresolved = findings.some(({ code }) => code === "lookup");
+    state.isUnresolved = hasFailedLookup(findings);
     // A failed lookup may be brief, and does not show that an earlier problem has been fixed.
     if (state.isUnresolved && (!wasUnresolved || storedFindings(state).length > 0)) return false;
     return this.admitWrite(state, findings, nowMs);
@@ -52,6 +52,10 @@ export class DnsFindings {
     state.writtenFindings = text;
     return true;
   }
+}
+
+export function hasFailedLookup(findings: readonly DnsFinding[] = []): boolean {
+  return findings.some(({ code }) => code === "lookup");
 }
 
 function storedFindings({ facts }: FindingsState): readonly DnsFinding[] {

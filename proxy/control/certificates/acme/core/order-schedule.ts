@@ -23,7 +23,7 @@ import {
   requestedWaitMs,
   suggestedRenewalMs,
 } from "./delays.ts";
-import { DnsFindings } from "./dns-findings.ts";
+import { DnsFindings, hasFailedLookup } from "./dns-findings.ts";
 import { DnsWatch, doubtAbout } from "./dns-watch.ts";
 import { FairSlots } from "./fair-slots.ts";
 import { Rendezvous } from "./rendezvous.ts";
@@ -91,6 +91,9 @@ export class OrderSchedule {
       // A new hostname whose DNS never responds occupies one of these for its first check.
       checking: new FairSlots(2_048),
       "checking-slowly": new FairSlots(256),
+      // A resolver keeps working on these queries long after our timeout, and drops all others once it
+      // has too many. Unbound and BIND allow about 1,000.
+      rechecking: new FairSlots(16),
       watching: new FairSlots(128),
       ordering: new FairSlots(options.ordersMax),
       retrying: new FairSlots(options.ordersMax),
@@ -208,7 +211,9 @@ export class OrderSchedule {
   ): void {
     const entry = this.#finish(hostname, this.#entries.get(hostname)?.lookup.step ?? "checking");
     const { purpose, atMs } = entry.lookup;
-    entry.hasSlowDns = nowMs - atMs >= SLOW_LOOKUP_MS;
+    if (hasFailedLookup(problem?.findings) || records?.fingerprint === null)
+      entry.nextLookupStep = "rechecking";
+    else entry.nextLookupStep = nowMs - atMs >= SLOW_LOOKUP_MS ? "checking-slowly" : null;
     if (purpose === "inspect") return this.#inspected(entry, problem, nowMs);
     if (purpose === "watch") {
       entry.watchAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
@@ -312,7 +317,7 @@ export class OrderSchedule {
       hasCertificate: hasUsableCertificate(entry, nowMs),
     };
     const usual = purpose === "watch" || purpose === "inspect" ? "watching" : "checking";
-    const step = entry.hasSlowDns ? "checking-slowly" : usual;
+    const step = entry.nextLookupStep ?? usual;
     if (this.#start(entry, step, task)) entry.lookup = { purpose, step, atMs: nowMs };
   }
 

@@ -2,13 +2,13 @@
 import type { Prng } from "#base/prng.ts";
 import type { Block } from "./ca-blocks.ts";
 import { orderDelayMs, outageDelayMs } from "./delays.ts";
-import { type FindingsState, INSPECTION_RETRIES } from "./dns-findings.ts";
+import { type FindingsState, hasFailedLookup, INSPECTION_RETRIES } from "./dns-findings.ts";
 import type { WatchState } from "./dns-watch.ts";
 import { StatusReporter } from "./status-reporter.ts";
 import type { DnsTask, FailureOrigin, HostnameFacts } from "./types.ts";
 
-/** The steps that query DNS. A hostname whose last lookup was slow uses only `checking-slowly`. */
-export type LookupStep = "checking" | "watching" | "checking-slowly";
+/** The steps that query DNS. The last two follow a slow lookup and a failed lookup. */
+export type LookupStep = "checking" | "watching" | "checking-slowly" | "rechecking";
 export type RunningStep = LookupStep | "asking" | "ordering" | "retrying" | "fetching";
 
 export interface Entry extends CertificateState, WatchState, FindingsState {
@@ -27,7 +27,8 @@ export interface Entry extends CertificateState, WatchState, FindingsState {
     readonly step: LookupStep;
     readonly atMs: number;
   };
-  hasSlowDns: boolean;
+  /** The step that the next lookup must use, or null if the last one was quick and succeeded. */
+  nextLookupStep: LookupStep | null;
   /** A random number from 0 to 1, which spreads out the renewals and retries of hostnames. */
   readonly position: number;
   readonly reporter: StatusReporter;
@@ -74,7 +75,7 @@ export function createEntry(
     runningApp: "",
     isCharged: false,
     lookup: { purpose: "check", step: "checking", atMs: 0 },
-    hasSlowDns: status?.problems?.some(({ code }) => code === "lookup") === true,
+    nextLookupStep: hasFailedLookup(status?.problems) ? "rechecking" : null,
     inspectedAtMs: nowMs - position * INSPECTION_RETRIES * retryMs,
     isUnresolved: false,
     records: null,

@@ -39,10 +39,16 @@ export class DnsLookup {
 
   /** Returns the sorted IPv4 and IPv6 addresses of a name. Like all lookups, it rejects if DNS fails. */
   async addresses(name: string, view: DnsView): Promise<string[]> {
-    const found = await Promise.all(
-      (["A", "AAAA"] as const).map(async (type) => (await this.resolve(name, type, view)).values),
-    );
-    return found.flat().toSorted();
+    // In sequence, a name whose servers do not respond leaves half as many queries waiting in the resolver.
+    const ipv4 = await this.resolve(name, "A", view);
+    const ipv6 = await this.resolve(name, "AAAA", view);
+    return [...ipv4.values, ...ipv6.values].toSorted();
+  }
+
+  /** Returns the target of a name's current CNAME record, or null. */
+  async aliasOf(name: string): Promise<string | null> {
+    const { answers } = await this.#query(name, "CNAME", "current");
+    return valuesOf(answers, name, "CNAME")[0] ?? null;
   }
 
   /** Follows CNAMEs until `isFinal` accepts one, and returns the last name with its records as text. */

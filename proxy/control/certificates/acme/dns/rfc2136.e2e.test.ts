@@ -41,6 +41,8 @@ const ZONES = {
     "home A 127.0.0.1",
     "hop CNAME alias.tokens.test.",
     "www CNAME a.shop.test.",
+    "typo CNAME a.shop.test",
+    "old CNAME away.shop.test.",
     '@ CAA 0 issue "ca.test"',
   ],
 };
@@ -266,6 +268,17 @@ describe("with BIND and Pebble", needs("bind", "pebble"), () => {
     await next.add("*.crash.tokens.test", "new");
     await next.removeLeftovers();
     expect(await bind.txt("_acme-challenge.crash.tokens.test")).toEqual(["new"]);
+  });
+
+  test.each([
+    ["typo.customer.test", "missing", "a.shop.test.customer.test"],
+    ["old.customer.test", "elsewhere", "away.shop.test"],
+  ])("the DNS check of %s names its wrong CNAME target", async (hostname, cause, target) => {
+    const { checkDns } = platformWith({}, { check_dns: true, addresses: ["127.0.0.1"] });
+    expect((await checkDns(hostname)).problem).toMatchObject({
+      cause,
+      reason: expect.stringContaining(`its CNAME record leads to ${target}`),
+    });
   });
 
   test("the watch reads addresses through a CNAME, and the closest CAA record", async () => {

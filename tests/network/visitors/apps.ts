@@ -62,9 +62,10 @@ export class Apps implements Disposable {
     const { api } = this.#cluster.signer;
     for (const app of ["photos", "queue"] as const)
       await api.put(`/v1/hostnames/${hostnameOf(app)}`, { app, tls: "off" });
-    await api.put("/v1/apps/admin", { settings: PASSWORD_RULE });
     const worker = this.#cluster.host("worker-1");
     await worker.api.put(`/v1/hostnames/${hostnameOf("admin")}`, { app: "admin", tls: "off" });
+    // This app gets its password after its routes, whereas `wiki` has always had one.
+    await api.put("/v1/apps/admin", { settings: PASSWORD_RULE });
   }
 
   copy(app: AppName, host: HostName): Copy {

@@ -163,7 +163,8 @@ function outlastedDrain({ visit, receipts, faults }: Context): boolean {
 function wasInFlight({ visit, receipts, faults }: Context, appHosts: readonly string[]): boolean {
   const hosts = receipts.length > 0 ? receipts.map(({ host }) => host) : appHosts;
   return faults.some(({ kind, host, appliedMs }) => {
-    if (kind === "kill") return visit.startMs <= appliedMs && [visit.edge, ...hosts].includes(host);
+    if (kind === "kill")
+      return visit.startMs <= appliedMs + SOCKET_CLOSE_MS && [visit.edge, ...hosts].includes(host);
     // TCP backs off, so a connection stays silent for a while after its line is repaired.
     return kind === "interrupt" && host !== visit.edge && hosts.includes(host);
   });
@@ -180,5 +181,7 @@ const CHECKS = [
   [4, checkSuccess],
 ] as const;
 const LIMIT_FAILURES = ["503 PROXY_OVERLOAD", "429 AUTH_BUSY"];
+/** The kernel closes a killed process's sockets only after the process has left its namespace. */
+const SOCKET_CLOSE_MS = 500;
 /** An edge saves its routes once per second (`proxy.table_save_ms`), and a busy one later. */
 const SAVED_ROUTES_AGE_MS = 3_000;

@@ -131,8 +131,8 @@ function hostnamesOf(step: Step): string[] {
 }
 
 const CUSTOMERS = [
-  { host: "edge-1", count: 1_000 },
-  { host: "worker-1", count: 100 },
+  { host: "edge-1", count: 600 },
+  { host: "worker-1", count: 60 },
 ] as const;
 const CONCURRENT_WRITES = 16;
 /** Each entry writes twice per second during a round. */

@@ -44,7 +44,7 @@ export type ReplicaStatusEvent = Extract<
 /** The components that depend on the status. They are looked up again for each change. */
 interface StatusSubscribers {
   readonly watchdog: Pick<Watchdog, "setReady">;
-  readonly plane: Pick<DataPlane, "setReady" | "setStale"> | null;
+  readonly plane: Pick<DataPlane, "setReady" | "setStale" | "address"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
   readonly table: Pick<TableReplacement, "send" | "caughtUp" | "saveNow"> | null;
   readonly dns?: Pick<ServerThreadHandle, "setReady"> | null;
@@ -230,7 +230,8 @@ export class ServingStatus {
     const isCurrent = hasCaughtUp && !this.#readiness.isStale;
     plane?.setStale(!isCurrent);
     const stale = "this edge serves its last known routes until it has caught up with the cluster";
-    setCondition(this.#options.log, "edge-stale", hasCaughtUp || plane === null ? null : stale);
+    const isListening = plane !== null && plane.address !== null;
+    setCondition(this.#options.log, "edge-stale", isListening && !hasCaughtUp ? stale : null);
     if (global === null) return;
     global.setCurrent(isCurrent);
     // The edge also routes by the region's rows in the global cluster, so a deleted hostname stays

@@ -43,6 +43,8 @@ export interface HeldSocket {
   readonly openings?: number;
   /** Whether the socket belongs to the service manager. */
   readonly isPassed?: boolean;
+  /** See `ListenConfig`. */
+  readonly isDeferred?: boolean;
 }
 
 /** A failure to open a socket, with a one-line message and the exit code to use. */
@@ -331,9 +333,10 @@ function byConfig(
   const left = [...opened];
   return new Map(
     plans.map(({ config, count }) => {
-      const { name, host, sockets = 1, openings } = config;
+      const { name, host, sockets = 1, openings, isDeferred } = config;
       const own = left.splice(0, count).map(({ fd, port }) => {
-        return { name, host, port, fd, ...(openings === undefined ? {} : { openings }) };
+        const socket = { name, host, port, fd, ...(isDeferred === true && { isDeferred }) };
+        return openings === undefined ? socket : { ...socket, openings };
       });
       return [config, count === 1 ? Array.from({ length: sockets }, () => own).flat() : own];
     }),

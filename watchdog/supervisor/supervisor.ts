@@ -87,11 +87,12 @@ async function superviseOn(
     log.error("listen-failed", held.error.message);
     return held.error.exitCode;
   }
-  for (const { name, host, port } of held.value) {
+  for (const { name, host, port, isDeferred } of held.value) {
     // There can be thousands of TCP ports. The edge process logs their ranges.
     if (name === "tcp") continue;
     const isPassed = passed.has(name);
-    const msg = `${isPassed ? "using the service manager's socket for" : "listening for"} ${name}`;
+    const own = isDeferred === true ? "reserved the port for" : "listening for";
+    const msg = `${isPassed ? "using the service manager's socket for" : own} ${name}`;
     log.info?.("listening", msg, isPassed ? { name } : { name, host, port });
   }
   const notifier = new ServiceNotifier(service, log);

@@ -30,6 +30,7 @@ test.each<[Step["step"], string, string | null, RegExp]>([
 test.each([
   [{ replacedAt: new Date(0) }, /replaced at 1970.*backup.*usual$/],
   [{ problems: [{ code: "edge-stale", message: "" }] }, /lack recent changes.*usual$/],
+  [{ problems: [{ code: "edge-waiting", message: "" }] }, /lacks the cluster's data.*usual$/],
 ])("with %j, only the fix of a missing object matches %s", (facts, expected) => {
   const route = { host: "a.test", app: null, excluded: [], ...facts };
   const fixOf = (step: Step["step"]) =>

@@ -41,6 +41,8 @@ export function recentReplacement(databasePath: string, nowMs: number): Date | n
 
 /** Describes why this edge may lack an object that was published. */
 function possibleGap({ problems = [], replacedAt }: ExplainedHost): string | null {
+  if (problems.some(({ code }) => code === "edge-waiting"))
+    return "This edge lacks the cluster's data, so first fix the WAITING line of `patina status`";
   if (problems.some(({ code }) => code === "edge-stale" || code === "edge-withdrawn"))
     return "This edge may lack recent changes, so first fix the STALE line of `patina status`";
   if (!replacedAt) return null;

@@ -37,6 +37,9 @@ export class FreshnessWatch {
   readonly #stopListening: () => void;
   #timer: NodeJS.Timeout | undefined;
   #staleness: Staleness | null = null;
+  /** The state that was last logged. */
+  #logged: Staleness | null = null;
+  #hasBeenAvailable = false;
 
   constructor(options: FreshnessOptions, parts: Parts) {
     const { core, driver } = parts;
@@ -52,6 +55,7 @@ export class FreshnessWatch {
   }
 
   setAvailable(isAvailable: boolean): void {
+    this.#hasBeenAvailable ||= isAvailable;
     this.#run({ kind: "available", isAvailable });
   }
 
@@ -99,15 +103,16 @@ export class FreshnessWatch {
     if (after?.isWithdrawn === true && before?.isWithdrawn !== true) {
       metrics.counter("patina_readiness_withdrawals_total").add(1);
     }
-    const isNew = after?.cause !== before?.cause || after?.isWithdrawn !== before?.isWithdrawn;
-    if (isNew) this.#log(after, lagMs);
+    // An edge that is still waiting for its first data can neither stay in service nor withdraw.
+    if (this.#hasBeenAvailable && differs(after, this.#logged)) this.#log(after, lagMs);
     const isRecount = after?.floor !== before?.floor || after?.othersReady !== before?.othersReady;
-    if (isNew || isRecount || after?.hasOwnRoutes !== before?.hasOwnRoutes)
+    if (differs(after, before) || isRecount || after?.hasOwnRoutes !== before?.hasOwnRoutes)
       this.#options.onChange(after);
   }
 
   #log(staleness: Staleness | null, lagMs: number): void {
     const { log } = this.#parts;
+    this.#logged = staleness;
     clearCondition(log, "edge-stale");
     clearCondition(log, "edge-withdrawn");
     if (staleness === null) {
@@ -125,6 +130,10 @@ export class FreshnessWatch {
     );
     log.warn?.(event, `${problem}: ${result}`, { ...fields, lagMs });
   }
+}
+
+function differs(one: Staleness | null, other: Staleness | null): boolean {
+  return one?.cause !== other?.cause || one?.isWithdrawn !== other?.isWithdrawn;
 }
 
 const TOPIC = "heartbeat";

@@ -1,7 +1,7 @@
 /** The parts of `patina join` and `patina init` that let an autoscaler run them at every boot. */
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -82,6 +82,15 @@ export async function hasLostAddress(config: PatinaConfig): Promise<boolean> {
   if (record?.addressedAtMs === undefined || record.isAssigned === true) return false;
   const saved = await readIfPresent(join(dirname(file), LOCAL_IP_FILE));
   return !isOwnAddress(saved?.trim() ?? ipsOf(config).certified);
+}
+
+/** Throws `USAGE` if only the config has survived, as when it is restored from a backup before a rebuild. */
+export function rejectLostKeys({ configFile }: HostPaths, config: PatinaConfig): void {
+  const directory = dirname((config.uplink ?? config.gossip.tls)?.cert_file ?? "");
+  if (existsSync(directory)) return;
+  const fix =
+    "to rebuild this host, move the config away, run the command again, and copy your own settings into the new config";
+  throw new PatinaError("USAGE", `${configFile} exists, but ${directory} is missing; ${fix}`);
 }
 
 /** Throws `USAGE` if the files belong to another host than `name`, as in a copy of a disk image. */

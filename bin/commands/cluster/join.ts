@@ -144,6 +144,7 @@ async function joinFirst(attempt: Attempt): Promise<void> {
 /** Has a signer certify the current address of a host that has joined before. It needs no valid token. */
 async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   const { paths, signers, chosenIp, waiting } = attempt;
+  boot.rejectLostKeys(paths, config);
   const stateFolder = stateFolderOf(config);
   const { cert_file = "", ca_file = "" } = config.uplink ?? config.gossip.tls ?? {};
   requireOwner(cert_file);

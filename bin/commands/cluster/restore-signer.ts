@@ -45,6 +45,7 @@ export async function restoreSigner(source: string, options: InitOptions): Promi
     });
   const { config } = loadConfig({ file: paths.configFile, mode: "agent" });
   if (config.signer === undefined) return files.rejectExisting([paths.configFile]);
+  boot.rejectLostKeys(paths, config);
   boot.rejectCopy(paths, config, options.name);
   const usable = await withUsableAddress(options, boot.ipsOf(config).local);
   await reboot(config, config.signer, { ...context, options: usable });

@@ -42,24 +42,27 @@ test("an edge without peers publishes its region's names only while it has its o
 test.each([
   { address: null, raised: [] },
   { address: { port: 80 }, raised: ["edge-stale"] },
-])("an edge with the address $address that has not caught up raises $raised", ({ address, raised }) => {
-  const raise = vi.fn<(code: string) => void>();
-  const subscribers = {
-    watchdog: { setReady() {} },
-    plane: { address, setStale() {} },
-    replica: { send() {} },
-    global: null,
-  };
-  const status = new ServingStatus(subscribers as never, {
-    mode: "edge",
-    awaitsEndpoints: false,
-    log: { conditions: { raise, clear() {} } } as never,
-    isStopping: () => false,
-    onFailure: (error) => expect.unreachable(String(error)),
-  });
-  status.handleReplicaEvent({ kind: "staleness", state: ALONE });
-  expect(raise.mock.calls.map(([code]) => code)).toEqual(raised);
-});
+])(
+  "an edge with the address $address that has not caught up raises $raised",
+  ({ address, raised }) => {
+    const raise = vi.fn<(code: string) => void>();
+    const subscribers = {
+      watchdog: { setReady() {} },
+      plane: { address, setStale() {} },
+      replica: { send() {} },
+      global: null,
+    };
+    const status = new ServingStatus(subscribers as never, {
+      mode: "edge",
+      awaitsEndpoints: false,
+      log: { conditions: { raise, clear() {} } } as never,
+      isStopping: () => false,
+      onFailure: (error) => expect.unreachable(String(error)),
+    });
+    status.handleReplicaEvent({ kind: "staleness", state: ALONE });
+    expect(raise.mock.calls.map(([code]) => code)).toEqual(raised);
+  },
+);
 
 test.each(["regional", "global"])(
   "a restarted edge fails /readyz until its %s replica has synced too",

@@ -114,7 +114,9 @@ test("the edge that ran init waits for the cluster's data after it is rebuilt fr
   await first.end();
   rmSync(platform.path("first", ""), { recursive: true });
   // The old config has no bootstrap addresses, so the edge would act as a new cluster with it.
-  expect((await platform.run("first", "init", `--ca=${keys}`)).stderr).toContain("move the config away");
+  expect((await platform.run("first", "init", `--ca=${keys}`)).stderr).toContain(
+    "move the config away",
+  );
   rmSync(platform.path("first", ".."), { recursive: true });
   const place = ["--region=ams", "--name=first", "--addr=127.0.0.1", signer, ...flags];
   const sources = [`--ca=${keys}`, `--member=${platform.config("second").gossip.addr}`];

@@ -131,6 +131,13 @@ describe("promise 4", () => {
     expect(check({ visit, faults: [fault("kill", "edge-1")] })).toEqual([4]);
   });
 
+  test("an interruption excuses a request that was sent into it, but not one that could go elsewhere", () => {
+    const interrupted = { faults: [fault("interrupt", "worker-1")], receipts: [] };
+    const failWith = (failure: string) => check({ ...interrupted, visit: { failure } });
+    expect(failWith("502 UPSTREAM_RESET")).toEqual(["in flight"]);
+    expect(failWith("504 UPSTREAM_CONNECT_TIMEOUT")).toEqual([4]);
+  });
+
   test("a stopping edge may close a WebSocket, but may not abort a download", () => {
     const faults = [fault("stop", "edge-1", 20_050)];
     expect(check({ visit: { failure: "closed with 1001" }, faults })).toEqual([

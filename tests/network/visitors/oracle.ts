@@ -159,9 +159,10 @@ function outlastedDrain({ visit, receipts, faults }: Context): boolean {
   });
 }
 
-/** A request that no backend has received may have been on its way to any of `appHosts`. */
 function wasInFlight({ visit, receipts, faults }: Context, appHosts: readonly string[]): boolean {
-  const hosts = receipts.length > 0 ? receipts.map(({ host }) => host) : appHosts;
+  // A request that the edge has sent, but no backend has received, was on its way to one of the app's hosts.
+  const isLost = receipts.length === 0 && visit.failure === "502 UPSTREAM_RESET";
+  const hosts = isLost ? appHosts : receipts.map(({ host }) => host);
   return faults.some(({ kind, host, appliedMs }) => {
     if (kind === "kill")
       return visit.startMs <= appliedMs + SOCKET_CLOSE_MS && [visit.edge, ...hosts].includes(host);

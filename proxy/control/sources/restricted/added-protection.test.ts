@@ -22,6 +22,13 @@ test.each([
   expect(addsProtection(path, weak, new Map([[path, strict]]))).toBe(false);
 });
 
+test("moving a block ahead of an exception adds protection, but reordering paths does not", () => {
+  const other = { match: [{ path_prefix: "/v2" }], to: [{ service: "site-path:v2" }] };
+  const approved = new Map([["routes", [EXCEPTION, BLOCK, PATH, other]]]);
+  expect(addsProtection("routes", [BLOCK, EXCEPTION, PATH, other], approved)).toBe(true);
+  expect(addsProtection("routes", [EXCEPTION, BLOCK, other, PATH], approved)).toBe(false);
+});
+
 test("without an approved value, every rule adds protection, but a path does not", () => {
   expect(addsProtection("auth_public_paths", undefined, new Map())).toBe(true);
   expect(addsProtection("routes", [BLOCK], new Map())).toBe(true);

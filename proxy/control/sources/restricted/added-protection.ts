@@ -29,14 +29,20 @@ export function addsProtection(
   }
 }
 
-/** Removing a rule can also extend a block, because the rule may have been an exception to it. */
+/** Removing or moving a rule can also extend a block, because the rule may have been an exception to it. */
 function addsBlock(wanted: readonly Rule[], before: readonly Rule[]): boolean {
   const blocks = wanted.filter(mayBlock);
   if (blocks.length === 0) return false;
   if (!isSubset(blocks, before)) return true;
   const isPath = ({ to }: Rule) => to?.[0]?.service?.startsWith(SITE_PATH_SERVICE) === true;
   const exceptions = before.filter((rule) => !mayBlock(rule) && !isPath(rule));
-  return !isSubset(exceptions, wanted);
+  if (!isSubset(exceptions, wanted)) return true;
+  // Among equally specific rules, such as those with `path_regex`, the first one wins.
+  const order = before.filter((rule) => !isPath(rule)).map(digestOfValue);
+  const newOrder = wanted.map(digestOfValue);
+  const kept = new Set(order).intersection(new Set(newOrder));
+  const isKept = (digest: string) => kept.has(digest);
+  return order.filter(isKept).join() !== newOrder.filter(isKept).join();
 }
 
 /** A rule that leads to another app subjects its requests to that app's access rules. */

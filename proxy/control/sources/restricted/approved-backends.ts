@@ -1,12 +1,16 @@
 /**
- * Finds the machines that a site no longer declares, but to which its approved `paths` or `forward_auth`
- * still send requests. They stay published until a member approves the new definition.
+ * Finds the machines that a site no longer declares, but to which its approved definition still sends
+ * requests. They stay published until a member approves the new definition.
  */
 import { isObject } from "#model/settings/setting-values.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
+import { DEFAULT_SERVICE, digestOfValue } from "../../hosts/uplink/app-comparison.ts";
+import { readSettings } from "../docker/label-settings.ts";
 import { authAppOf } from "../sites/auth-app.ts";
+import { MAIN_SERVICE } from "../sites/site-backends.ts";
+import { isSiteMachine } from "../sites/site-machines.ts";
 import type { Declaration } from "../source-update.ts";
 
 /** Returns the app of each such machine's site, by machine ID. Rejects if the store cannot be read. */
@@ -28,7 +32,14 @@ export async function findApprovedBackends(
     const values = approved.get(site);
     const rules = [values?.get("routes") ?? []].flat() as Rule[];
     const routed = new Set(rules.flatMap(({ to = [] }) => to.flatMap((one) => one.service ?? [])));
-    const removed = routed.difference(new Set(byApp.get(site)?.map(({ name }) => name)));
+    const names = new Set(byApp.get(site)?.map(({ name }) => name));
+    const removed = routed.difference(names);
+    // A redirect that replaces the site's `backends` takes effect only once it is approved.
+    const main = String(values?.get(DEFAULT_SERVICE) ?? MAIN_SERVICE);
+    if (!names.has(main)) {
+      const { routes } = readSettings((document as AppDocument).settings).values;
+      if (digestOfValue(routes) !== digestOfValue(values?.get("routes"))) removed.add(main);
+    }
     const auth = values?.get("forward_auth");
     const authApp = authAppOf(site);
     const lacksAuth = isObject(auth) && auth["app"] === authApp && !byApp.has(authApp);
@@ -40,7 +51,7 @@ export async function findApprovedBackends(
         const isReused = services.some(({ address }) =>
           byAddress.get(address)?.some((one) => one.appId !== appId),
         );
-        if (isUsed && !isReused) siteById.set(id, site);
+        if (isUsed && !isReused && isSiteMachine({ kind: "machines", id })) siteById.set(id, site);
       }
     }
   }

@@ -135,6 +135,36 @@ test.each([{ paths: { "/api": "192.0.2.1:81" } }, { forward_auth: "http://192.0.
   },
 );
 
+test("a backend that a redirect replaces stays until the redirect is approved", async () => {
+  start("files");
+  await writeSite({});
+  await approve();
+  await expectState([BACKEND]);
+  await writeSite({ backends: undefined, redirect: "https://example.com" });
+  expect(await readMessages()).toContain("keeps a removed backend");
+  expect(await host.ids()).toEqual([BACKEND]);
+  await approve();
+  await expectState([]);
+});
+
+test("an edit that adds protection also withdraws the backends that it removes", async () => {
+  start("files");
+  await writeSite({ paths: { "/api": "192.0.2.1:81" } });
+  await approve();
+  await expect.poll(readMessages, POLL).toBe("");
+  await writeSite({ ...OFFICE, backends: undefined, redirect: "https://example.com" });
+  await expectState([], "is closed");
+});
+
+test("a backend that is removed without another change leaves immediately", async () => {
+  start("files");
+  await writeSite(BLOCK);
+  await approve();
+  await expectState([BACKEND]);
+  await writeSite({ ...BLOCK, backends: undefined });
+  expect(await host.ids()).toEqual([]);
+});
+
 test("a missing limit_profile is requested, but not reported", async () => {
   start("files");
   await writeSite({ limit_profile: "relaxed", compression: true });

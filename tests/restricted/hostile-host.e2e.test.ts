@@ -163,17 +163,20 @@ test("a member reads a flood of messages from a restricted host only at the allo
 });
 
 test("grants approve shows a hostile request as text, warns about it, and changes nothing unconfirmed", async () => {
-  using _host = await connectAs("asker");
+  using host = await connectAs("asker");
   const body = "\u001B[2J\nwarning: forged\u202E";
+  host.send({ kind: "problems", problems: [{ message: `a.yaml:1: ${body}`, app: "thief" }] });
   const routes = [{ respond: { body } }, { match: { path: "/a" }, to: { app: "closed" } }];
   ask(
     { ...requestFor("closed"), unset: ["ip_allow"] },
     requestFor("thief", "VICTIM.test.", { routes, forward_auth: { app: "victim", path: "/" } }),
+    requestFor("spy", undefined, { dns_group: "prod" }),
     requestFor("invalid", "invalid.test", { [body]: 1 }),
   );
   const { code, stderr } = await approve("asker");
   expect(code).not.toBe(0);
   expect(stderr.replaceAll("\n", "")).not.toMatch(/[\p{Cc}\p{Cf}]/u);
+  expect(stderr).toContain("from asker: a.yaml:1: ");
   expect(stderr).toContain("skipped: the request for invalid is invalid");
   expect(stderr.match(/(?<=^warning: ).*/gm)).toEqual([
     "closed is an existing app, and asker will receive its requests",
@@ -182,6 +185,7 @@ test("grants approve shows a hostile request as text, warns about it, and change
     "edges will send requests of thief to the app victim (forward_auth)",
     "edges will send requests of thief to the app closed (routes)",
     "thief takes victim.test from the app victim, which serves it",
+    'spy can resolve the apps in the DNS group "prod"',
   ]);
   expect((await approve("asker", "--yes")).stderr).toContain("--yes needs --app");
   expect((await approve("asker", "--app=thief", "--yes")).stderr).toContain("add --replace");

@@ -39,6 +39,8 @@ export function warningsOf(plan: AppPlan, host: string, networks: readonly strin
     for (const other of new Set(appsNamedIn(path, after)))
       if (other !== app)
         warnings.push(`edges will send requests of ${app} to the app ${other} (${path})`);
+    if (path === "dns_group" && after !== undefined)
+      warnings.push(`${app} can resolve the apps in the DNS group ${JSON.stringify(after)}`);
     if (path.startsWith("upstream_") && after !== undefined)
       warnings.push(`${path} changes which servers the edges accept or address for ${app}`);
   }

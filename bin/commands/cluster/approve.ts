@@ -6,7 +6,8 @@ import { isDeepStrictEqual } from "node:util";
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import type { AppRequest, AppRequests } from "../../../proxy/control/hosts/uplink/app-requests.ts";
+import type { AppRequest } from "../../../proxy/control/hosts/uplink/app-requests.ts";
+import type { HostRequests } from "../../../proxy/control/hosts/uplink/member/request-fetcher.ts";
 import { authAppOf } from "../../../proxy/control/sources/sites/auth-app.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -24,7 +25,7 @@ interface ApproveOptions extends ObjectOptions {
 }
 
 /** The API adds the host's pool from its certificate. */
-type Requests = AppRequests & { readonly pool: string | null };
+type Requests = HostRequests & { readonly pool: string | null };
 
 export async function approve(host: string, options: ApproveOptions): Promise<void> {
   if (options.yes === true && options.app === undefined)
@@ -61,6 +62,9 @@ async function fetchRequests(host: string, options: ApproveOptions): Promise<Req
   const query = app === undefined ? "" : `?app=${encodeURIComponent(app)}`;
   const path = `/v1/grants/hosts/${encodeURIComponent(host)}/requests${query}`;
   const requests = await callJson<Requests>(apiTarget(options), { method: "GET", path });
+  // A file with an error keeps its previous definition, so the requests may lack the latest edit.
+  const errors = requests.problems.filter((line) => !line.includes("run patina grants approve"));
+  remark(errors.map((line) => visibleText(`from ${host}: ${line}`)));
   if (app === undefined) return requests;
   if (requests.is_partial) throw refusal([`the definition of ${app} is too large. ${PARTIAL}`]);
   // The host is not trusted to apply the filter.

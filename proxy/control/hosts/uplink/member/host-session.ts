@@ -165,9 +165,8 @@ export class HostSession {
     const requests = await withinLimit(response, DESCRIBE_MS, undefined);
     this.#describing.delete(seq);
     if (requests === undefined) return failure("it has not responded; try again");
-    return requests === null
-      ? failure("its response is malformed or too large")
-      : success(requests);
+    if (requests === null) return failure("its response is malformed or too large");
+    return success({ ...requests, problems: this.problems.map(({ message }) => message) });
   }
 
   #handle(message: HostMessage): void {

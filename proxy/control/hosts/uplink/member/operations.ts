@@ -18,6 +18,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     response: z.object({
       apps: z.array(AppRequest),
       is_partial: z.boolean(),
+      problems: z.array(z.string()).describe("The problems that the host reports for its sources."),
       pool: z.string().nullable(),
     }),
   },

@@ -11,7 +11,12 @@ import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
 import { evenPauses, resendQuery } from "../../../edge-queries.ts";
 import type { AppRequests } from "../app-requests.ts";
 
-export type FetchedRequests = Result<AppRequests, string>;
+export interface HostRequests extends AppRequests {
+  /** The problems that the host has reported for its sources, such as a file that it cannot parse. */
+  readonly problems: readonly string[];
+}
+
+export type FetchedRequests = Result<HostRequests, string>;
 
 interface RequestFetcherOptions {
   readonly self: ActorId;

@@ -20,7 +20,6 @@ import type { Grants } from "../../grants/grants.ts";
 import type { ObjectBackend } from "../../../apps/objects/object-backend.ts";
 import type { ProblemBoard } from "../../../monitoring/problems/problem-board.ts";
 import type { ControlContext } from "../../../service.ts";
-import type { AppRequests } from "../app-requests.ts";
 import type { NamedEdge } from "../messages.ts";
 import { QUERY_PROTOCOL } from "../queries.ts";
 import type { Carrier } from "./carrier.ts";
@@ -33,7 +32,7 @@ import type { QueryServer } from "./query-server.ts";
 import { UplinkListener } from "./uplink-listener.ts";
 import { RelayEntrance } from "./relay-entrance.ts";
 import { RelayReach } from "./relay-reach.ts";
-import { RequestFetcher } from "./request-fetcher.ts";
+import { type HostRequests, RequestFetcher } from "./request-fetcher.ts";
 import { SessionPoll } from "./session-poll.ts";
 
 interface Parts {
@@ -167,7 +166,7 @@ export class RestrictedHosts {
   async requestsOf(
     name: string,
     app?: string,
-  ): Promise<Result<AppRequests & { pool: string | null }, string> | null> {
+  ): Promise<Result<HostRequests & { pool: string | null }, string> | null> {
     const column = await readGrantRow(this.#context.replica, { kind: "identity", name });
     const identity = parseIdentity(name, column ?? "");
     if (identity === null) return null;

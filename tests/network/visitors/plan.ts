@@ -98,8 +98,11 @@ class Model {
     const named = sites.filter(({ app }) => app !== WILDCARD.app);
     const durationMs = 1_000 * (1 + random.below(3));
     switch (kind) {
-      case "edit":
-        return sites.map((copy) => ({ kind, ...copy }));
+      case "edit": {
+        // An edit is most dangerous in an outdated copy.
+        const outdated = sites.filter(({ app, host }) => this.#lacksPassword(app, host));
+        return (outdated.length > 0 ? outdated : sites).map((copy) => ({ kind, ...copy }));
+      }
       case "reorder":
         return all
           .filter(({ app }) => new Set(APPS[app].hosts).size === 1)
@@ -124,9 +127,9 @@ class Model {
           : [];
       case "deploy":
         // An edit of a copy that lacks the site's password does not apply.
-        return this.#copies
-          .filter(({ app, hasPassword }) => hasPassword === this.#protected.has(app))
-          .map(({ app, host }) => ({ kind, app, host, version: random.pick(VERSIONS)! }));
+        return all
+          .filter(({ app, host }) => !this.#lacksPassword(app, host))
+          .map((copy) => ({ kind, ...copy, version: random.pick(VERSIONS)! }));
       case "drain":
       case "slow-down":
         return all.map((copy) => ({ kind, ...copy }));
@@ -162,6 +165,10 @@ class Model {
     } else if (step.kind === "delete") this.#copies = this.#copies.filter((one) => one !== copy);
     else if (step.kind === "move") copy.host = step.to;
     else if (step.kind === "move-alias") this.#aliasApp = app;
+  }
+
+  #lacksPassword(app: AppName, host: HostName): boolean {
+    return this.#protected.has(app) && !this.#find(app, host)!.hasPassword;
   }
 
   #find(app: AppName, host: HostName) {

@@ -4,6 +4,8 @@
  * The memory doubles when it is full, so the total cost is linear even if a peer sends one byte at a time.
  * It is never overwritten, so a view stays valid after later calls.
  */
+import { allocateWaiting } from "./socket-memory.ts";
+
 export class GrowingBuffer {
   #memory: Buffer = NO_BYTES;
   #start = 0;
@@ -23,7 +25,7 @@ export class GrowingBuffer {
     const added = end - start;
     if (this.#end + added > this.#memory.length) {
       const { length } = this;
-      const larger = Buffer.allocUnsafe(2 * length + added);
+      const larger = allocateWaiting(2 * length + added);
       this.#memory.copy(larger, 0, this.#start, this.#end);
       this.#memory = larger;
       this.#start = 0;

@@ -12,7 +12,7 @@ import type { Place } from "../../routing/types.ts";
 import type { PollerCalls } from "./binding.ts";
 import type { Polled, Poller } from "./poller.ts";
 import type { QueuedSender } from "./send-queue.ts";
-import { readBytesOf } from "./socket-memory.ts";
+import { readBytesOf, waitingCopyOf } from "./socket-memory.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
 
 export class NativeHandle implements SocketHandle, Polled, QueuedSender {
@@ -110,7 +110,7 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
   writeCopy(bytes: Uint8Array, length: number, isLast = false): number {
     const sent = isLast ? this.#sendLast(bytes, length) : this.#send(bytes, length);
     if (sent === length) return 0;
-    return sent < 0 ? sent : this.#keep(Buffer.copyBytesFrom(bytes, sent, length - sent));
+    return sent < 0 ? sent : this.#keep(waitingCopyOf(bytes, sent, length));
   }
 
   writePair(first: Uint8Array, second: Buffer): number {
@@ -157,7 +157,7 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
 
   sendFellShort(bytes: Buffer, result: number): void {
     if (result >= 0 || result === AGAIN) {
-      this.#keep(Buffer.copyBytesFrom(bytes, Math.max(result, 0)));
+      this.#keep(waitingCopyOf(bytes, Math.max(result, 0)));
       return;
     }
     this.#queuedError = result;

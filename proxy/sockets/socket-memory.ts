@@ -21,6 +21,18 @@ export function readBytesOf({ length }: Uint8Array): number {
   return isSocketMemoryFull() ? Math.min(length, SMALL_READ_BYTES) : length;
 }
 
+/** Allocates memory for bytes that may wait for a peer. A slice of Node's pool would keep 64 KiB allocated. */
+export function allocateWaiting(length: number): Buffer {
+  return isSocketMemoryFull() ? Buffer.allocUnsafeSlow(length) : Buffer.allocUnsafe(length);
+}
+
+/** Copies a range into memory from `allocateWaiting`. */
+export function waitingCopyOf(bytes: Uint8Array, start = 0, end = bytes.length): Buffer {
+  const copy = allocateWaiting(end - start);
+  copy.set(bytes.subarray(start, end));
+  return copy;
+}
+
 /** Returns the limit for all threads of an edge together. */
 export function socketBytesOf(connectionsMax: number, windowBytesMax: number): number {
   return Math.max(connectionsMax * BYTES_PER_CONNECTION, windowBytesMax);

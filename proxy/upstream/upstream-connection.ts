@@ -6,7 +6,7 @@ import { PassThrough } from "node:stream";
 import { type ConnectAs, sourceIpOf } from "#model/rows/source-address.ts";
 import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buffers.ts";
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
-import { isSocketMemoryFull } from "../sockets/socket-memory.ts";
+import { isSocketMemoryFull, waitingCopyOf } from "../sockets/socket-memory.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";
 import type { DelayEmulation, Upstream } from "./types.ts";
 import {
@@ -178,7 +178,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     if (this.#copies !== null && this.#copiedBytes + bytes.length > this.#copies.length)
       this.#writeCopies();
     if (bytes.length > STREAM_BYTES || isSocketMemoryFull())
-      return this.write(Buffer.copyBytesFrom(bytes));
+      return this.write(waitingCopyOf(bytes));
     if (this.#copies === null) {
       this.#copies = this.#buffers.take();
       if (!isLast) setImmediate(this.#writeCopies);
@@ -276,7 +276,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     // Copy a write that has to queue into an exact-size buffer, or each short write would pin a
     // large one.
     const isQueued = this.#socket.writableLength > 0;
-    this.#socket.write(isQueued ? Buffer.copyBytesFrom(bytes) : bytes);
+    this.#socket.write(isQueued ? waitingCopyOf(bytes) : bytes);
     // TLS reports the write later, but it encrypts immediately when nothing else is queued.
     const isFree = isQueued || this.upstream.isTls || this.#socket.writableLength === 0;
     if (isFree) this.#buffers.give(copies);

@@ -12,6 +12,7 @@
  * byte counts in the record are updated at each tick of the engine.
  */
 import { type BridgeOwner, SocketBridge } from "../../sockets/socket-bridge.ts";
+import { waitingCopyOf } from "../../sockets/socket-memory.ts";
 import { FrameCursor, GOING_AWAY } from "../core/websocket-frames.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
@@ -82,7 +83,7 @@ export class Tunnel implements BridgeOwner {
     const stop = this.#follow(bytes, start, end);
     const { client, record } = this.#context;
     record.bytesOut += stop - start;
-    const keepsUp = client.write(Buffer.from(bytes.subarray(start, stop)));
+    const keepsUp = client.write(waitingCopyOf(bytes, start, stop));
     if (this.#state === "leaving" && this.#frames?.isAtBoundary) this.#sendCloseFrame();
     this.touch();
     if (keepsUp) this.#bridge?.request();

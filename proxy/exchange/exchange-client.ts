@@ -113,6 +113,8 @@ export interface ExchangeClient {
    * Whether the socket still references the last write's memory, which must then not be modified.
    */
   readonly holdsBytes: boolean;
+  /** Like `write`, for bytes that are valid only during the call. Returns undefined if it is unsupported. */
+  writeCopy?(bytes: Uint8Array): boolean | undefined;
   /** Whether there are received bytes that have not been processed yet. */
   readonly hasHeld: boolean;
   /**

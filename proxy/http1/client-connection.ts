@@ -115,6 +115,11 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     return keepsUp;
   }
 
+  writeCopy(bytes: Uint8Array): boolean | undefined {
+    const hasRoom = this.#socket.writeCopy?.(bytes);
+    return hasRoom === undefined ? undefined : hasRoom || this.pendingBytes === 0;
+  }
+
   writePair(first: Uint8Array, second: Buffer): boolean | null {
     const hasRoom = this.#socket.writePair?.(first, second) ?? null;
     this.holdsBytes = this.pendingBytes > 0;

@@ -119,6 +119,10 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
     return this.#isWriting ? WRITE_PENDING : 0;
   }
 
+  writeCopy(bytes: Uint8Array, length: number): number {
+    return this.write(bytes.subarray(0, length));
+  }
+
   writeAll(pieces: readonly Uint8Array[]): number {
     let status = 0;
     for (const piece of pieces) status = this.write(piece);

@@ -126,6 +126,23 @@ describe.each(KINDS)("$name sockets", (sockets) => {
       },
     );
 
+    test("writeCopy keeps no reference to its bytes while two sockets are backpressured", async () => {
+      const pairs = [await pair(), await pair()];
+      const shared = Buffer.alloc(50_000);
+      const expected = pairs.map(({ socket }) => {
+        const pieces: Buffer[] = [];
+        for (let hasRoom = true; hasRoom; shared.fill(0)) {
+          pieces.push(randomBytes(shared.length));
+          pieces.at(-1)!.copy(shared);
+          hasRoom = socket.writeCopy(shared);
+        }
+        socket.end();
+        return Buffer.concat(pieces);
+      });
+      for (const [at, { peer }] of pairs.entries())
+        expect((await buffer(peer)).equals(expected[at]!)).toBe(true);
+    });
+
     test("the socket can still write after the peer has half-closed", async () => {
       const { socket, peer, read } = await pair();
       peer.end("question");

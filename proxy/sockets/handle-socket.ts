@@ -21,7 +21,12 @@ import type { PeerCertificate } from "./core/client-tls.ts";
 import { GrowingBuffer } from "./growing-buffer.ts";
 import { poison } from "./poison.ts";
 import { STREAM_BYTES } from "./read-buffers.ts";
-import { isSocketMemoryFull, SMALL_READ_BYTES, socketMemory } from "./socket-memory.ts";
+import {
+  isSocketMemoryFull,
+  SMALL_READ_BYTES,
+  socketMemory,
+  waitingCopyOf,
+} from "./socket-memory.ts";
 
 /** Redirects a socket's input to another socket without copying it through JavaScript. */
 export interface Splicer {
@@ -151,6 +156,19 @@ export class HandleSocket implements ClientSocket, HandleOwner {
       else this.#started(this.#handle.write(bytes));
     }
     if (whenWritten !== undefined) this.#afterWrites(whenWritten);
+    return this.#acceptsMore();
+  }
+
+  /**
+   * Like `write`, for bytes that are valid only during the call. It allocates only for bytes that have to
+   * wait, because V8 lets 32 MiB or more of discarded buffers accumulate.
+   */
+  writeCopy(bytes: Uint8Array): boolean {
+    this.bridge?.stop();
+    const handle = this.#isCorked || bytes.length === 0 ? null : this.idleHandle;
+    if (handle?.writeCopy === undefined) return this.write(waitingCopyOf(bytes));
+    this.writableLength = bytes.length;
+    this.#started(handle.writeCopy(bytes, bytes.length));
     return this.#acceptsMore();
   }
 

@@ -11,6 +11,7 @@ import type { TLSSocket } from "node:tls";
 import type { Place } from "../../routing/types.ts";
 import type { PeerCertificate } from "./core/client-tls.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
+import { waitingCopyOf } from "./socket-memory.ts";
 
 export class NodeHandle implements SocketHandle {
   #handle: StreamHandle;
@@ -99,6 +100,18 @@ export class NodeHandle implements SocketHandle {
     return this.#isGone()
       ? BROKEN_PIPE
       : this.#statusOf(this.#handle.writeBuffer(null, bytes), bytes);
+  }
+
+  /** Node's TLS reports every write as pending, so only a plain socket can reuse the scratch buffer. */
+  writeCopy(bytes: Uint8Array, length: number): number {
+    const isSuitable = this.#stream === null && length >= SCRATCH_BYTES.min;
+    if (!isSuitable || length > SCRATCH_BYTES.max)
+      return this.write(waitingCopyOf(bytes, 0, length));
+    scratch ??= Buffer.allocUnsafeSlow(SCRATCH_BYTES.max);
+    scratch.set(bytes.subarray(0, length));
+    const status = this.write(scratch.subarray(0, length));
+    if (status === WRITE_PENDING) scratch = null;
+    return status;
   }
 
   writeAll(pieces: readonly Uint8Array[]): number {
@@ -214,3 +227,7 @@ const ADDRESS = { address: "", family: "", port: 0 };
 const END_OF_STREAM = -4095;
 /** `UV_EPIPE`. */
 const BROKEN_PIPE = -32;
+
+const SCRATCH_BYTES = { min: 4_096, max: 65_536 } as const;
+/** The buffer for `writeCopy`, until a pending write keeps it. */
+let scratch: Buffer | null = null;

@@ -186,6 +186,10 @@ export class TlsHandle implements SocketHandle, HandleOwner {
     return status;
   }
 
+  writeCopy(bytes: Uint8Array, length: number): number {
+    return this.write(bytes.subarray(0, length));
+  }
+
   writeAll(pieces: readonly Uint8Array[]): number {
     let status = 0;
     for (const piece of pieces) if (status >= 0) status = this.write(piece);

@@ -214,6 +214,8 @@ export interface SocketHandle {
    * packet.
    */
   writeLast?(bytes: Uint8Array): number;
+  /** Like `write`, for the first `length` bytes of a buffer that the caller reuses immediately. */
+  writeCopy?(bytes: Uint8Array, length: number): number;
   /** Like `write`, for two buffers in one system call. The caller may reuse `second` immediately. */
   writePair?(first: Uint8Array, second: Buffer): number;
   writeAll(pieces: readonly Uint8Array[]): number;
@@ -272,8 +274,9 @@ export interface ClientSocket {
   readonly destroyed: boolean;
   readonly writableLength: number;
   readonly writableNeedDrain: boolean;
-  /** This member and the next four are not part of `net.Socket`. See `HandleSocket`. */
+  /** This member and the next five are not part of `net.Socket`. See `HandleSocket`. */
   readonly idleHandle?: SocketHandle | null;
+  writeCopy?(bytes: Uint8Array): boolean;
   writeLast?(bytes: Uint8Array): boolean;
   writePair?(first: Uint8Array, second: Buffer): boolean | null;
   acknowledge?(): void;

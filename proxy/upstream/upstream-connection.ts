@@ -177,8 +177,12 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   writeCopy(bytes: Buffer, isLast: boolean): boolean {
     if (this.#copies !== null && this.#copiedBytes + bytes.length > this.#copies.length)
       this.#writeCopies();
-    if (bytes.length > STREAM_BYTES || isSocketMemoryFull())
-      return this.write(waitingCopyOf(bytes));
+    if (bytes.length > STREAM_BYTES || isSocketMemoryFull()) {
+      this.#writeCopies();
+      const socket = this.#socket;
+      const hasRoom = socket.writeCopy?.(bytes) ?? socket.write(waitingCopyOf(bytes));
+      return hasRoom || socket.writableLength === 0;
+    }
     if (this.#copies === null) {
       this.#copies = this.#buffers.take();
       if (!isLast) setImmediate(this.#writeCopies);

@@ -83,7 +83,8 @@ export class Tunnel implements BridgeOwner {
     const stop = this.#follow(bytes, start, end);
     const { client, record } = this.#context;
     record.bytesOut += stop - start;
-    const keepsUp = client.write(waitingCopyOf(bytes, start, stop));
+    const piece = bytes.subarray(start, stop);
+    const keepsUp = client.writeCopy?.(piece) ?? client.write(waitingCopyOf(piece));
     if (this.#state === "leaving" && this.#frames?.isAtBoundary) this.#sendCloseFrame();
     this.touch();
     if (keepsUp) this.#bridge?.request();

@@ -260,7 +260,7 @@ function join(local: HandleSocket, stream: HandleSocket, blocked: Set<HandleSock
 
 /** Returns false if the caller must wait for `drain`. */
 function writeCopy(socket: HandleSocket, bytes: Buffer): boolean {
-  return socket.write(Buffer.from(bytes)) || socket.writableLength === 0;
+  return socket.writeCopy(bytes) || socket.writableLength === 0;
 }
 
 async function waitUntil(isDone: () => boolean, limitMs: number): Promise<void> {

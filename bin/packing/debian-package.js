@@ -76,7 +76,7 @@ function writeControlFiles({ root, version, architecture }) {
     conffiles: `/${LOG_ROTATION}\n`,
     md5sums: sums.join(""),
   });
-  for (const script of ["postinst", "prerm", "postrm"]) {
+  for (const script of ["preinst", "postinst", "prerm", "postrm"]) {
     cpSync(join(rootFolder, FILES, script), join(root, "DEBIAN", script));
   }
 }

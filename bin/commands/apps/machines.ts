@@ -1,7 +1,7 @@
 /** `patina machines`: lists machines, takes them out of service and removes them. */
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { fitColumns, minuteText, outputWidth } from "../../terminal/fitted-table.ts";
+import { fitColumns, minuteText } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiOptions, callApi } from "../client/api-client.ts";
 import {
@@ -64,9 +64,7 @@ export async function list(
     [...new Set(machine.services.map(({ address }) => address))].join(" ") || "-",
   ]);
   const heading = ["machine", "app", "owner", "region", "state", "checks", "address"];
-  // A script needs each ID on one line, and those of sites are long.
-  const width = process.stdout.isTTY ? outputWidth() : PIPE_WIDTH;
-  printFirst(rows, (shown) => print(fitColumns([heading, ...shown], width)));
+  printFirst(rows, (shown) => print(fitColumns([heading, ...shown])));
 }
 
 export async function show(id: string, options: ObjectOptions): Promise<void> {
@@ -181,5 +179,3 @@ function checksText({ checks }: Machine): string {
 function printSection(heading: readonly string[], rows: readonly (readonly string[])[]): void {
   if (rows.length > 0) print(["", ...fitColumns([heading, ...rows])]);
 }
-
-const PIPE_WIDTH = 400;

@@ -1,5 +1,4 @@
 /** Runs a restricted host against two edges, which are also its members. The tests share one cluster. */
-import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { get as httpGet, type IncomingMessage } from "node:http";
@@ -149,18 +148,16 @@ test("a restricted host's file source publishes its machines, and reports hostna
   };
   writeFileSync(file, JSON.stringify(objects));
   await hasMachines("r~f", "r~m");
-  await until("the status lists both problems", async () => {
-    const status = await patina(host, "status");
-    return (
-      status.includes("patina apps set --create one maintenance=true") &&
-      status.includes("patina hostnames add file.test --app one")
-    );
-  });
+  await until("the status lists both problems", async () =>
+    (await patina(host, "status")).includes(
+      "maintenance, the hostname file.test (run patina grants approve r there)",
+    ),
+  );
   writeFileSync(file, '{ "machines": [] }');
   await hasMachines("r~m");
 });
 
-test("the commands in a restricted host's status open its site when they are pasted on a member", async () => {
+test("an approval opens a restricted host's site with the exact values of its settings", async () => {
   const file = join(host.folder, "objects", "site.json");
   const { services } = machine.document("one") as { services: { address: string }[] };
   const { address } = services[0]!;
@@ -181,23 +178,16 @@ test("the commands in a restricted host's status open its site when they are pas
     error_pages: { 404: "@first\nsecond \u202E" },
   };
   writeFileSync(file, JSON.stringify({ sites: [site] }));
-  const fixes = async () => (await patina(host, "status")).match(/(?<=fix: )patina apps.*/g) ?? [];
-  await expect
-    .poll(() => patina(host, "status"), { timeout: 20_000 })
-    .toContain("--app site.test:auth");
-  await until("the status has both apps' commands", async () => (await fixes()).length === 2);
+  const isPending = async () => (await patina(host, "status")).includes("grants approve r");
+  await until("the status names the command", isPending);
   await until("the member shows the problem", async () =>
     (await patina(a, "status")).includes("site.test is closed"),
   );
   expect(await patina(a, "status")).not.toContain("$2b$");
 
-  const script = [String.raw`patina() { printf '%s\0' "$@"; echo; }`, ...(await fixes())].join(
-    "\n",
-  );
-  for (const line of execFileSync("sh", ["-c", script], { encoding: "utf8" }).trim().split("\n"))
-    await patina(a, ...line.split("\0").slice(0, -1));
+  await patina(a, "grants", "approve", "r", "--app=site.test", "--yes");
   await b.routes("site.test", "m");
-  await expect.poll(fixes, { timeout: 20_000 }).toEqual([]);
+  await until("nothing is pending", async () => !(await isPending()));
   expect(JSON.parse(await patina(a, "apps", "show", "site.test", "--json"))).toMatchObject({
     default_service: "web",
     settings: { request_headers: { "x-secret": secret } },

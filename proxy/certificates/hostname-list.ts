@@ -28,9 +28,14 @@ export function namesQuery({ after, limit, app, state, defaultTls }: HostnamePag
     state === undefined
       ? `${recordOf("uploaded", "acme", "status")} IS NOT NULL OR ${isPending}`
       : `iif(${isPending}, 'pending', ${STATE}) = ?`;
-  const params = [after, app ?? [], state ?? []].flat();
+  // Each source has its own limit and no `DISTINCT`, so that SQLite reads it in index order and stops early.
+  const pages = sources.map(
+    (source) =>
+      `SELECT id FROM (SELECT DISTINCT id FROM (${source}) AS page WHERE ${filter} ORDER BY id LIMIT ?)`,
+  );
+  const params = [after, app ?? [], state ?? [], BigInt(limit)].flat();
   return {
-    sql: `${sources.map((source) => `SELECT id FROM (${source}) AS page WHERE ${filter}`).join(" UNION ")} ORDER BY id LIMIT ?`,
+    sql: `${pages.join(" UNION ")} ORDER BY id LIMIT ?`,
     params: [...sources.flatMap(() => params), BigInt(limit)],
   };
 }
@@ -40,7 +45,7 @@ function recordOf(...kinds: readonly string[]): string {
     WHERE name = page.id AND kind IN ('${kinds.join("', '")}') AND ${IS_PRESENT})`;
 }
 
-const STORED = "SELECT DISTINCT name AS id FROM patina_certificates WHERE name > ?";
+const STORED = "SELECT name AS id FROM patina_certificates WHERE name > ?";
 const NEEDS_OWN = `(${recordOf("uploaded")} IS NULL AND NOT EXISTS (SELECT 1 FROM patina_hostnames
   WHERE hostname = '*' || substr(page.id, instr(page.id, '.')) AND hostname <> page.id))`;
 const HAS_MOVED = MOVED_CODES.map((code) => `instr(status, '"code":"${code}"')`).join(" OR ");

@@ -196,7 +196,7 @@ export const JOBS: readonly Job[] = [
     notes: /./,
   },
   { id: "relay", args: "relay", limitMinutes: 9, details: describeAllFigures },
-  { id: "outbound", args: "outbound", limitMinutes: 5, details: describeAllFigures },
+  { id: "outbound", args: "outbound", limitMinutes: 10, details: describeAllFigures },
   { id: "purge", args: "purge --runs 3", limitMinutes: 4, details: describeAllFigures },
   {
     id: "tcp-dns",

@@ -41,12 +41,13 @@ const TLS = [
   "proxy/tcp/server-names.e2e.test.ts",
   "tests/traffic/https.e2e.test.ts",
 ];
-/** Tests that call `vi.mock`, which needs Vite's module runner. */
+/** Tests that call `vi.mock` or spy on a module's export, which needs Vite's module runner. */
 const MOCKING = [
   "bin/commands/apps/check-ingresses.test.ts",
   "bin/commands/definitions/ignored-arguments.test.ts",
   "proxy/filters/auth/password-match.test.ts",
   "proxy/process/warm-up/warm-start.test.ts",
+  "replica/driver/quic/quic-revoked.e2e.test.ts",
   "tests/repository/service-declarations.e2e.test.ts",
   "watchdog/log/write-lines.test.ts",
 ];
@@ -131,7 +132,7 @@ export default defineConfig({
         test: {
           name: "parts",
           include: PARTS,
-          exclude: [...configDefaults.exclude, ...MAIN, ...CACHES],
+          exclude: [...configDefaults.exclude, ...MAIN, ...CACHES, ...MOCKING],
           isolate: false,
           setupFiles: PARTS_SETUP,
         },

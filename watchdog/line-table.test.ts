@@ -27,7 +27,7 @@ test("sourceFrames finds the source line by a frame's line and column", async ()
 
 test.each([
   ["missing", null],
-  ["damaged", Buffer.from("not gzip")],
+  ["damaged", Buffer.from("not compressed")],
 ])("sourceFrames keeps the position in the chunk if the table is %s", async (_, table) => {
   expect(await translate(table, [{ line: 5, column: 1 }])).toEqual(["chunk.js:5"]);
 });

@@ -30,7 +30,7 @@ export function encodeLineTable(startsByLine: readonly (readonly LineStart[])[])
     });
     return entries.join(" ");
   });
-  return zlib().gzipSync([JSON.stringify(sources), ...rows].join("\n"), { level: 9 });
+  return zlib().brotliCompressSync([JSON.stringify(sources), ...rows].join("\n"));
 }
 
 /**
@@ -50,7 +50,7 @@ async function readRows(url: string): Promise<string[] | null> {
   if (!url.startsWith("file:") || !url.endsWith(".js")) return null;
   try {
     const table = await readFile(new URL(url + LINE_TABLE_SUFFIX));
-    return zlib().gunzipSync(table).toString().split("\n");
+    return zlib().brotliDecompressSync(table).toString().split("\n");
   } catch {
     // The position in the chunk is better than no report.
     return null;

@@ -29,7 +29,7 @@ function durationIn(name: string, unitMs: number, examples: string): Unit {
   return {
     isDuration: true,
     allowed: `${name}, or a duration such as ${examples}`,
-    pattern: `(${NUMBER} ?(${[...DURATION_UNITS.keys()].join("|")}) ?)+`,
+    pattern: DURATION_PATTERN,
     read: (text) => {
       const ms = readDuration(text);
       // Zero disables many features, so a tiny duration must not be rounded to it.
@@ -43,6 +43,7 @@ function readSize(text: string): number | null {
 }
 
 const NUMBER = "[0-9]+([.][0-9]+)?";
+export const DURATION_PATTERN = `(${NUMBER} ?(${[...DURATION_UNITS.keys()].join("|")}) ?)+`;
 const SIZE_PATTERN = `${NUMBER} ?([kmgt]i?)?b?`;
 
 export const MILLISECONDS = durationIn("whole milliseconds", 1, '"500ms", "30s" or "1h30m"');

@@ -5,6 +5,7 @@
 import { z } from "zod";
 import { configFile } from "../../proxy/config/config.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { DURATION_PATTERN } from "./config-units.ts";
 import { defaultOf, fieldsOf, isTable, unwrapped } from "./config-values.ts";
 import { isListenKey, unitOfKey } from "./typed-values.ts";
 
@@ -16,6 +17,7 @@ export function configJsonSchema(): JsonSchema {
     $schema: "http://json-schema.org/draft-07/schema#",
     title: "Patina config file",
     ...valueSchema(configFile, ""),
+    definitions: { duration: textWithUnit(DURATION_PATTERN) },
   };
 }
 
@@ -69,15 +71,23 @@ function tableSchema(schema: z.ZodObject): JsonSchema {
 
 /** Describes the forms that `withCanonicalValues` converts. */
 function otherSpellings(schema: z.ZodType, name: string): JsonSchema[] {
-  const text = (pattern: string): JsonSchema => ({ type: "string", pattern: `^(${pattern})$` });
   const unit = unitOfKey(schema, name);
-  if (unit !== null) return [text(`[0-9]+|${ignoringCase(unit.pattern)}`)];
+  if (unit?.pattern === DURATION_PATTERN) return [{ $ref: "#/definitions/duration" }];
+  if (unit !== null) return [textWithUnit(unit.pattern)];
   if (isListenKey(name)) return [text(":[0-9]{1,5}")];
   if (!(schema instanceof z.ZodEnum)) return [];
   const words = schema.options.map(String);
   const numbers = words.map(Number).filter(Number.isFinite);
   const anyCase = text(ignoringCase(words.join("|").replaceAll(".", "[.]")));
   return numbers.length === 0 ? [anyCase] : [anyCase, { enum: numbers }];
+}
+
+function textWithUnit(pattern: string): JsonSchema {
+  return text(`[0-9]+|${ignoringCase(pattern)}`);
+}
+
+function text(pattern: string): JsonSchema {
+  return { type: "string", pattern: `^(${pattern})$` };
 }
 
 /** Rewrites a lower-case pattern to match either case, because JSON Schema patterns have no flags. */

@@ -75,7 +75,9 @@ async function bundle(groups: ReadonlyMap<string, string>): Promise<OutputChunk[
   const name = (id: string): string | null => groups.get(id) ?? null;
   const { output } = await build.generate({
     dir: rootFolder,
-    chunkFileNames: "chunks/[name]-[hash].js",
+    // Imports repeat a chunk's name thousands of times, and the names of the shared groups mean nothing.
+    chunkFileNames: (chunk) =>
+      `chunks/${chunk.name.startsWith("shared-") ? "" : "[name]-"}[hash].js`,
     codeSplitting: { includeDependenciesRecursively: false, groups: [{ name }] },
     comments: false,
     sourcemap: "hidden",

@@ -51,10 +51,10 @@ test.each(find("*/{worker-backup.*,checkpoints}"))(
     const outcome = await callPatina(["restore", join(root, file), "--db-path", target, "--yes"]);
     expect(outcome, outcome.stderr).toMatchObject({ code: 0 });
     const original = readRows(join(root, dirname(file), "worker/patina.db"))["hostnames"];
-    const [first] = readRows(target)["hostnames"] ?? [];
-    // A restore can add columns that the release did not have.
-    expect(first).toMatchObject(original?.[0] as object);
     expectToOpen(target, file);
+    const [first] = readRows(target)["hostnames"] ?? [];
+    // Opening a database can add columns that the release did not have.
+    expect(first).toMatchObject(original?.[0] as object);
   },
 );
 

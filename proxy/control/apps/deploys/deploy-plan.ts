@@ -9,7 +9,8 @@ import type { MachineDocument, ServiceDocument } from "../../../../replica/store
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { isServing } from "../../sources/machine-handover.ts";
 import { useOf } from "../../sources/sites/coordination/service-use.ts";
-import { MAIN_SERVICE, servicesOf } from "../../sources/sites/site-backends.ts";
+import { servicesOf } from "../../sources/sites/site-backends.ts";
+import { MAIN_SERVICE } from "../../sources/sites/site-types.ts";
 import { readDocument } from "../objects/documents/documents.ts";
 import { printTarget } from "../objects/documents/hostname-target.ts";
 import { printCheck } from "../objects/documents/print-object.ts";

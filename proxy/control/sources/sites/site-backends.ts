@@ -3,10 +3,13 @@ import { hash } from "node:crypto";
 import { isObject } from "#model/settings/setting-values.ts";
 import { isNamed, readServiceAddress } from "../../apps/objects/documents/service-address.ts";
 import { machineIdOf } from "../labels.ts";
-import type { Fields, Path, SiteObject, SiteOwner } from "./site-types.ts";
-
-/** The service of the backends that have no name. */
-export const MAIN_SERVICE = "web";
+import {
+  type Fields,
+  MAIN_SERVICE,
+  type Path,
+  type SiteObject,
+  type SiteOwner,
+} from "./site-types.ts";
 
 interface BackendGroup {
   /** The start of the machines' IDs after the host's name. */

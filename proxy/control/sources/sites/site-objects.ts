@@ -10,10 +10,16 @@ import { didYouMean } from "#base/text/did-you-mean.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { readHostnameOrPort } from "../../apps/objects/documents/hostname.ts";
 import { expandAuth } from "./site-auth.ts";
-import { itemsOf, machinesOf, MAIN_SERVICE, originHostOf, servicesOf } from "./site-backends.ts";
+import { itemsOf, machinesOf, originHostOf, servicesOf } from "./site-backends.ts";
 import { expandDashboard } from "./site-dashboard.ts";
 import { defaultServiceOf, expandPaths, type SitePath } from "./site-paths.ts";
-import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";
+import {
+  MAIN_SERVICE,
+  type Fields,
+  type Path,
+  type Reject,
+  type SiteObject,
+} from "./site-types.ts";
 
 /** The fields of a site that are not app settings. */
 export const SITE_FIELDS = [

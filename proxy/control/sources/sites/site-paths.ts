@@ -4,8 +4,15 @@ import { isObject } from "#model/settings/setting-values.ts";
 import { rulePath } from "#model/settings/foreign-syntax.ts";
 import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { RULE_PATH } from "../../../../routing/rules/rule-settings.ts";
-import { machinesOf, MAIN_SERVICE, originHostOf, servicesOf } from "./site-backends.ts";
-import type { Fields, Path, Reject, SiteObject, SiteOwner } from "./site-types.ts";
+import { machinesOf, originHostOf, servicesOf } from "./site-backends.ts";
+import {
+  MAIN_SERVICE,
+  type Fields,
+  type Path,
+  type Reject,
+  type SiteObject,
+  type SiteOwner,
+} from "./site-types.ts";
 
 export interface SitePath {
   /** The position of the entry in the site. */

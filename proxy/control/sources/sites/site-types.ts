@@ -1,4 +1,4 @@
-/** Types that the modules which expand a site share. */
+/** Types and names that the modules which expand a site share. */
 import type { DeclaredKind } from "../source-update.ts";
 
 export type Path = readonly (string | number)[];
@@ -18,3 +18,6 @@ export interface SiteOwner {
   readonly app: string;
   readonly node: string;
 }
+
+/** The service of the backends that have no name. */
+export const MAIN_SERVICE = "web";

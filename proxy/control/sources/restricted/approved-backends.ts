@@ -35,7 +35,7 @@ export async function findApprovedBackends(
     const names = new Set(byApp.get(site)?.map(({ name }) => name));
     const removed = routed.difference(names);
     // A redirect that replaces the site's `backends` takes effect only once it is approved.
-    const main = String(values?.get(DEFAULT_SERVICE) ?? MAIN_SERVICE);
+    const main = (values?.get(DEFAULT_SERVICE) as string | undefined) ?? MAIN_SERVICE;
     if (!names.has(main)) {
       const { routes } = readSettings((document as AppDocument).settings).values;
       if (digestOfValue(routes) !== digestOfValue(values?.get("routes"))) removed.add(main);

@@ -44,7 +44,10 @@ export class ResponseRecorder {
     // The count decays in steps, which saves an exponential for most requests.
     if (nowMs - health.time(at, TIME.sent) > DECAY_STEP_MS) decayRequests(health, at, nowMs);
     (health.floats[at + AVERAGE.requests] as number) += 1;
-    const entry = this.#endpoints.find(health.words[at + HEALTH.appHash] as number, facts.endpoint);
+    // Using an existing entry here would shorten the idle time, which weights the response.
+    const entry =
+      this.#endpoints.find(health.words[at + HEALTH.appHash] as number, facts.endpoint) ||
+      this.#entryOf(at, facts, nowMs);
     if (entry === 0) facts.endpointStarts = 0;
     else countStart(this.#endpoints, entry, facts, nowMs | 0);
   }

@@ -5,6 +5,11 @@
  * Time, randomness and received bytes are passed in as arguments. Sends, timers, writes and
  * notifications are returned as values. In production, a driver runs the state machine with real
  * sockets and one timer. The simulator runs the same state machine in virtual time.
+ *
+ * Storage is an output too, because better-sqlite3 would block the event loop. A state machine
+ * emits a request such as `apply`, and continues when `applied` arrives, so the simulator can crash
+ * a replica between the two. With promises, the runtime would decide the order of events, and a
+ * seed would not reproduce a simulation.
  */
 
 /** A state machine that returns its side effects as values. */

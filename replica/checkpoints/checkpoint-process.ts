@@ -1,6 +1,9 @@
 /**
  * Entry point of the child process that takes a checkpoint for a running replica, or restores one
  * for a new replica.
+ *
+ * It is a separate process with a low priority, so that its memory use and crashes do not affect
+ * the edge.
  */
 import { getPriority, setPriority } from "node:os";
 import { PatinaError } from "#base/errors.ts";

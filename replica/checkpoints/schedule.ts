@@ -2,8 +2,11 @@
  * Decides when a checkpoint is due and which old checkpoints can be deleted.
  *
  * Any replica that finds the newest checkpoint in the target too old takes the next one. Replicas
- * that share a target therefore need no coordination, and any of them can cover for the others
- * (docs/internals/decisions/0022-checkpoints.md).
+ * that share a target therefore need no coordination, and any of them can cover for the others.
+ *
+ * Two replicas occasionally both take a checkpoint, which is harmless. A designated replica might
+ * be down or unable to reach the storage, and a lock needs conditional writes, which some
+ * S3-compatible services lack.
  */
 import { backoffMs } from "#base/backoff.ts";
 import type { StoredCheckpoint } from "./checkpoint-target.ts";

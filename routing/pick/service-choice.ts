@@ -11,6 +11,9 @@
  *
  * Health does not affect the selection, because a private service must not replace a public one
  * that is down. Row order does not affect it either, so every edge selects the same service.
+ *
+ * The selection is made for each machine, because one name for the whole app would idle half of the
+ * machines while a deploy renames the service.
  */
 import { isHttp, type ServiceRow } from "../table/table-rows.ts";
 

@@ -17,6 +17,13 @@
  *
  * If the old process exits during an upgrade, its resources are free and the candidate takes over
  * immediately. No upgrade starts after `stop`. This state machine does no I/O.
+ *
+ * Draining earlier would leave no edge if the candidate failed, and accepting earlier would lose
+ * requests. The old process passes the health port's socket directly to the candidate, which works
+ * under a supervisor of any release. Binding that port twice would reset the connections that are
+ * queued when the old socket closes. While the old process drains, it starts machines through the
+ * candidate's admin socket. The supervisor is not replaced, because it would have to recover its
+ * sockets and children.
  */
 import type { StateMachine } from "#base/state-machine.ts";
 

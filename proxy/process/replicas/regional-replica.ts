@@ -4,6 +4,10 @@
  * When the replica thread or the store (SQLite) thread stalls or crashes, both are terminated
  * without leaving the cluster, and restarted with the same replica identity (actor ID). Meanwhile,
  * requests are routed with the existing routing table.
+ *
+ * Replacing only the failed thread would require reloading the version bookkeeping and resolving
+ * the pending calls between the threads. Separate processes could always be killed, but every batch
+ * of changes would cross a pipe.
  */
 import { PatinaError, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";

@@ -14,6 +14,9 @@
  *   the sum.
  *
  * Rendering is left to the caller of `snapshot()`.
+ *
+ * A registry in each thread, as with prom-client, could not report while that thread is stalled,
+ * and would need a map lookup for each increment.
  */
 import { assert } from "../errors.ts";
 

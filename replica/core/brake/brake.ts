@@ -26,6 +26,11 @@
  * The limit adapts to four times the mean rate of the last ten minutes, excluding throttled
  * periods, within the configured bounds. None of this state survives a restart. Versions that were
  * delayed at that time propagate by sync.
+ *
+ * The limit delays broadcasts instead of rejecting writes, because a rejection makes a loop retry
+ * and stops a healthy client from reporting a failed machine. It counts rows, because a byte limit
+ * would not protect the other replicas' databases. Clients cannot declare an import, because a
+ * runaway loop would declare one too.
  */
 import type { Prng } from "#base/prng.ts";
 import type { FullChangeset, VersionRange } from "../../types.ts";

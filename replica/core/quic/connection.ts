@@ -10,7 +10,7 @@
  *     receive ──► PacketReceiver ──► streams, datagrams, IDs, loss detection
  *     send    ◄── PacketSender   ◄── streams, datagrams, IDs, loss detection
  *
- * 0-RTT, Retry, migration, key update and path MTU discovery are not supported (decision 27).
+ * 0-RTT, Retry, migration, key update and path MTU discovery are not supported.
  * Packets from a new peer address are accepted, but responses still go to the original address.
  */
 import {

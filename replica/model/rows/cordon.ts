@@ -4,6 +4,10 @@
  * independent of the machine's state.
  *
  * The API rejects a slash in a check's name, so no published check can collide with this row.
+ *
+ * Publishers and autostart would overwrite a `cordoned` state, which would also stop the health
+ * checks. Only the machine's owner can cordon it, because edges with the owner rule ignore checks
+ * from other hosts.
  */
 export const CORDON_CHECK = { service: "", name: "patina/cordon" } as const;
 

@@ -3,11 +3,13 @@
  *
  * `crsql_commit_alter` also recreates them, but then scans every row and clock to backfill after
  * any kind of ALTER. For a million rows that takes seconds, inside a write transaction. `ADD
- * COLUMN` needs no backfill (docs/internals/decisions/0019-columns-by-triggers.md), so this module replaces
+ * COLUMN` needs no backfill, and Patina never drops columns or changes keys, so this module replaces
  * only the triggers. To get cr-sqlite's exact trigger text, it lets cr-sqlite generate them for an
  * empty table with the same definition in an in-memory database, and copies them.
  *
- * Based on cr-sqlite 0.16.3: `alter.rs`, `create_crr.rs`, `backfill.rs` and `triggers.rs`.
+ * Based on cr-sqlite 0.16.3: `alter.rs`, `create_crr.rs`, `backfill.rs` and `triggers.rs`. A fuzz
+ * test compares the result with cr-sqlite's own. Review `crsql_commit_alter` again when you upgrade
+ * cr-sqlite.
  */
 import Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";

@@ -255,7 +255,10 @@ function placeOf(cell: number, generation: number): number {
   return (1 + index) * WORDS;
 }
 
-/** Number of records shared by region candidates. Must be a power of two. They use at most 21 MiB. */
+/**
+ * Number of records shared by region candidates. Must be a power of two. They use at most 21 MiB. A hash
+ * collision can keep a failing region in use, but never ejects a healthy one.
+ */
 const REGION_RECORDS = 65_536;
 /** Services beyond this number share records, which limits the address space. Must be a power of two. */
 const SERVICE_RECORDS = 2 ** 20;

@@ -5,6 +5,11 @@
  * Each list is therefore an interned string (stored once and shared, see `names.ts`) and costs an
  * app one word. A change creates a new list, so readers see either the complete old list or the
  * complete new one.
+ *
+ * Representing each remote region as a machine would take 150 bytes per app and region, and a
+ * change in a region's round-trip time would rebuild the routes of all its apps. Querying the
+ * global database on demand would make requests depend on it, and let clients trigger queries with
+ * made-up hostnames.
  */
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { ROOM, type Room } from "../../regions/global-rows.ts";

@@ -5,6 +5,11 @@
  * A probe is a QUIC packet with a reserved version, to which every QUIC server responds with a short Version
  * Negotiation packet if it has at least 1,200 bytes (RFC 9000, section 6.1). Probes thus work with Corrosion
  * and earlier releases, and cannot block a connection. This module does no I/O.
+ *
+ * Gossip does not discover the path MTU (RFC 8899), because that would complicate loss detection
+ * for very little throughput. Packets of 1,350 bytes pass almost every path, and Corrosion's
+ * maximum of 1,452 is hardly faster. A default of 1,200 would be safe everywhere, but noticeably
+ * slower.
  */
 
 interface PathProberOptions {

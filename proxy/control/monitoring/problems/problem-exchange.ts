@@ -11,6 +11,8 @@
  *     {"type": "entry", "digest", "index", "severity", "subject", "message", "app"}
  *
  * `app` is optional. The entry of a condition also has `kind`, `code` and `remedy`.
+ *
+ * Edges do not poll, because each command would then wait for the slowest host.
  */
 import { hash } from "node:crypto";
 import { PROBLEM_KINDS } from "#model/conditions/declarations.ts";

@@ -1,9 +1,13 @@
 /**
  * Publishes the apps that container labels define, and withholds each container whose access rules
- * are not in effect. docs/internals/decisions/0059-settings-from-labels.md has the reasons.
+ * are not in effect. That one check covers conflicts between containers, other owners and failed writes.
  *
  * Unlike a file, labels are not one definition: they come and go with their containers. They are
  * therefore merged, and the absence of a label never removes an access rule or another protection.
+ *
+ * If the newest container won, the protection would depend on the order in which containers start
+ * after a reboot. If a rule were removed with its label, an app would open when its one labelled
+ * container crashes.
  */
 import { hash } from "node:crypto";
 import { errorText } from "#base/errors.ts";

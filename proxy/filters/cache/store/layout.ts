@@ -5,6 +5,16 @@
  * the number of its first block. Records are entries or partitions. An entry holds a response's metadata
  * and body. A partition holds one app's counters and purge log. Block 0 has the layout of a partition, and
  * holds the totals. Elsewhere, the ID 0 means none.
+ *
+ * With a store per thread, the capacity and the largest body would shrink as threads are added. A
+ * `SharedArrayBuffer` per body is freed only after every thread has collected its garbage, so its
+ * memory has no bound. The routing table's epochs would let one slow client delay the reuse of all
+ * memory.
+ *
+ * An entry never changes once it is published, so a revalidation stores a copy. Sockets never refer
+ * to this memory, because a reused block would send one user's response to another. The edge copies
+ * or encrypts a body, or passes it to one system call and copies the part that the kernel has not
+ * accepted.
  */
 import { getRandomValues } from "node:crypto";
 import type { Salt } from "#base/bytes/salted-hash.ts";

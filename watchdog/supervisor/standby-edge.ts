@@ -6,6 +6,11 @@
  * While the active process is unresponsive but its stall is not yet confirmed, the standby "covers"
  * for it: it accepts new connections on the same sockets and routes them with the last known
  * routing table.
+ *
+ * Confirming a stall takes 1 to 2 seconds, and a shorter timeout would kill edges that are merely
+ * busy. The standby applies no changes meanwhile, because the database may contain the cause of the
+ * stall. If the active process recovers, the standby drains and exits, so a false alarm loses no
+ * requests. While both serve, each counts its requests in flight separately.
  */
 import type { EdgeRun } from "./driver/edge-process.ts";
 import type { EdgeConfig } from "./upgrade-files.ts";

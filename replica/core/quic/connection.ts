@@ -12,6 +12,10 @@
  *
  * 0-RTT, Retry, migration, key update and path MTU discovery are not supported.
  * Packets from a new peer address are accepted, but responses still go to the original address.
+ *
+ * Patina has its own QUIC because Corrosion's plaintext mode uses a hash instead of encryption,
+ * which quiche cannot do. A binding to quinn, which Corrosion uses, would need a native build for
+ * each platform.
  */
 import {
   ConnectionState,

@@ -1,7 +1,7 @@
 /** Names the figures of the fleet benchmark, and compares Patina's with those of the better rival. */
 import type { FigureSpec } from "../support/measure.ts";
 import { SCENARIO_NAMES, type ScenarioName } from "./scenarios.ts";
-import type { WindowResult } from "./scoring.ts";
+import type { Recovery, WindowResult } from "./scoring.ts";
 
 export const STACK_LABELS = {
   patina: "Patina without the relay",
@@ -21,8 +21,11 @@ const UNITS = {
   p99: "ms",
   nearest: "%",
   recovery: "s",
-  /** 1 if the stack had not recovered when the window ended. `recovery` is then the window's length. */
-  unrecovered: "",
+  "reads recovery": "s",
+  "writes recovery": "s",
+  /** 1 if the stack had not recovered when the window ended. The recovery is then the window's length. */
+  "reads unrecovered": "",
+  "writes unrecovered": "",
   CPU: "%",
   memory: "MiB",
 } as const;
@@ -65,13 +68,18 @@ export function figuresOf(
   stack: StackName,
   { result, windowMs }: { readonly result: WindowResult; readonly windowMs: number },
 ): Record<string, number> {
+  // The gaps between an app's requests make a finer resolution meaningless.
+  const seconds = ({ hasRecovered, recoveryMs }: Recovery): number =>
+    Math.round((hasRecovered ? recoveryMs : windowMs) / 100) / 10;
   const values: Record<Quantity, number> = {
     failed: result.failed,
     p99: result.p99Ms,
     nearest: result.nearestPercent,
-    // The gaps between an app's requests make a finer resolution meaningless.
-    recovery: Math.round((result.hasRecovered ? result.recoveryMs : windowMs) / 100) / 10,
-    unrecovered: Number(!result.hasRecovered),
+    recovery: seconds(result),
+    "reads recovery": seconds(result.reads),
+    "writes recovery": seconds(result.writes),
+    "reads unrecovered": Number(!result.reads.hasRecovered),
+    "writes unrecovered": Number(!result.writes.hasRecovered),
     CPU: result.cpuPercent,
     memory: result.memoryMiB,
   };

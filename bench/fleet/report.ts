@@ -28,11 +28,13 @@ export function describeResults(report: BenchReport): string {
       const median = (quantity: Quantity) =>
         findFigure(report, figureName(scenario, stack, quantity))?.median;
       if (median("failed") === undefined) return [];
+      const recovery = (kind: "reads" | "writes"): string => {
+        const prefix = median(`${kind} unrecovered`) === 1 ? "over " : "";
+        return `${prefix}${format(median(`${kind} recovery`), "recovery")} (${kind})`;
+      };
       const cells = (Object.keys(COLUMNS) as Quantity[]).map((quantity) => {
-        const value = format(median(quantity), quantity);
-        if (quantity !== "recovery") return value;
-        if (scenario === "steady") return "-";
-        return median("unrecovered") === 0 ? value : `over ${value}`;
+        if (quantity !== "recovery") return format(median(quantity), quantity);
+        return scenario === "steady" ? "-" : `${recovery("reads")}, ${recovery("writes")}`;
       });
       return [[SCENARIOS[scenario].label, STACK_LABELS[stack], ...cells]];
     }),

@@ -30,6 +30,19 @@ test("recovery lasts until the last slow request ends, even if it began before t
   expect(score(outcomes, CRASH, WINDOW_MS)).toMatchObject({ recoveryMs: 5_000, p99Ms: 5_010 });
 });
 
+test("reads and writes recover separately, and the stack has recovered when both have", () => {
+  const outcomes = [
+    outcome({ dueMs: 100, latencyMs: 900 }),
+    outcome({ method: "POST", dueMs: 9_500, latencyMs: 10, failure: "status 502" }),
+  ];
+  expect(score(outcomes, CRASH, WINDOW_MS)).toMatchObject({
+    reads: { recoveryMs: 1_000, hasRecovered: true },
+    writes: { recoveryMs: 9_510, hasRecovered: false },
+    recoveryMs: 9_510,
+    hasRecovered: false,
+  });
+});
+
 test("a quick failure counts as a timeout in the latency, and not as served from the nearest region", () => {
   const outcomes = [outcome({}), outcome({ method: "POST", failure: "status 502", latencyMs: 1 })];
   expect(score(outcomes, CRASH, WINDOW_MS)).toMatchObject({

@@ -19,7 +19,15 @@ export interface Situation {
   readonly canServe?: (machine: Placement, from: Region) => boolean;
 }
 
-export interface Score {
+export interface Recovery {
+  /** Time from the fault to the end of the last request that failed, was slow or reached an old machine. */
+  readonly recoveryMs: number;
+  /** False if such requests continued until the end of the window. */
+  readonly hasRecovered: boolean;
+}
+
+/** The recovery covers all requests of the affected apps. */
+export interface Score extends Recovery {
   /** Failed requests of all apps, apart from those that no machine could have served. */
   readonly failed: number;
   /** Number of failed requests by method and reason. */
@@ -28,10 +36,10 @@ export interface Score {
   readonly p99Ms: number;
   /** Share of those requests that the nearest region with a working machine served. */
   readonly nearestPercent: number;
-  /** Time from the fault to the end of the last one that failed, was slow or reached an old machine. */
-  readonly recoveryMs: number;
-  /** False if such requests continued until the end of the window. */
-  readonly hasRecovered: boolean;
+  /** Recovery of the GET requests, which a stack may retry. */
+  readonly reads: Recovery;
+  /** Recovery of the POST requests. */
+  readonly writes: Recovery;
 }
 
 export interface WindowResult extends Score {
@@ -60,7 +68,9 @@ export function score(outcomes: readonly Outcome[], situation: Situation, window
   const outdatedIds = new Set(situation.outdated?.map(({ id }) => id));
   const failures: Record<string, number> = {};
   const latenciesMs: number[] = [];
-  let [failed, nearestCount, recoveryMs, lastDueMs] = [0, 0, 0, 0];
+  const impaired: Outcome[] = [];
+  let failed = 0;
+  let nearestCount = 0;
   for (const outcome of outcomes) {
     const nearest = nearestHealthyRegion(outcome, situation);
     if (nearest === undefined) continue;
@@ -74,17 +84,26 @@ export function score(outcomes: readonly Outcome[], situation: Situation, window
     latenciesMs.push(outcome.failure === null ? outcome.latencyMs : CLIENT_TIMEOUT_MS);
     if (outcome.failure === null && outcome.region === nearest) nearestCount += 1;
     const isSlow = outcome.latencyMs > 2 * roundTripMs(outcome.from, nearest) + SLOW_MARGIN_MS;
-    if (outcome.failure === null && !isSlow && !outdatedIds.has(outcome.machine)) continue;
-    recoveryMs = Math.max(recoveryMs, endMs);
-    lastDueMs = Math.max(lastDueMs, outcome.dueMs);
+    if (outcome.failure !== null || isSlow || outdatedIds.has(outcome.machine))
+      impaired.push(outcome);
   }
+  const reads = impaired.filter(({ method }) => method === "GET");
+  const writes = impaired.filter(({ method }) => method !== "GET");
   return {
     failed,
     failures,
     p99Ms: percentile(latenciesMs, 0.99),
     nearestPercent: (100 * nearestCount) / latenciesMs.length,
-    recoveryMs,
-    hasRecovered: lastDueMs < windowMs * (1 - QUIET_SHARE),
+    ...recoveryOf(impaired, windowMs),
+    reads: recoveryOf(reads, windowMs),
+    writes: recoveryOf(writes, windowMs),
+  };
+}
+
+function recoveryOf(impaired: readonly Outcome[], windowMs: number): Recovery {
+  return {
+    recoveryMs: Math.max(0, ...impaired.map(({ dueMs, latencyMs }) => dueMs + latencyMs)),
+    hasRecovered: impaired.every(({ dueMs }) => dueMs < windowMs * (1 - QUIET_SHARE)),
   };
 }
 

@@ -6,6 +6,7 @@ import { rootFolder } from "../../bin/setup/paths.js";
 import type { BenchReport, FigureSpec, Sample } from "../support/measure.ts";
 import { addTargets, FIGURES } from "../platform/figures.ts";
 import { FIGURES as FLEET_FIGURES, figuresOf, STACK_NAMES } from "../fleet/figures.ts";
+import { SCENARIO_NAMES } from "../fleet/scenarios.ts";
 import { fixedReport } from "../support/report-fixture.ts";
 import { allFigures } from "../proxy/figures.ts";
 import { DOCUMENTS, writeDocuments } from "./documents.ts";
@@ -142,25 +143,49 @@ test("a summary row is recomputed from a new result, and names its hardware if t
   expect(overview).not.toContain("Responses of 20 KiB");
 });
 
-test("the README shows every stack of the fleet benchmark, and omits a scenario that one stack lacks", () => {
-  const sample = {};
-  const result = { failed: 2, failures: {}, p99Ms: 250, nearestPercent: 99.5, recoveryMs: 1_240 };
-  for (const stack of STACK_NAMES) {
-    const all = { ...result, hasRecovered: stack !== "haproxy", cpuPercent: 30, memoryMiB: 400 };
-    const window = { result: all, windowMs: 15_000 };
-    Object.assign(sample, figuresOf("slow", stack, window), figuresOf("steady", stack, window));
-    if (stack !== "traefik") Object.assign(sample, figuresOf("crash", stack, window));
-  }
+test("the README times every stack's reads and writes, and omits a row that one stack lacks", () => {
+  const sample = fleetSample((scenario, stack) => scenario !== "silent" || stack !== "traefik");
   const { readme } = render({ fleet: resultOf(FLEET_FIGURES, [sample]) });
-  expect(readme).toContain("| Slow machines: time to recover | 1.2 s | 1.2 s | over 15.0 s |");
+  const recovered = "0.3 s (reads), 1.2 s (writes)";
+  expect(readme).toContain(
+    `| Slow machines: time to recover | ${recovered} | ${recovered} | 0.3 s (reads), over 15.0 s (writes) |`,
+  );
   expect(readme).toContain("| No fault: memory of all hosts | 400 MiB | 400 MiB | 400 MiB |");
-  expect(readme).not.toContain("Crashed machines");
+  expect(readme).not.toContain("Unresponsive host");
+  expect(readme).not.toContain("failed requests");
+});
+
+test("the README adds up each stack's failed requests over all scenarios", () => {
+  const sample = { ...fleetSample(() => true), "cut-off relay failed": 3 };
+  const { readme } = render({ fleet: resultOf(FLEET_FIGURES, [sample]) });
+  expect(readme).toContain("| All scenarios: failed requests | 13 | 12 | 12 |");
 });
 
 test("the README repeats the warning of a disturbed fleet run", () => {
   const warning = "**The result is disturbed: steal time exceeded 2% in 1 of 24 windows.**";
   expect(describeComparison(new Map([["fleet", `A caption. ${warning}`]]))).toContain(warning);
 });
+
+/** Returns the figures of a fleet run in which each scenario fails two requests, and HAProxy's writes never recover. */
+function fleetSample(hasRun: (scenario: string, stack: string) => boolean): Record<string, number> {
+  const sample = {};
+  const common = {
+    failed: 2,
+    failures: {},
+    p99Ms: 250,
+    nearestPercent: 99.5,
+    cpuPercent: 30,
+    memoryMiB: 400,
+  };
+  const reads = { recoveryMs: 310, hasRecovered: true };
+  for (const stack of STACK_NAMES) {
+    const writes = { recoveryMs: 1_240, hasRecovered: stack !== "haproxy" };
+    const window = { result: { ...common, ...writes, reads, writes }, windowMs: 15_000 };
+    for (const scenario of SCENARIO_NAMES.filter((one) => hasRun(one, stack)))
+      Object.assign(sample, figuresOf(scenario, stack, window));
+  }
+  return sample;
+}
 
 function resultOf(
   figures: readonly FigureSpec[],

@@ -4,7 +4,7 @@
  */
 import { COMPARED_NAMES, STACK_LABELS } from "../fleet/figures.ts";
 import { COLUMNS } from "../fleet/report.ts";
-import { type ScenarioName, SCENARIOS } from "../fleet/scenarios.ts";
+import { SCENARIO_NAMES, type ScenarioName, SCENARIOS } from "../fleet/scenarios.ts";
 import { LOADS, PROXY_LABELS } from "../platform/figures.ts";
 import { markdownTable } from "../support/result-tables.ts";
 
@@ -32,11 +32,34 @@ export function describeComparison(overview: Blocks): string {
       readFigure(overview, { id: "fleet", row: [label, stack], column: COLUMNS[quantity] }),
     );
     if (figures.includes(undefined)) return [];
-    const cells = figures.map((figure) => `${figure!.value}${unit}`);
+    const cells = figures.map((figure) => figure!.value.replaceAll(/[\d.]+/g, `$&${unit}`));
     return [{ cells: [`${label}: ${name}`, ...cells], host: figures[0]!.host }];
   });
   const warning = /\*\*The result is disturbed.*?\*\*/.exec(overview.get("fleet") ?? "") ?? [];
-  return [tableWithHosts(["Scenario", ...stacks], rows), ...warning].join(" ");
+  const table = tableWithHosts(
+    ["Scenario", ...stacks],
+    [...sumFailures(overview, stacks), ...rows],
+  );
+  return [table, ...warning].join(" ");
+}
+
+/** Returns the row of each stack's failed requests, unless a stack lacks a scenario. */
+function sumFailures(overview: Blocks, stacks: readonly string[]): Row[] {
+  const byStack = stacks.map((stack) =>
+    SCENARIO_NAMES.map((name) =>
+      readFigure(overview, {
+        id: "fleet",
+        row: [SCENARIOS[name].label, stack],
+        column: COLUMNS.failed,
+      }),
+    ),
+  );
+  const all = byStack.flat();
+  if (all.includes(undefined)) return [];
+  const totals = byStack.map((figures) =>
+    figures.reduce((sum, one) => sum + Number(one!.value), 0),
+  );
+  return [{ cells: ["All scenarios: failed requests", ...totals.map(String)], host: all[0]!.host }];
 }
 
 /** Returns the operations per second that would use a whole core, rounded down to two digits. */
@@ -88,7 +111,6 @@ function staticCase(about: string): Source {
 const TLS_CASE = "GET, 1 KiB, TLS 1.3, keep-alive";
 
 const QUANTITIES = {
-  failed: { name: "failed requests", unit: "" },
   recovery: { name: "time to recover", unit: " s" },
   p99: { name: "latency, p99", unit: " ms" },
   CPU: { name: "CPU of all hosts", unit: "% of a core" },
@@ -100,7 +122,6 @@ const COMPARISONS: readonly (readonly [ScenarioName, keyof typeof QUANTITIES])[]
   ["silent", "recovery"],
   ["slow", "recovery"],
   ["cut-off", "recovery"],
-  ["crash", "failed"],
   ["deploy", "recovery"],
   ["deploy", "p99"],
   ["steady", "p99"],

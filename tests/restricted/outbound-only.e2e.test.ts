@@ -41,8 +41,8 @@ test("a deploy on an outbound-only host waits for the edge and for the old machi
   const to = `--to=${(app.address() as AddressInfo).port}`;
   const deploying = hosts.platform.run("outbound", "deploy", "outbound", to, "--json");
   const stopTraffic = hosts.startTraffic("outbound");
-  const list = () => hosts.platform.succeed("first", "machines", "list");
-  await expect.poll(list, POLL).toContain("cordoned");
+  const list = () => hosts.platform.succeed("first", "machines", "list", "--json");
+  await expect.poll(list, POLL).toContain("cordoned_at");
   expect(await download.finish()).toBe("start end");
   const { stdout, stderr } = await deploying;
   expect(stderr).toContain("in service on 1 edge");

@@ -193,9 +193,10 @@ export class DataPlane {
     return this.#listeners[0]?.address ?? null;
   }
 
-  /** Sets the metric that shows whether the routing table may be out of date. */
+  /** Records whether the routing table may be out of date. */
   setStale(isStale: boolean): void {
     this.#stale.set(isStale ? 1 : 0);
+    if (!isStale) this.#relays?.expectHostsSoon();
   }
 
   /** Marks the routing table as completely loaded. */

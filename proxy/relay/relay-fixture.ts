@@ -37,6 +37,8 @@ interface OpenOptions extends Partial<Upstream> {
   readonly isTunnel?: boolean;
   readonly hasAlternative?: boolean;
   readonly serverName?: string;
+  /** Receives the connection before it is established. */
+  readonly onDial?: (connection: UpstreamConnection) => void;
 }
 
 export async function setUpRelay(platform: Platform, sockets: Sockets, setup: RelaySetup = {}) {
@@ -160,6 +162,7 @@ async function openLink(
     isTunnel = false,
     hasAlternative = false,
     serverName = "127.0.0.1",
+    onDial,
     ...upstream
   }: Upstream & OpenOptions,
 ) {
@@ -194,6 +197,7 @@ async function openLink(
     upstreamClosed: ending.resolve,
     upstreamDrained: () => undefined,
   };
+  onDial?.(connection);
   /** Sends a short text, and returns the next bytes that arrive, or the cause of the connection's end. */
   const exchange = (text: string): Promise<string> => {
     const reply = new Promise<string>((done) => (onBytes = () => done(String(received.at(-1)))));

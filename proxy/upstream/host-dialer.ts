@@ -20,8 +20,11 @@ export interface HostDial {
   readonly isTunnel: boolean;
   /** Set by the dialer. Abandons an attempt that has no socket yet. */
   cancel?: () => void;
-  /** Set by the dialer. Returns whether the host is sending data, behind which its response may be waiting. */
-  isHostSending?: () => boolean;
+  /**
+   * Set by the dialer. Returns whether the host's response may only be late, because it waits behind the
+   * host's other data, or because the host has not yet dialled an edge that is starting.
+   */
+  mayBeLate?: () => boolean;
   /** Returns whether the request can use another host instead of waiting for this one to connect. */
   readonly hasAlternative: () => boolean;
   /** `path` is set if the socket is a stream of a session. */

@@ -192,8 +192,8 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     return !this.#socket.writableNeedDrain || this.#socket.writableLength === 0;
   }
 
-  isBehindData(): boolean {
-    return this.#hostDial?.isHostSending?.() === true;
+  mayBeLate(): boolean {
+    return this.#hostDial?.mayBeLate?.() === true;
   }
 
   get fd(): number | undefined {

@@ -57,8 +57,8 @@ export interface UpstreamLink {
   readonly readTarget?: ReadTarget;
   /** The socket, if it carries only this link, so that a tunnel can be relayed in the addon. */
   readonly socket?: object;
-  /** Returns whether a link that is still connecting shares a line with data that its host is sending. */
-  isBehindData?(): boolean;
+  /** Returns whether a link that is still connecting deserves more time. See `HostDial.mayBeLate`. */
+  mayBeLate?(): boolean;
   /** True if earlier writes are still queued. */
   readonly isCongested: boolean;
   /** The machine may still refuse the request without processing it. HTTP/2 only. */

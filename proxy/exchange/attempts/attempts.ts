@@ -53,9 +53,9 @@ export class Attempts {
   #earlier = 0;
   /** Number of times that a failed machine stayed eligible because autostart may start it. */
   #spared = 0;
-  /** The key of the last upstream whose connection attempt timed out, or that the request left early. */
-  #timedOutKey: string | null = null;
-  /** Whether the upstream that timed out is being retried because no other is left. */
+  /** The keys of the upstreams whose connection attempts timed out, or that the request left early. */
+  #timedOutKeys = NO_KEYS;
+  /** Whether an upstream that timed out is being retried because no other is left. */
   #isLastResort = false;
   readonly #budget: ConnectBudget;
   /** When the request entered the queue, relative to its start. Negative if it is not queued. */
@@ -88,7 +88,7 @@ export class Attempts {
     this.#record.lostByKey = "";
     this.#leftEarlyAttempt = 0;
     this.#bounces = 0;
-    this.#timedOutKey = null;
+    this.#timedOutKeys = NO_KEYS;
     this.#isLastResort = false;
   }
 
@@ -143,7 +143,10 @@ export class Attempts {
     return pick;
   }
 
-  /** One lost SYN is enough for a connect timeout, so that upstream is tried again if no other is left. */
+  /**
+   * One lost SYN is enough for a connect timeout, so such upstreams are eligible again if no other is left.
+   * The router chooses among them, because other requests may have shown which of them is down.
+   */
   #pickOrLastResort(): Pick {
     const record = this.#record;
     const pick = pickUpstream(this.#parts.settings, record, this.#parts.policies);
@@ -152,10 +155,11 @@ export class Attempts {
       this.lastCode = null;
       return pick;
     }
-    if (pick.kind === "upstream" || this.#timedOutKey === null || this.#isLastResort) return pick;
+    if (pick.kind === "upstream" || this.#timedOutKeys === NO_KEYS || this.#isLastResort)
+      return pick;
     if (pick.code === "ROUTE_ALL_FULL" || pick.code === "ROUTE_WAKING") return pick;
     this.#isLastResort = true;
-    record.excluded = record.excluded.filter((key) => key !== this.#timedOutKey);
+    record.excluded = record.excluded.filter((key) => !this.#timedOutKeys.includes(key));
     return pickUpstream(this.#parts.settings, record, this.#parts.policies);
   }
 
@@ -200,12 +204,12 @@ export class Attempts {
   }
 
   /**
-   * Gives the current attempt more time if its host's line is busy, and returns whether it has. A request
+   * Gives the current attempt more time if its host may only be late, and returns whether it has. A request
    * that can use another host moves there instead, because the machine itself may be stuck.
    */
   extendConnectTimeout(): boolean {
     const { client, connection } = this.#exchange;
-    if (connection?.isBehindData?.() !== true || this.hasAlternative()) return false;
+    if (connection?.mayBeLate?.() !== true || this.hasAlternative()) return false;
     const extraMs = this.#budget.extend(this.#parts.deadlines.nowMs);
     if (extraMs > 0) client.setDeadline(extraMs);
     return extraMs > 0;
@@ -303,7 +307,8 @@ export class Attempts {
     this.lastCode = upstream.isGateway ? "UPSTREAM_GATEWAY" : ofMachine;
     this.#budget.stop(this.#parts.deadlines.nowMs);
     if (isTimeout) {
-      if (!this.#leavesRetryToOrigin(upstream)) this.#timedOutKey = upstream.key;
+      if (!this.#leavesRetryToOrigin(upstream))
+        this.#timedOutKeys = [...this.#timedOutKeys, upstream.key];
       this.#parts.settings.pool.suspectHosts.suspect(upstream, this.#parts.deadlines.nowMs);
     }
     if (!isTimeout || !this.#budget.isShortened) {
@@ -337,7 +342,7 @@ export class Attempts {
     const hasOther = this.#hasHealthyHostBesides(upstream);
     const isLeftToOrigin = record.steering === NO_STEERING && this.#leavesRetryToOrigin(upstream);
     if (!(hasOther || isLeftToOrigin) || !retryBudget.spend(record.upstreamApp)) return false;
-    if (hasOther) this.#timedOutKey = upstream.key;
+    if (hasOther) this.#timedOutKeys = [...this.#timedOutKeys, upstream.key];
     this.#leftEarlyAttempt = record.attempts;
     return true;
   }
@@ -494,6 +499,7 @@ export class Attempts {
   }
 }
 
+const NO_KEYS: readonly string[] = [];
 /**
  * Maximum retries of a request that full HTTP/2 connections refuse. A connection carries up to 100
  * requests and accepts at least the oldest, so 100 retries are enough.

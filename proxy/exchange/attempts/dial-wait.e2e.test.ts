@@ -1,4 +1,4 @@
-/** Tests the connect timeout of a request whose relay connection waits behind its host's data. */
+/** Tests the connect timeout of a request whose relay connection is late. */
 import { afterEach, expect, test } from "vitest";
 import { untilTrue } from "../../../tests/support/request-fixture.ts";
 import { TestStack } from "../../testing/test-stack.ts";
@@ -16,7 +16,7 @@ test("a connect outlasts its total timeout while the host sends data, and fails 
       probeSession: () => null,
       firstHopOf: (upstream) => upstream,
       dial: (_upstream, _options, events) => {
-        events.isHostSending = () => (checkCount += 1) <= 3;
+        events.mayBeLate = () => (checkCount += 1) <= 3;
       },
     },
   });
@@ -25,6 +25,23 @@ test("a connect outlasts its total timeout while the host sends data, and fails 
   expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT_TIMEOUT");
   await untilTrue(() => proxy.connectFailures.length > 0);
   expect(checkCount).toBe(4);
+});
+
+test("after two machines have timed out, the router chooses which one gets the remaining time", async () => {
+  const ports = [await stack.deadPort(), await stack.deadPort()];
+  const dialled: number[] = [];
+  const proxy = await stack.proxy({
+    ports,
+    times: { connectMs: 50, connectTotalMs: 60_000 },
+    hosts: {
+      probeSession: () => null,
+      firstHopOf: (upstream) => upstream,
+      dial: ({ port }) => void dialled.push(port),
+    },
+  });
+  (await stack.client(proxy)).write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+  await untilTrue(() => dialled.length === 3);
+  expect(dialled).toEqual([ports[0], ports[1], ports[0]]);
 });
 
 test.each([

@@ -47,6 +47,8 @@ export class RelayDialer implements HostDialer {
   readonly #disconnected = new Set<string>();
   /** The memory of this thread's sessions, which is allocated on first use. */
   #shared: { readonly share: SessionShare; readonly buffer: Buffer } | undefined;
+  /** The relay accepts outbound-only hosts only after the replica has started, which can follow the first request. */
+  #hostsDueAtMs = performance.now() + STARTUP_MAX_MS;
   readonly #timer = setInterval(() => this.#sweep(), SWEEP_MS).unref();
 
   constructor({ config, stateFolder, log, windows, onProgress }: RelayDialerOptions) {
@@ -105,6 +107,11 @@ export class RelayDialer implements HostDialer {
     });
   }
 
+  /** Call this when the edge has caught up with its database. */
+  expectHostsSoon(): void {
+    this.#hostsDueAtMs = Math.min(this.#hostsDueAtMs, performance.now() + RECONNECT_MS);
+  }
+
   close(): void {
     clearInterval(this.#timer);
     for (const pool of this.#hosts.values()) pool.close();
@@ -121,9 +128,10 @@ export class RelayDialer implements HostDialer {
         share: new SessionShare(sockets, this.#windows),
         buffer: Buffer.allocUnsafeSlow(STREAM_BYTES),
       });
+      const isEdgeStarting = (): boolean => performance.now() < this.#hostsDueAtMs;
       const route = relay
         ? { name, relay, sockets, peers, oneWayMs, buffer }
-        : { name, stateFolder: this.#stateFolder, buffer };
+        : { name, stateFolder: this.#stateFolder, buffer, isEdgeStarting };
       return new SessionPool({ route, share, sessionsMin: this.#sessionsMin });
     });
   }
@@ -159,6 +167,10 @@ export class RelayDialer implements HostDialer {
 
 /** Number of idle sessions from one edge to each host in use, for a burst. The edge's threads divide them. */
 const IDLE_SESSIONS = 4;
+/** Bounds the longer wait for outbound-only hosts on an edge that cannot catch up. */
+const STARTUP_MAX_MS = 60_000;
+/** Covers the backoff of an outbound-only host, and one attempt that times out. */
+const RECONNECT_MS = 10_000;
 const SWEEP_MS = 10_000;
 const MODE_OFF_TEXT = `, because this edge's relay.mode is "off"; set it to "listen" or "on"`;
 const REDIALS_MAX = 2;

@@ -35,7 +35,7 @@ export class SessionPool implements EdgeSessionOwner {
 
   open(dial: ServiceDial): void {
     this.#usedAtMs = performance.now();
-    dial.events.isHostSending = this.#isHostSending;
+    dial.events.mayBeLate = this.#mayBeLate;
     this.#choose(dial.lane).add(dial);
   }
 
@@ -80,11 +80,12 @@ export class SessionPool implements EdgeSessionOwner {
   }
 
   /** Only the hub sees the data of other threads. Until it has replied, the host is assumed to be sending. */
-  readonly #isHostSending = (): boolean => {
+  readonly #mayBeLate = (): boolean => {
     const { route } = this.#options;
     const nowMs = performance.now();
     const isSending = nowMs - this.#dataAtMs < SENDING.gapMs;
     if (isSending || "relay" in route) return isSending;
+    if (route.isEdgeStarting()) return true;
     if (nowMs - this.#hubCheckedAtMs < HUB_CHECK_MS) return false;
     if (!this.#isCheckingHub) void this.#checkHub(route);
     return true;

@@ -10,6 +10,8 @@ export interface HubRoute {
   readonly name: string;
   readonly stateFolder: string;
   readonly buffer: Uint8Array;
+  /** Returns whether the edge has started so recently that hosts may not have dialled it yet. */
+  readonly isEdgeStarting: () => boolean;
 }
 
 export class HubConnection {

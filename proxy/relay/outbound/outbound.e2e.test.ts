@@ -3,6 +3,7 @@ import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { connect, type Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import { connect as connectTls } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { Platform } from "../../../tests/support/enrollment-fixture.ts";
@@ -136,6 +137,24 @@ test("a hub reports a host as sending after data, but not after pings", async ()
   expect(await isHostSending(stateFolder, "home")).toBe(false);
   (await open()).connection.write(LARGE);
   await until("the host is sending", () => isHostSending(stateFolder, "home"));
+});
+
+test("a connect to an absent host gets more time only until shortly after the edge has caught up", async () => {
+  const { open, dialer, startHost } = await setUp();
+  let mayBeLate = (): boolean => false;
+  const opening = open({ onDial: (connection) => (mayBeLate = () => connection.mayBeLate()) });
+  // The first call would return true in any case, because the hub has not replied yet.
+  for (let round = 0; round < 5; round += 1) {
+    expect(mayBeLate()).toBe(true);
+    await sleep(20);
+  }
+  const realNow = performance.now.bind(performance);
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => realNow() - 10_000);
+  dialer.expectHostsSoon();
+  clock.mockRestore();
+  await until("the connect gets no more time", () => !mayBeLate(), 20_000);
+  startHost();
+  expect((await opening).result).toBe("connected");
 });
 
 test("a host moves to the successor of an edge's hub, and its open connections continue", async () => {

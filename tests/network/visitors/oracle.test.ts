@@ -160,10 +160,10 @@ describe("promise 4", () => {
     expect(check({ ...unserved, faults })).toEqual([4]);
   });
 
-  test("a connect timeout is a violation unless the edge has just restarted", () => {
+  test("a connect timeout is a violation even if the edge has just restarted", () => {
     const timedOut = { visit: { failure: "504 UPSTREAM_CONNECT_TIMEOUT" }, receipts: [] };
     const faults = [fault("kill", "edge-1")];
-    expect(check({ ...timedOut, faults })).toEqual(["timeout after a restart"]);
+    expect(check({ ...timedOut, faults })).toEqual([4]);
     expect(check(timedOut)).toEqual([4]);
   });
 

@@ -25,7 +25,6 @@ export const EXCEPTIONS = {
   "isolated edge": "An isolated edge keeps its old routes, and may reach none of their machines.",
   "restarted edge": "That also goes for a restarted, restored or",
   "limit or overload": "Configured limits and timeouts reject requests",
-  "timeout after a restart": "Configured limits and timeouts reject requests",
   "outlasted a drain": "A connection that outlasts a",
 } as const;
 export type Exception = keyof typeof EXCEPTIONS;
@@ -143,10 +142,8 @@ function checkSuccess(context: Context): Finding {
   if (faults.some(({ kind, host }) => kind === "interrupt" && host === visit.edge))
     return "isolated edge";
   if (placements.flat().some((hosts) => hosts.every(isDown))) return "no healthy machine";
-  if (!context.isEdgeRestarted) return "violated";
-  if (placements.some(({ length }) => length > 1)) return "restarted edge";
-  // A restarted edge serves immediately, but has to wait until an outbound-only host dials it again.
-  return failure === "504 UPSTREAM_CONNECT_TIMEOUT" ? "timeout after a restart" : "violated";
+  const hasMoved = placements.some(({ length }) => length > 1);
+  return context.isEdgeRestarted && hasMoved ? "restarted edge" : "violated";
 }
 
 /** Only WebSockets qualify, because every other request is much shorter than a drain's timeout. */

@@ -46,7 +46,9 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/install-tools
-      - run: npm run test:network
+      - run: npm run test:network -- --maxConcurrency=1
+        env:
+          PATINA_VISITORS_SEEDS: 1-20
 
   corrosion:
     env:

@@ -5,7 +5,7 @@ import { waitForConvergence } from "../lab/convergence.ts";
 import { reserveLabNumber } from "../lab/lab.ts";
 import { Network } from "../lab/network.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "../lab/sandbox.ts";
-import { Host } from "./host.ts";
+import { Host, type Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import {
   APP_NAMES,
@@ -30,7 +30,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   /** Starts the initial hosts, which run `program` as `patina`. */
-  static async start(program: readonly string[], journal: Journal): Promise<Cluster> {
+  static async start(program: Program, journal: Journal): Promise<Cluster> {
     assertInSandbox();
     const number = reserveLabNumber();
     const root = join(SANDBOX_DIRECTORY, String(number), "hosts");

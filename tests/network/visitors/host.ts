@@ -3,7 +3,6 @@ import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { parse, stringify } from "smol-toml";
-import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { HostRunner } from "../../support/host-runner.ts";
 import { ReplicaClient } from "../../support/replica-client.ts";
 import { until } from "../../support/request-fixture.ts";
@@ -13,12 +12,17 @@ import type { Attachment } from "../lab/network.ts";
 import type { Journal } from "./journal.ts";
 import { type HostName, isEdge } from "./layout.ts";
 
+export interface Program {
+  /** The command line that runs `patina`. */
+  readonly command: readonly string[];
+  readonly env: Readonly<Record<string, string>>;
+}
+
 export interface HostOptions {
   readonly name: HostName;
   readonly attachment: Attachment;
   readonly directory: string;
-  /** The command line that runs `patina`. */
-  readonly program: readonly string[];
+  readonly program: Program;
   readonly journal: Journal;
 }
 
@@ -29,7 +33,7 @@ export class Host {
   readonly namespace: Namespace;
   readonly api: ReplicaClient;
   readonly #directory: string;
-  readonly #program: readonly string[];
+  readonly #program: Program;
   readonly #log: (line: string) => void;
   readonly #runner: HostRunner;
 
@@ -62,7 +66,12 @@ export class Host {
 
   /** Runs a `patina` command in the host's directory, and returns its output. */
   run(...args: string[]): Promise<string> {
-    return this.namespace.run(["env", `--chdir=${this.#directory}`, ...this.#program, ...args]);
+    return this.namespace.run([
+      "env",
+      `--chdir=${this.#directory}`,
+      ...this.#program.command,
+      ...args,
+    ]);
   }
 
   /** Runs `patina init` or `patina join`, and gives the test the API, `/readyz` and an access log. */
@@ -80,9 +89,8 @@ export class Host {
   /** Starts Patina, and waits until it is ready. */
   async start(): Promise<void> {
     const { child } = this.#runner.start({
-      command: this.#program,
+      ...this.#program,
       launcher: this.namespace.launcher,
-      env: TOLERANT_CONFIG,
       isOutputStored: false,
     });
     createInterface({ input: child.stdout! }).on("line", this.#log);

@@ -13,7 +13,7 @@ import { performAppStep, type World } from "./app-steps.ts";
 import { Apps } from "./apps.ts";
 import { Cluster } from "./cluster.ts";
 import { performHostStep } from "./host-steps.ts";
-import type { Host } from "./host.ts";
+import type { Host, Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import { ALIAS, hostnameOf, WILDCARD } from "./layout.ts";
 import { describeStep, type Round, type Step } from "./plan.ts";
@@ -22,8 +22,7 @@ import { HOSTNAMES, Visitors } from "./visitors.ts";
 export interface Scenario {
   readonly seed: number;
   readonly plan: readonly Round[];
-  /** The command line that runs `patina`. */
-  readonly program: readonly string[];
+  readonly program: Program;
 }
 
 /** Fills the journal. Rejects if a step fails or the cluster does not settle. */

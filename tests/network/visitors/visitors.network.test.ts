@@ -10,6 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { errorText } from "#base/errors.ts";
+import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { earlierTree, RELEASES } from "../../support/earlier-tree.ts";
 import { cliScript } from "../../support/tested-code.ts";
 import { Journal } from "./journal.ts";
@@ -26,25 +27,28 @@ import { runScenario } from "./scenario.ts";
 
 const { PATINA_VISITORS_SEEDS, PATINA_VISITORS_RELEASE, PATINA_LAB_BIN, PATINA_LAB_LOGS } =
   process.env;
-const PROGRAM = await findProgram();
+const COMMAND = await findCommand();
 const results: SeedResult[] = [];
 
 afterAll(() => console.log(describeTotals(results)));
 
-test("a cluster keeps its promises to visitors during four random steps", () => checkSeed(0, 4));
+// CI runs other stages at the same time, so its hosts get longer stall budgets.
+test("a cluster keeps its promises to visitors during four random steps", { tags: ["ci"] }, () =>
+  checkSeed(0, 4, TOLERANT_CONFIG),
+);
 
 for (const seed of parseSeeds(PATINA_VISITORS_SEEDS ?? "1-2")) {
   const title = `a cluster keeps its promises to visitors during ten random steps, seed ${seed}`;
   test(title, { concurrent: true }, () => checkSeed(seed, 10));
 }
 
-async function checkSeed(seed: number, stepCount: number): Promise<void> {
+async function checkSeed(seed: number, stepCount: number, env = {}): Promise<void> {
   const plan = createPlan(seed, { stepCount, hasDeploys: PATINA_VISITORS_RELEASE === undefined });
   const logs = PATINA_LAB_LOGS ?? join(tmpdir(), "patina-visitors");
   mkdirSync(logs, { recursive: true });
   const logFile = join(logs, `visitors-${PATINA_VISITORS_RELEASE ?? "current"}-${seed}.log`);
   const journal = new Journal(logFile);
-  const error = await runScenario({ seed, plan, program: PROGRAM }, journal).then(
+  const error = await runScenario({ seed, plan, program: { command: COMMAND, env } }, journal).then(
     () => null,
     errorText,
   );
@@ -58,7 +62,7 @@ async function checkSeed(seed: number, stepCount: number): Promise<void> {
   if (PATINA_LAB_LOGS === undefined) rmSync(logFile);
 }
 
-async function findProgram(): Promise<string[]> {
+async function findCommand(): Promise<string[]> {
   if (PATINA_VISITORS_RELEASE !== undefined && PATINA_VISITORS_RELEASE !== "0.6")
     throw new Error("PATINA_VISITORS_RELEASE must be 0.6 or unset");
   if (PATINA_LAB_BIN !== undefined) return [join(PATINA_LAB_BIN, "patina")];

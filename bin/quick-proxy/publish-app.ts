@@ -1,5 +1,10 @@
 /** Publishes the app of `patina proxy` through the API of its edge. */
-import { type ApiOptions, callApi, requireSuccess } from "../commands/client/api-client.ts";
+import {
+  type ApiOptions,
+  callApi,
+  requireSuccess,
+  getIfExists,
+} from "../commands/client/api-client.ts";
 import type { ProxyPlan } from "./proxy-flags.ts";
 
 /** Resolves once the routing table has the app, so that a request that follows the banner is never a 404. */
@@ -49,12 +54,8 @@ async function deleteAll(api: ApiOptions, kind: string): Promise<void> {
 /** Ends the previous run's backoff, because a user restarts the proxy after fixing the cause. */
 async function retryFailedOrder(api: ApiOptions, host: string): Promise<void> {
   const path = `/v1/certificates/${host}`;
-  const response = await callApi(api, { method: "GET", path });
-  if (response.status === 404) return void (await response.text());
-  const { status } = JSON.parse(await requireSuccess(response)) as {
-    status: { state: string } | null;
-  };
-  if (status?.state !== "failed") return;
+  const stored = await getIfExists<{ status: { state: string } | null }>(api, path);
+  if (stored?.status?.state !== "failed") return;
   await requireSuccess(await callApi(api, { method: "POST", path: `${path}/renew` }));
 }
 

@@ -7,13 +7,13 @@
  * directory without a stamp is accepted if npm's own record shows it to be complete, as after a
  * manual `npm install`.
  */
-import { accessSync, constants, existsSync, readFileSync, rmSync } from "node:fs";
+import { accessSync, constants, existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { cacheFolder, platformName } from "./paths.js";
 import { findOnPath, runCommand } from "./command.js";
 import { withLock } from "./lock.js";
 import { SetupError, runStep, printNote } from "./report.js";
-import { sha256, writeAtomically } from "./stamps.js";
+import { readText, sha256, writeAtomically } from "./stamps.js";
 
 /**
  * Installs the npm packages if necessary. If they are up to date, this costs two small reads and
@@ -153,15 +153,6 @@ function writeStamp(root) {
     writeAtomically(path, `${JSON.stringify({ lockSha256 })}\n`);
   } catch {
     // Another user owns the directory. Without the stamp the check is repeated, which is cheap.
-  }
-}
-
-/** @param {string} path */
-function readText(path) {
-  try {
-    return readFileSync(path, "utf8");
-  } catch {
-    return null;
   }
 }
 

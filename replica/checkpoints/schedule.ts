@@ -11,12 +11,6 @@
 import { backoffMs } from "#base/backoff.ts";
 import type { StoredCheckpoint } from "./checkpoint-target.ts";
 
-/** The interval between checkpoints and the number to retain. */
-export interface Schedule {
-  readonly every_secs: number;
-  readonly keep: number;
-}
-
 /** Returns true if the newest checkpoint is at least one interval old. */
 export function isDue(
   newest: StoredCheckpoint,

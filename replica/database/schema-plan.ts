@@ -21,7 +21,12 @@ import {
 } from "../store/schema/schema-apply.ts";
 import { nameInChanges } from "../store/schema/own-tables.ts";
 import type { IndexSpec, Schema, TableSpec } from "../store/schema/schema-files.ts";
-import { readColumns, readIndexes, schemaError } from "../store/schema/schema-files.ts";
+import {
+  readColumns,
+  readIndexes,
+  schemaError,
+  definitionOf,
+} from "../store/schema/schema-files.ts";
 import { checkTexts, quoteName, tokenize } from "../store/sql/sql-text.ts";
 import type { ColumnChange, SqlValue } from "../types.ts";
 import { closeDatabase } from "../store/database.ts";
@@ -301,13 +306,6 @@ function countRows(database: Database.Database, table: string): number {
       .pluck()
       .get(),
   );
-}
-
-function definitionOf(database: Database.Database, table: string): string {
-  const statement = database.prepare<[string], string>(
-    "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = ?",
-  );
-  return statement.pluck().get(table) ?? "";
 }
 
 function exceeded(tables: readonly TablePlan[], budget: SchemaBudget): string[] {

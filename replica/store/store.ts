@@ -108,7 +108,6 @@ export interface StoreStats extends MaintenanceStats, DeferredReport {
   readonly apply: ApplyStats;
   readonly stream: PublisherStats;
   readonly removed: RemovedSummary;
-  readonly streamReaders: number;
   /** Number of requests queued in the worker. */
   readonly queued: number;
   readonly dbVersion: number;
@@ -525,14 +524,14 @@ export class Store {
 
   /** Returns the store's statistics. The worker passes in its queue length as `queued`. */
   stats(queued: number): StoreStats {
-    const { stats: stream, readerCount: streamReaders } = this.publisher;
+    const stream = this.publisher.stats;
     const apply = sumApplyStats(this.#applyStats);
     const dbVersion = this.ledger.lastLocal;
     const timeouts = this.#timeouts;
     const fault = this.#fault;
     const { syncs: logSyncs } = this.#log;
     const tombstonesCollected = this.#open.collected?.tombstones ?? 0;
-    const gauges = { streamReaders, queued, dbVersion, logSyncs, tombstonesCollected };
+    const gauges = { queued, dbVersion, logSyncs, tombstonesCollected };
     const { kept, unfit } = this.#deferred.readReport();
     const reports = { kept, unfit, removed: this.collectionStorage.removedRows.summary };
     return { apply, stream, fault, timeouts, ...reports, ...gauges, ...this.#maintenance.stats };

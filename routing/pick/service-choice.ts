@@ -18,14 +18,6 @@
 import { isHttp, type ServiceRow } from "../table/table-rows.ts";
 
 /**
- * The app and service that a hostname routes to. `service` is null if the hostname specifies none.
- */
-export interface RouteParts {
-  readonly appId: string;
-  readonly service: string | null;
-}
-
-/**
  * The start of the names of the services that a site's `paths` create. A host with an older copy of the site
  * can still publish one after the app has lost its default service, and it must not receive other paths.
  */

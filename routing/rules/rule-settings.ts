@@ -312,7 +312,6 @@ export function hostRulesIn(settings: Readonly<Record<string, unknown>> | null):
 
 type ValueOf<Reader> = Reader extends ValueReader<infer Value> ? Value : never;
 export type Rule = ValueOf<typeof rule>;
-export type RuleListener = ValueOf<typeof listener>;
 export type FixedResponse = ValueOf<typeof respond>;
 export type RuleMatch = ValueOf<typeof match>;
 export type SplitSetting = ValueOf<typeof RULE_SETTINGS.split>;

@@ -17,7 +17,7 @@ import {
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
-import { type ApiOptions, callApi, requireSuccess } from "../client/api-client.ts";
+import { type ApiOptions, callApi, getIfExists } from "../client/api-client.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";
 import { followDeploy } from "./deploy.ts";
 
@@ -107,13 +107,12 @@ async function chooseOrder(
   const declared = objects.find(
     ({ declaration: { kind, document } }) => kind === "apps" && document.id === app,
   );
-  const response = await callApi(api, { method: "GET", path: objectPath("apps", app) });
-  if (response.status === 404 || declared === undefined)
-    return await response.text().then(() => "normal");
-  const [before, after] = [
-    JSON.parse(await requireSuccess(response)) as unknown,
-    printDeclaration(declared.declaration, APP_SETTINGS),
-  ].map((one) => JSON.stringify((one as { settings?: unknown }).settings));
+  if (declared === undefined) return "normal";
+  const stored = await getIfExists(api, objectPath("apps", app));
+  if (stored === null) return "normal";
+  const [before, after] = [stored, printDeclaration(declared.declaration, APP_SETTINGS)].map(
+    (one) => JSON.stringify((one as { settings?: unknown }).settings),
+  );
   const isWeakened = findWeakened(before, after).length > 0;
   if (findWeakened(after, before).length > 0) return isWeakened ? "evict" : "normal";
   return isWeakened || changesOnlyHosts(before, after) ? "delay" : "normal";
@@ -121,8 +120,6 @@ async function chooseOrder(
 
 async function listSourceMachines(api: ApiOptions, app: string): Promise<string[]> {
   const path = `/v1/apps/${encodeURIComponent(app)}/handover`;
-  const response = await callApi(api, { method: "GET", path });
   // A host of 0.6 does not have the route.
-  if (response.status === 404) return await response.text().then(() => []);
-  return (JSON.parse(await requireSuccess(response)) as AppHandover).machines.map(({ id }) => id);
+  return (await getIfExists<AppHandover>(api, path))?.machines.map(({ id }) => id) ?? [];
 }

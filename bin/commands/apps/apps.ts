@@ -13,7 +13,7 @@ import {
   type SettingPath,
 } from "#model/settings/settings-patch.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { callApi, requireSuccess } from "../client/api-client.ts";
+import { callApi, requireSuccess, getIfExists } from "../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
 import { fitColumns } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -167,10 +167,7 @@ async function patch(
 
 /** Returns the app, or null if it has no row of its own. */
 export async function readApp(id: string, options: AppsOptions): Promise<App | null> {
-  const answer = await callApi(apiTarget(options), { method: "GET", path: objectPath("apps", id) });
-  if (answer.status !== 404) return JSON.parse(await requireSuccess(answer)) as App;
-  await Array.fromAsync(answer.body);
-  return null;
+  return await getIfExists<App>(apiTarget(options), objectPath("apps", id));
 }
 
 /** Returns the version of the write, or null if nothing has changed. */

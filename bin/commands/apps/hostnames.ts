@@ -4,7 +4,7 @@ import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { fitColumns } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
-import { type ApiOptions, callApi, requireSuccess } from "../client/api-client.ts";
+import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import {
   callJson,
   listObjects,
@@ -83,12 +83,8 @@ export function rm(ids: readonly string[], options: ObjectOptions): Promise<void
 
 /** Returns the document of an existing hostname. Throws if it routes to another app. */
 async function fieldsToKeep(api: ApiOptions, path: string, app: string): Promise<object> {
-  const answer = await callApi(api, { method: "GET", path });
-  if (answer.status === 404) {
-    await answer.text();
-    return {};
-  }
-  const stored = JSON.parse(await requireSuccess(answer)) as Hostname;
+  const stored = await getIfExists<Hostname>(api, path);
+  if (stored === null) return {};
   const { id, node: _node, updated_at: _updatedAt, ...document } = stored;
   if (document.app === app) return document;
   const text = `${id} already routes to the app ${document.app}; ${isPortClaim(id) ? "remove it first" : "use --replace"} to change that`;

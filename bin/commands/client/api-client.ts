@@ -141,6 +141,14 @@ export async function requireSuccess(answer: {
   throw new PatinaError("API_REFUSED", `the API returned ${answer.status}: ${reason}${hint}`);
 }
 
+/** Returns the JSON response to a GET request, or null if the status is 404. Throws like `requireSuccess`. */
+export async function getIfExists<Body>(api: ApiOptions, path: string): Promise<Body | null> {
+  const response = await callApi(api, { method: "GET", path });
+  if (response.status !== 404) return JSON.parse(await requireSuccess(response)) as Body;
+  await response.text();
+  return null;
+}
+
 /**
  * Extracts the error message of a failed statement, or of a body that contains only `error` and
  * `code`. Returns any other body unchanged.

@@ -3,7 +3,7 @@ import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import type { Grant, GrantKey } from "#model/rows/grants.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { type ApiOptions, callApi, requireSuccess } from "../client/api-client.ts";
+import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { callJson, objectPath } from "../client/objects-client.ts";
 
 export interface StoredApp {
@@ -74,11 +74,8 @@ export class ClusterReader {
   }
 
   #read<Stored>(kind: string, id: string): Promise<Stored | null> {
-    return this.#objects.getOrInsertComputed(objectPath(kind, id), async (path) => {
-      const response = await callApi(this.#api, { method: "GET", path });
-      if (response.status !== 404) return JSON.parse(await requireSuccess(response)) as unknown;
-      await response.text();
-      return null;
-    }) as Promise<Stored | null>;
+    return this.#objects.getOrInsertComputed(objectPath(kind, id), (path) =>
+      getIfExists(this.#api, path),
+    ) as Promise<Stored | null>;
   }
 }

@@ -5,7 +5,7 @@ import type { Grant, GrantKey } from "#model/rows/grants.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
-import { callApi, requireSuccess } from "../client/api-client.ts";
+import { getIfExists } from "../client/api-client.ts";
 import { callJson, type ObjectOptions, type WriteResponse } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
 import { printFirst } from "../../terminal/long-output.ts";
@@ -97,14 +97,12 @@ async function setOne({ kind, name }: GrantKey, options: SetOptions): Promise<ob
 
 /** A grant may precede its host, so an unknown name or a member's name is not an error. */
 async function checkHost(name: string, options: GrantOptions): Promise<void> {
-  const call = { method: "GET", path: `/v1/nodes/${encodeURIComponent(name)}` } as const;
-  const response = await callApi(apiTarget(options), call);
-  if (response.status === 404) {
-    await response.text();
-    return remark(`no restricted host named ${name} has connected yet`);
-  }
-  const { kind } = JSON.parse(await requireSuccess(response)) as { kind: string };
-  if (kind !== "restricted")
+  const node = await getIfExists<{ kind: string }>(
+    apiTarget(options),
+    `/v1/nodes/${encodeURIComponent(name)}`,
+  );
+  if (node === null) return remark(`no restricted host named ${name} has connected yet`);
+  if (node.kind !== "restricted")
     remark(
       `warning: ${name} is a member, which no grant restricts, until it joins again as a restricted host`,
     );

@@ -32,14 +32,9 @@ import { requireQuicBackends } from "../../config/native-components.ts";
 import { saveNodeNameAtStartup } from "../../config/node-name.ts";
 import { remark } from "../../terminal/output.ts";
 import { environmentOverrides, overridesFromFlags } from "../../config/overrides.ts";
-import {
-  crsqlitePath,
-  http3AddonPath,
-  socketsAddonPath,
-  sqlDeadlinePath,
-} from "../../setup/paths.js";
 import { overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
 import { awaitLateAddresses } from "./late-addresses.ts";
+import { effectiveSourceOf } from "./effective-source.ts";
 
 /**
  * Starts the supervisor and does not return. Throws `CONFIG_INVALID` or `CONFIG_UNREADABLE`, or
@@ -68,11 +63,8 @@ export async function prepareHost(
     ...overridesFromGlobals(options),
     ...overridesFromFlags(options.set ?? []),
   ];
-  const { config, file, hash, warnings, memory, hasDrainTimeout } = await loadWithFormerName({
-    file: options.config,
-    overrides,
-    mode,
-  });
+  const loaded = await loadWithFormerName({ file: options.config, overrides, mode });
+  const { config, warnings, memory } = loaded;
   warn(warnings.map((warning) => `patina: ${warning}`));
   warn(memoryRemarks(memory).map((text) => `patina: ${text}`));
   await requireQuicBackends(config);
@@ -87,18 +79,9 @@ export async function prepareHost(
   try {
     await rejectTakenGatewayPort(config, mode);
     path = writeEffectiveConfig({
+      ...effectiveSourceOf(loaded),
       mode,
-      config,
-      file,
-      hash,
-      memoryLimitBytes: memory?.limitBytes,
-      drainingMax: memory?.drainingMax,
-      hasDrainTimeout,
       stateFolder,
-      extensionPath: crsqlitePath(),
-      deadlinePath: sqlDeadlinePath(),
-      addonPath: socketsAddonPath(),
-      http3AddonPath: http3AddonPath(),
       ...groups,
       overrides,
       inherited: passed.ok ? [...passed.value.keys()] : [],

@@ -29,12 +29,6 @@ import { saveNodeName } from "../../config/node-name.ts";
 import { permissionWarnings } from "../../config/file-warnings.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { overridesFromFlags } from "../../config/overrides.ts";
-import {
-  crsqlitePath,
-  http3AddonPath,
-  socketsAddonPath,
-  sqlDeadlinePath,
-} from "../../setup/paths.js";
 import { configFileOf, overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
 import {
   installationFor,
@@ -43,6 +37,7 @@ import {
   SYSTEM_DATA,
 } from "../../config/system-host.ts";
 import { requireUpgradePath } from "./upgrade-path.ts";
+import { effectiveSourceOf } from "./effective-source.ts";
 
 /**
  * Resolves once the new edge process, whose config contains `upgradeId`, is serving. Rejects with
@@ -73,10 +68,11 @@ export async function upgrade(
  */
 export async function replaceProcess(
   inForce: EffectiveConfig,
-  { config, file, hash, warnings, memory, hasDrainTimeout }: LoadedConfig,
+  loaded: LoadedConfig,
   upgradeId: string = randomUUID(),
 ): Promise<UpgradeReport> {
   const { mode, stateFolder, overrides, inherited = [] } = inForce;
+  const { config, warnings, memory } = loaded;
   const groups = databaseGroupsOf(config, mode);
   const onRights = permissionWarnings({ config, stateFolder, ...groups });
   remark(
@@ -87,18 +83,9 @@ export async function replaceProcess(
   if (pid === null) throw unreachable(stateFolder);
   await requireUpgradePath(inForce);
   const next = writeEffectiveConfig({
+    ...effectiveSourceOf(loaded),
     mode,
-    config,
-    file,
-    hash,
-    memoryLimitBytes: memory?.limitBytes,
-    drainingMax: memory?.drainingMax,
-    hasDrainTimeout,
     stateFolder,
-    extensionPath: crsqlitePath(),
-    deadlinePath: sqlDeadlinePath(),
-    addonPath: socketsAddonPath(),
-    http3AddonPath: http3AddonPath(),
     ...groups,
     overrides,
     inherited,

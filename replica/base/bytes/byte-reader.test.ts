@@ -20,7 +20,6 @@ test("ByteReader reads back every value that ByteWriter writes", () => {
         writer.u16le(u16);
         writer.u16be(u16);
         writer.u32le(u32);
-        writer.u32be(u32);
         writer.u53le(u53);
         writer.i64le(i64);
         writer.u64le(BigInt.asUintN(64, i64));
@@ -30,7 +29,7 @@ test("ByteReader reads back every value that ByteWriter writes", () => {
         const textBytes = writer.text(text);
         const reader = new ByteReader(writer.finish());
         expect([reader.u8(), reader.u16le(), reader.u16be()]).toEqual([u8, u16, u16]);
-        expect([reader.u32le(), reader.u32be(), reader.u53le()]).toEqual([u32, u32, u53]);
+        expect([reader.u32le(), reader.u53le()]).toEqual([u32, u53]);
         expect([reader.i64le(), reader.u64le()]).toEqual([i64, BigInt.asUintN(64, i64)]);
         expect([reader.f64le(), reader.f64be()]).toEqual([f64, f64]);
         expect(reader.view(bytes.length)).toEqual(bytes);

@@ -91,12 +91,6 @@ export class ByteReader {
     return at < 0 ? 0 : this.#dataView().getUint32(at, true);
   }
 
-  /** Reads an unsigned 32-bit big-endian integer. Returns 0 after a failure. */
-  u32be(): number {
-    const at = this.#advance(4);
-    return at < 0 ? 0 : this.#dataView().getUint32(at, false);
-  }
-
   /** Reads an unsigned 64-bit little-endian integer. Returns 0 after a failure. */
   u64le(): bigint {
     const at = this.#advance(8);

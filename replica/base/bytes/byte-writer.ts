@@ -54,11 +54,6 @@ export class ByteWriter {
     return at;
   }
 
-  u32be(value: number): void {
-    const at = this.#grow(4);
-    this.#view.setUint32(at, value, false);
-  }
-
   /**
    * Overwrites the 32-bit little-endian integer at `at`, to fill in a count that is known only
    * later.

@@ -57,8 +57,6 @@ export interface PlumtreeConfig {
   readonly graftAfterMs: number;
   /** Maximum number of announcers from which a missing message is requested. */
   readonly graftTriesMax: number;
-  /** Number of messages per stream in a response to a Graft (a request for missing messages). */
-  readonly graftChunk: number;
   /** Time that non-urgent frames to a busy peer wait in order to share a stream. */
   readonly coalesceMs: number;
   /** Time for which announcements are collected before they are sent together. */
@@ -126,7 +124,6 @@ export const PLUMTREE_CORROSION: PlumtreeConfig = {
   graftGraceMs: 180_000,
   graftAfterMs: 150,
   graftTriesMax: 2,
-  graftChunk: 10,
   coalesceMs: 0,
   lazyTickMs: 150,
   optimizationThreshold: 0,

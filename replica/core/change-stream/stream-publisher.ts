@@ -106,10 +106,6 @@ export class StreamPublisher<Cursor> {
     this.#limits = limits;
   }
 
-  get readerCount(): number {
-    return this.#readers.size;
-  }
-
   /**
    * Switches to a new source after a schema change. Every reader is reset, because rows may have
    * different columns.

@@ -94,7 +94,6 @@ export class Membership<Timer extends string> {
         else if (update.state === "suspect") this.#confirm(update, reporter, nowMs);
         return outcome.isActive ? "active" : "inactive";
       case "full":
-        this.#options.stats.membersRefused += 1;
         return "inactive";
       case "changed":
         if (outcome.displaced !== null) this.#forget(outcome.displaced);
@@ -114,7 +113,6 @@ export class Membership<Timer extends string> {
     if (age === "known") return;
     this.spread({ actor, incarnation: 0, state: "down" });
     if (age === "earlier") return;
-    this.#options.stats.identityConflicts += 1;
     this.#options.notify({ kind: "identityConflict", other: actor });
   }
 

@@ -29,10 +29,6 @@ export interface SwimStats {
   refutations: number;
   /** Number of times that this replica took a new identity. */
   renewals: number;
-  /** Number of times that a newer identity with our actor ID was reported. */
-  identityConflicts: number;
-  /** Updates about unknown replicas that were dropped because the member list was full. */
-  membersRefused: number;
   /** Number of local stalls that were detected and not counted against any member. */
   oversleeps: number;
   /** Bootstrap entries that were not valid addresses. */
@@ -49,8 +45,6 @@ export function createSwimStats(): SwimStats {
     probesFailed: 0,
     refutations: 0,
     renewals: 0,
-    identityConflicts: 0,
-    membersRefused: 0,
     oversleeps: 0,
     badAddresses: 0,
   };

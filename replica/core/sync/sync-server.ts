@@ -105,7 +105,6 @@ type ServerSessionEnd =
 /** Sync server counters since startup. */
 interface SyncServerStats {
   sessions: number;
-  sessionsRejected: number;
   sessionsFailed: number;
   /** Number of needs received. A need is a range of versions or part of one version. */
   needsReceived: number;
@@ -139,7 +138,6 @@ interface SyncServerOptions {
 export class SyncServer implements StateMachine<SyncServerInput, SyncServerOutput> {
   readonly stats: SyncServerStats = {
     sessions: 0,
-    sessionsRejected: 0,
     sessionsFailed: 0,
     needsReceived: 0,
     changesetsSent: 0,
@@ -418,7 +416,6 @@ export class SyncServer implements StateMachine<SyncServerInput, SyncServerOutpu
   }
 
   #reject(session: ServerSession, reason: SyncRejection): void {
-    this.stats.sessionsRejected += 1;
     this.#send(session.sessionId, { kind: "rejection", reason });
     this.#outbox.push({ kind: "finish", sessionId: session.sessionId });
     this.#remove(session.sessionId, `rejected: ${reason}`, true);

@@ -291,7 +291,6 @@ export class QuicConnection implements StreamHost {
     // This empty write sends nothing, but makes the backend count the stream as open.
     this.#native.streamSend(stream.id, EMPTY, false);
     this.#biStreams.set(stream.id, stream);
-    this.#parts.stats.biStreamsOpened += 1;
     return stream;
   }
 

@@ -29,15 +29,12 @@ export interface TransportStats {
   uniStreamsSent: number;
   uniStreamsFailed: number;
   uniStreamsAccepted: number;
-  /** Accepted unidirectional streams that were received completely. */
-  uniStreamsReceived: number;
   /** Bytes sent on unidirectional streams, including length prefixes. */
   uniBytesSent: number;
   /** Payload bytes received on unidirectional streams. */
   uniBytesReceived: number;
   /** Streams that were aborted because of a reset, a truncated frame or a limit. */
   streamsBroken: number;
-  biStreamsOpened: number;
   biStreamsAccepted: number;
   dials: number;
   dialsFailed: number;
@@ -72,11 +69,9 @@ export function createStats(): TransportStats {
     uniStreamsSent: 0,
     uniStreamsFailed: 0,
     uniStreamsAccepted: 0,
-    uniStreamsReceived: 0,
     uniBytesSent: 0,
     uniBytesReceived: 0,
     streamsBroken: 0,
-    biStreamsOpened: 0,
     biStreamsAccepted: 0,
     dials: 0,
     dialsFailed: 0,

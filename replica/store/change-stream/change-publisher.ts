@@ -40,10 +40,6 @@ export class ChangePublisher {
     return this.streams.stats;
   }
 
-  get readerCount(): number {
-    return this.streams.readerCount;
-  }
-
   /**
    * Switches to a new source after a schema change. Every change stream reader is reset, because
    * rows may have different columns.

@@ -15,7 +15,7 @@ import type { ColumnSpec, Schema, TableSpec } from "./schema-files.ts";
 import { makeCrr } from "../crsqlite/make-crr.ts";
 import { moveTable } from "../crsqlite/move-table.ts";
 import { movedTables, reservedName } from "./own-tables.ts";
-import { readColumns, readIndexes, schemaError } from "./schema-files.ts";
+import { readColumns, readIndexes, schemaError, definitionOf } from "./schema-files.ts";
 import { checkTexts, columnTexts, quoteName, tokenize, type SqlToken } from "../sql/sql-text.ts";
 
 /**
@@ -89,7 +89,7 @@ export function schemaViolations(database: Database.Database, schema: Schema): s
     const name = presentName(table, toMove);
     const present = name === null ? [] : readColumns(database, name);
     if (name === null || present.length === 0) return [];
-    return differences(table, present, sqlOf(database, name));
+    return differences(table, present, definitionOf(database, name));
   });
 }
 
@@ -280,13 +280,6 @@ function plainTokens(sql: string): SqlToken[] {
     if (token.text !== "notnull") return [token];
     return ["not", "null"].map((text) => ({ ...token, text }));
   });
-}
-
-function sqlOf(database: Database.Database, table: string): string {
-  const statement = database.prepare<[string], string>(
-    "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = ?",
-  );
-  return statement.pluck().get(table) ?? "";
 }
 
 function isSameColumn(left: ColumnSpec, right: ColumnSpec): boolean {

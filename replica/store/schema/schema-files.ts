@@ -115,6 +115,14 @@ export function readSchema(files: readonly SchemaFile[], moved = NONE_MOVED): Sc
   }
 }
 
+/** Returns a table's CREATE statement, or an empty string if the table does not exist. */
+export function definitionOf(database: Database.Database, table: string): string {
+  const statement = database.prepare<[string], string>(
+    "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = ?",
+  );
+  return statement.pluck().get(table) ?? "";
+}
+
 /** Returns a table's columns from SQLite's catalog, including generated columns. */
 export function readColumns(database: Database.Database, table: string): ColumnSpec[] {
   const rows = database

@@ -14,6 +14,7 @@
 import type Database from "better-sqlite3";
 import { parseJson, readSqlValue } from "../../api/body/api-json.ts";
 import type { SqlValue } from "../../types.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 
 /** Registers the extra SQL functions on a connection. */
 export function addSqlFunctions(database: Database.Database): void {
@@ -76,10 +77,6 @@ function isEqual(one: unknown, other: unknown): boolean {
     keys.length === Object.keys(other).length &&
     keys.every((key) => Object.hasOwn(other, key) && isEqual(one[key], other[key]))
   );
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function* series(...given: readonly unknown[]): Generator<[bigint]> {

@@ -59,7 +59,6 @@ export class UniInbox {
       }
       if (!isEnd) continue;
       this.#forget(id);
-      this.#stats.uniStreamsReceived += 1;
       for (const frame of stream.frames) this.#stats.uniBytesReceived += frame.length;
       request.deliver(stream.frames);
       break;

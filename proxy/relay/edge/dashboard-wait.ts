@@ -23,7 +23,7 @@ export function awaitDashboard(path: string, events: HostDial, dial: () => void)
     clearTimeout(timer);
   };
   // This extends the timeout of one attempt to the total one.
-  events.isHostSending = () => isWaiting;
+  events.mayBeLate = () => isWaiting;
   probe();
 }
 

@@ -1,11 +1,11 @@
 /** Connects the edge's dialer to a relay in one thread, with certificates from a real signer. */
-import { randomBytes } from "node:crypto";
+import { randomBytes, X509Certificate } from "node:crypto";
 import { createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
-import { PEER_SUPERSEDED } from "../removals/peer-topics.ts";
+import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../removals/peer-topics.ts";
 import { createAuthority, statementOf } from "../removals/removal-fixture.ts";
 import { storeRemovals } from "../removals/removal-store.ts";
 import { signRemoval } from "../removals/removal.ts";
@@ -148,6 +148,16 @@ test("the relay disconnects an edge whose name a later host has taken", async ()
   bus.publish(PEER_SUPERSEDED, keyOf("first"));
   await link.ending;
   expect((await open()).result).toBe("RELAY_REJECTED");
+});
+
+test("the relay reports its connected edges to a replica that starts later", async () => {
+  const { open } = await setUp(TEST_SOCKETS);
+  await open();
+  const bus = new ThreadBus(platform.config("worker"));
+  onTestFinished(() => bus.close());
+  const seen = new Promise<Uint8Array>((resolve) => bus.subscribe(PEER_SEEN, resolve));
+  bus.publish(PEERS_WANTED, null);
+  expect(pinOf(new X509Certificate(await seen).publicKey)).toBe(keyOf("first"));
 });
 
 test("the edge rejects a host whose certificate has expired", async () => {

@@ -16,10 +16,11 @@ import {
   type Revocations,
 } from "../tls/host-verifier.ts";
 import type { PeerCheck, PeerConnection } from "../tls/peer-check.ts";
-import { PEER_SEEN, PEER_SUPERSEDED } from "./peer-topics.ts";
+import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "./peer-topics.ts";
 import { RemovalStore } from "./removal-store.ts";
 
 interface KnownCertificate {
+  readonly der: Uint8Array;
   readonly identified: ReturnType<typeof identifyHost>;
   reportedAtMs: number;
 }
@@ -28,7 +29,7 @@ export class PeerGate {
   readonly #policy: HostPolicy;
   readonly #removals: RemovalStore;
   readonly #bus: ThreadBus;
-  readonly #hostByConnection = new Map<PeerConnection, Host>();
+  readonly #peerByConnection = new Map<PeerConnection, { host: Host; der: Uint8Array }>();
   readonly #superseded = new LruCache<string, true>(PEERS_MAX);
   readonly #revocations: Revocations = {
     isRemoved: (pin) => this.#removals.wasRemoved(pin),
@@ -50,6 +51,10 @@ export class PeerGate {
       this.#superseded.set(superseded, true);
       this.#closeIf(({ pin }) => pin === superseded);
     });
+    this.#bus.subscribe(PEERS_WANTED, () => {
+      for (const der of new Set(this.#peerByConnection.values().map((peer) => peer.der)))
+        this.#bus.publish(PEER_SEEN, der);
+    });
   }
 
   /** Sets the trusted CAs, for a policy that does not leave the issuer to the TLS library. */
@@ -62,6 +67,7 @@ export class PeerGate {
   admit(connection: PeerConnection, der: Uint8Array | undefined): Host | null {
     if (der === undefined) return null;
     const known = this.#known.obtain(Buffer.from(der).toString("latin1"), () => ({
+      der: Uint8Array.from(der),
       identified: identifyHost(new X509Certificate(der), this.#policy, this.#authorities),
       reportedAtMs: 0,
     }));
@@ -73,8 +79,8 @@ export class PeerGate {
       known.reportedAtMs = nowMs;
       this.#bus.publish(PEER_SEEN, der);
     }
-    this.#hostByConnection.set(connection, host);
-    connection.on("close", () => this.#hostByConnection.delete(connection));
+    this.#peerByConnection.set(connection, { host, der: known.der });
+    connection.on("close", () => this.#peerByConnection.delete(connection));
     return host;
   }
 
@@ -93,7 +99,7 @@ export class PeerGate {
   }
 
   #closeIf(isRejected: (host: Host) => boolean): void {
-    for (const [connection, host] of this.#hostByConnection)
+    for (const [connection, { host }] of this.#peerByConnection)
       if (isRejected(host)) connection.destroy();
   }
 }

@@ -15,7 +15,7 @@ import {
   SERVICES_WANTED,
   UPLINK_ENTRANCE,
 } from "../../relay/topics.ts";
-import { PEER_SEEN, PEER_SUPERSEDED } from "../../removals/peer-topics.ts";
+import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../../removals/peer-topics.ts";
 import { REMOVAL_ADDED } from "../../removals/removal-store.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import {
@@ -79,6 +79,8 @@ export class AgentLink {
         return this.#bus.publish(EDGES_LISTED, message);
       case "peerSuperseded":
         return this.#bus.publish(PEER_SUPERSEDED, message.pin);
+      case "peersWanted":
+        return this.#bus.publish(PEERS_WANTED, null);
       case "removal":
         return this.#bus.publish(REMOVAL_ADDED, message);
       case "uplink":

@@ -29,6 +29,7 @@ export type ToRelay =
     }
   | ({ readonly kind: "edges" } & EdgeList)
   | { readonly kind: "peerSuperseded"; readonly pin: string }
+  | { readonly kind: "peersWanted" }
   | { readonly kind: "removal"; readonly directory: string; readonly text: string }
   /** The response to `findUplink`. */
   | {

@@ -18,7 +18,7 @@ import {
   SERVICES_WANTED,
   UPLINK_ENTRANCE,
 } from "../../relay/topics.ts";
-import { PEER_SEEN, PEER_SUPERSEDED } from "../../removals/peer-topics.ts";
+import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../../removals/peer-topics.ts";
 import { REMOVAL_ADDED } from "../../removals/removal-store.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import {
@@ -65,6 +65,7 @@ export class RelayProcessHandle {
     });
     bus.subscribe(EDGES_LISTED, (list) => send({ kind: "edges", ...list }));
     bus.subscribe(PEER_SUPERSEDED, (pin) => send({ kind: "peerSuperseded", pin }));
+    bus.subscribe(PEERS_WANTED, () => send({ kind: "peersWanted" }));
     bus.subscribe(REMOVAL_ADDED, (removal) => send({ kind: "removal", ...removal }));
     void this.#listeners?.follow(0, () => this.#sendHost(), new AbortController().signal);
   }

@@ -5,7 +5,7 @@
 import { X509Certificate } from "node:crypto";
 import { watchFiles } from "#base/file-watch.ts";
 import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
-import { PEER_SEEN, PEER_SUPERSEDED } from "../../../removals/peer-topics.ts";
+import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../../../removals/peer-topics.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
@@ -49,6 +49,7 @@ export async function startExpiry(context: ControlContext): Promise<Expiry & { s
     const certificate = new X509Certificate(der);
     if (isPredecessor(certificate)) bus.publish(PEER_SUPERSEDED, pinOf(certificate.publicKey));
   });
+  bus.publish(PEERS_WANTED, null);
   return {
     hosts,
     isPredecessor,

@@ -25,7 +25,7 @@ test("an app's longer timeouts override the edge's for slow responses and idle s
   const asked = Promise.withResolvers<ServerResponse>();
   await edge.machine("a1", (_, response) => asked.resolve(response));
   await edge.machine("b1", () => undefined, { app: "b" });
-  edge.apply([settingsRow(exampleWith("body_timeout_ms"))]);
+  edge.apply([settingsRow({ body_timeout_ms: "1h", response_timeout_ms: "5m" })]);
   const client = await stack.client(edge);
   client.write(GET);
   const response = await asked.promise;

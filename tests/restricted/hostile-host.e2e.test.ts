@@ -57,6 +57,8 @@ beforeAll(async () => {
   await edge.put("/v1/grants/hosts/bad", { apps: ["own"], networks: ["127.0.0.1"] });
   await edge.put("/v1/grants/hosts/good", { apps: ["next-door"], networks: ["127.0.0.1"] });
   const { address } = await cluster.startMachine("next-door");
+  // Loading the command blocks this process. A connected host would miss its pings, and be disconnected.
+  await approve("unknown");
   neighbour = await connectAs("good");
   neighbour.send({ kind: "machine", seq: 1, id: "m", machine: sentMachine("next-door", address) });
   neighbour.send({ kind: "listed" });
@@ -163,7 +165,7 @@ test("a member reads a flood of messages from a restricted host only at the allo
 });
 
 test("grants approve shows a hostile request as text, warns about it, and changes nothing unconfirmed", async () => {
-  using host = await connectAs("asker");
+  using host = await connectAsker();
   const body = "\u001B[2J\nwarning: forged\u202E";
   host.send({ kind: "problems", problems: [{ message: `a.yaml:1: ${body}`, app: "thief" }] });
   const routes = [{ respond: { body } }, { match: { path: "/a" }, to: { app: "closed" } }];
@@ -193,7 +195,7 @@ test("grants approve shows a hostile request as text, warns about it, and change
 });
 
 test("grants approve rejects malformed and excessive requests, and names a host that is too old", async () => {
-  using _host = await connectAs("asker");
+  using _host = await connectAsker();
   const many = (length: number) => Array.from({ length }, (_, at) => `n${at}`);
   const deep = `${"[".repeat(20_000)}${"]".repeat(20_000)}`;
   for (const apps of [
@@ -212,7 +214,7 @@ test("grants approve rejects malformed and excessive requests, and names a host 
 });
 
 test("grants approve applies only the named app as it was shown, unless the cluster has changed", async () => {
-  using _host = await connectAs("asker");
+  using _host = await connectAsker();
   const flags = ["asker", "--app=wiki"];
   const wiki = requestFor("wiki", "wiki.test", { "request_headers.x-plan": "shown" });
   ask(wiki, requestFor("wiki:auth"), requestFor("victim"));
@@ -378,6 +380,17 @@ async function connectAs(name: string, known?: CertificatePems): Promise<Simulat
     return host.accepted;
   });
   return host as SimulatedHost;
+}
+
+/** A member accepts a host before it has stored the host's lease, without which it fetches no requests. */
+async function connectAsker(): Promise<SimulatedHost> {
+  ask();
+  const host = await connectAs("asker");
+  await until(
+    "the member has the lease",
+    async () => (await edge.api("GET", "/v1/grants/hosts/asker/requests")).status === 200,
+  );
+  return host;
 }
 
 async function expectOthersUnaffected(): Promise<void> {

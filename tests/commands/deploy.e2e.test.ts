@@ -205,8 +205,11 @@ test("a deploy without --to fails while the old version's machine from the API s
 
 test("a deploy without --to reports that the edit of an outdated copy was rejected", async () => {
   const site = { hostnames: "stale.test", app: "stale", backends: (await startApp("old")).port };
-  for (const host of [worker, edge]) writeSite(host, site);
-  for (const host of [worker, edge]) expect((await patina(host, "deploy stale")).code).toBe(0);
+  // Concurrent first copies would race for the app's ownership.
+  for (const host of [worker, edge]) {
+    writeSite(host, site);
+    expect((await patina(host, "deploy stale")).code).toBe(0);
+  }
   writeSite(edge, { ...site, ip_allow: "192.0.2.0/24" });
   await until("the worker host has the rule", async () =>
     (await (await api("GET", "apps/stale")).text()).includes("ip_allow"),

@@ -84,6 +84,7 @@ test.runIf(TEST_SOCKETS.name === "native")(
     client.write("x");
     await untilTrue(() => socketMemory.usedBytes === before.usedBytes + 1);
     client.write("x".repeat(100_000));
+    await untilTrue(() => socketMemory.usedBytes > before.usedBytes + 1);
     for (let round = 0; round < 20; round += 1) await proxy.turn();
     expect(socketMemory.usedBytes - before.usedBytes).toBe(1 + SMALL_READ_BYTES);
     response.destroy();

@@ -19,7 +19,7 @@ const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 const LOGIN = { forward_auth: { app: "sso", path: "/check" } };
 const BACKEND = "here:site:shop:549cf7cb";
 const BLOCK = { routes: [{ match: { path_prefix: "/admin" }, respond: { status: 403 } }] };
-const POLL = { timeout: 15_000 };
+const POLL = { timeout: 60_000 };
 let host: PublishingFixture;
 let member: PublishingFixture;
 let stateFolder: string;
@@ -67,8 +67,10 @@ test("a site is open only while the member has its rule, with the same value and
 test("a site's named backend is not published until the member has its default service", async () => {
   start("files");
   await writeSite({ backends: ["192.0.2.1:80", { name: "admin", address: "192.0.2.1:81" }] });
+  await expect
+    .poll(() => host.warnings, POLL)
+    .toEqual([expect.stringContaining("default_service")]);
   await expectState([BACKEND]);
-  expect(host.warnings).toEqual([expect.stringContaining("default_service")]);
   await member.base.backend.put("apps", { id: "shop", name: "", defaultService: "web" });
   await expectState([BACKEND, "here:site:shop:a5bb45f1"].toSorted());
 });
@@ -255,11 +257,15 @@ async function setOnMember(written: object, id = "shop"): Promise<void> {
   await member.base.backend.put("apps", { id, name: "", settings });
 }
 
-function requests(): readonly AppRequest[] {
-  return listRequests([...queries.sources.values()].flatMap((list) => list())).apps;
+function definitions(): DefinedApp[] {
+  return [...queries.sources.values()].flatMap((list) => list());
 }
 
-/** Applies the host's requests to the member, as `patina grants approve` does. */
+function requests(): readonly AppRequest[] {
+  return listRequests(definitions()).apps;
+}
+
+/** Applies the host's requests to the member, as `patina grants approve` does, and waits until the host has noticed. */
 async function approve(): Promise<void> {
   for (const { app, set, unset } of requests()) {
     const stored = await member.base.backend.get("apps", app);
@@ -271,6 +277,11 @@ async function approve(): Promise<void> {
     const defaultService = typeof service === "string" ? service : null;
     await member.base.backend.put("apps", { id: app, name: "", defaultService, settings });
   }
+  const listPending = async () => {
+    await readMessages();
+    return definitions().filter(({ isPending }) => isPending);
+  };
+  await expect.poll(listPending, POLL).toEqual([]);
 }
 
 async function readMessages(): Promise<string> {

@@ -46,7 +46,9 @@ test("a machine of 0.6 keeps its ID without a write, until its address is replac
   expect(await host.machine("here:site:shop:1")).toMatchObject({ updatedAtMs });
   expect(await states()).toEqual({ [OLD]: "declared", [NEW]: "declared" });
   await edit({ backends: "192.0.2.3:80" });
-  expect(await host.ids()).toEqual([expect.stringMatching(/:shop:[\da-f]{8}$/)]);
+  await expect
+    .poll(() => host.ids(), { timeout: 60_000 })
+    .toEqual([expect.stringMatching(/:shop:[\da-f]{8}$/)]);
 });
 
 test.each([

@@ -12,7 +12,7 @@ import { Traffic, tryRequest } from "../support/traffic-fixture.ts";
 
 const REGIONS = ["ams", "nrt"];
 
-// CI runs the shorter `regions-mixed.e2e.test.ts` instead.
+// CI runs the shorter `mixed-cluster.e2e.test.ts` instead.
 test.runIf(IS_FULL)(
   "two regions lose no request and keep replicating while each host is upgraded and rolled back",
   { timeout: 600_000 },

@@ -1,0 +1,133 @@
+/**
+ * Runs hosts of the previous release next to those of this version. The tests share one copy of that release,
+ * because filling its compile cache costs more than most of them.
+ */
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { Cluster } from "../support/cluster-fixture.ts";
+import { callPatina } from "../support/command-fixture.ts";
+import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
+import { globalListeners } from "../support/global-fixture.ts";
+import { runPatina } from "../support/process-fixture.ts";
+import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
+import { send, until } from "../support/request-fixture.ts";
+
+let old: { code: string; env: Record<string, string> };
+let skipReason: string | undefined;
+
+beforeAll(async () => {
+  const tree = await earlierTree(PREVIOUS_RELEASE);
+  if (!tree.ok) return void (skipReason = tree.error);
+  old = { code: tree.value, env: { NODE_COMPILE_CACHE: join(tree.value, "compile-cache") } };
+  return () => rmSync(tree.value, { recursive: true, force: true });
+});
+
+beforeEach(({ skip }) => skip(skipReason !== undefined, skipReason));
+
+describe("in two regions", () => {
+  let cluster: Cluster;
+  beforeAll(async () => {
+    if (skipReason !== undefined) return;
+    const [first, second] = await globalListeners(2);
+    const [ams, nrt] = [{ region: "ams" }, { region: "nrt" }];
+    const sources = { files: { path: "sites" } };
+    cluster = await Cluster.create([
+      { name: "current", kind: "edge", config: { replica: ams, global: first!.section } },
+      // This edge is outside the global cluster, so all traffic between the regions passes both versions.
+      { name: "neighbour", kind: "edge", config: { replica: nrt, sources } },
+      {
+        name: "earlier",
+        kind: "edge",
+        bootstrap: ["neighbour"],
+        config: { replica: nrt, global: second!.section },
+        ...old,
+      },
+    ]);
+    mkdirSync(join(cluster.host("neighbour").folder, "sites"));
+    await cluster.start("current", "neighbour", "earlier");
+  });
+  afterAll(() => cluster?.close());
+
+  test("edges of the previous release and of this version serve each other's apps, and both work with the commands", async () => {
+    await cluster.host("current").publish("west.test", await cluster.startMachine("west"));
+    await cluster.host("neighbour").publish("east.test", await cluster.startMachine("east"));
+    for (const edge of [cluster.host("current"), cluster.host("earlier")]) {
+      await edge.routes("west.test", "west");
+      await edge.routes("east.test", "east");
+      const patina = (...words: string[]) => callPatina([...words, "--config", edge.configFile]);
+      expect((await patina("status")).stdout).toContain(edge.options.name);
+      expect((await patina("explain", "east.test")).stdout).toContain("east.test: app");
+      expect((await edge.api("GET", "/v1/fleet")).status).toBe(200);
+    }
+  });
+
+  test("an edge of the previous release routes and protects the paths of a site from this version", async () => {
+    const stack = new TestStack();
+    onTestFinished(() => stack.close());
+    const [earlier, neighbour] = [cluster.host("earlier"), cluster.host("neighbour")];
+    const serve = async (text: string) =>
+      `127.0.0.1:${await stack.http((_request, response) => response.end(text))}`;
+    const auth = await stack.http(({ headers }, response) =>
+      response.writeHead(headers.cookie === undefined ? 401 : 200).end(),
+    );
+    const site = {
+      hostnames: "a.test",
+      backends: await serve("web"),
+      paths: { "/api": await serve("api") },
+      forward_auth: `http://127.0.0.1:${auth}/check`,
+      auth_paths: "/admin",
+    };
+    writeFileSync(join(neighbour.folder, "sites/a.json"), JSON.stringify({ sites: [site] }));
+    const signedIn = async (path: string) =>
+      (await send(earlier.httpPort, path, { headers: { host: "a.test", cookie: "a" } })).text;
+    await until("the old edge has all machines", async () => {
+      expect((await earlier.request("a.test", "/admin")).status).toBeGreaterThanOrEqual(400);
+      return (await signedIn("/api")) === "api" && (await signedIn("/admin")) === "web";
+    });
+    await neighbour.routes("a.test", "web");
+    for (const path of ["/", "/admin", "/api", "/a", "/b", "/c"]) {
+      expect((await earlier.request("a.test", path)).status).toBe(path === "/admin" ? 401 : 200);
+      expect(await signedIn(path)).toBe(path === "/api" ? "api" : "web");
+    }
+  });
+});
+
+test(
+  "an edge of either version loses no request or download while a host of the other version is replaced",
+  { timeout: 300_000 },
+  async () => {
+    const hosts = await RelayHosts.create("worker");
+    onTestFinished(() => hosts.close());
+    const upgrade = async (host: string, build: { code?: string }): Promise<void> => {
+      const download = await hosts.open("worker", "/download");
+      const outcome = await runPatina(["upgrade", "--config", hosts.configFile(host)], build);
+      expect(outcome, outcome.stderr).toMatchObject({ code: 0 });
+      expect(await download.finish()).toBe("start end");
+    };
+    const untilOldProcessesExit = (): Promise<void> =>
+      until(
+        "the worker's old processes have exited",
+        () =>
+          hosts.pidsOf("worker", "edge-main").length === 1 &&
+          hosts.pidsOf("worker", "relay-main").length === 1,
+        WAIT_MS,
+      );
+    await hosts.supervisor("first").end();
+    await Promise.all([hosts.start("first", old), hosts.start("worker")]);
+    await hosts.serve("worker");
+    const stopTraffic = hosts.startTraffic("worker");
+
+    const webSocket = await hosts.openWebSocket("worker");
+    await upgrade("worker", old);
+    expect(await webSocket.isEchoed()).toBe(true);
+    webSocket.close();
+    await untilOldProcessesExit();
+
+    await upgrade("first", {});
+    await upgrade("worker", {});
+    await untilOldProcessesExit();
+    expect(await stopTraffic()).toEqual(["ok"]);
+  },
+);

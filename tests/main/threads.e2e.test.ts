@@ -8,12 +8,12 @@
  *   listening sockets and rejoins the cluster immediately.
  * - A thread that is stuck in native code cannot be terminated, so the process restarts.
  *
- * Each test starts a separate cluster, because a process counts its threads' failures. stuck.e2e
+ * Tests that fail a thread do not share a cluster, because a process counts those failures. stuck.e2e
  * covers main thread stalls. By default one case of each kind runs. Set `PATINA_LOST_THREADS=1` to
  * run all of them.
  */
 import { connect, type Socket } from "node:net";
-import { expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { get, until } from "../support/request-fixture.ts";
 import {
   Cluster,
@@ -40,20 +40,75 @@ const BUDGET_MS = 2_000;
 const RUNS_ALL_CASES = process.env["PATINA_LOST_THREADS"] === "1";
 const QUARANTINED = 'patina_quarantine_holds{kind="changeset"}';
 
-test("SQL that outlasts the store thread's stall timeout is not a stall, and other writes wait for it", async () => {
-  const { edge } = await startCluster();
-  const seconds = (2 * BUDGET_MS) / 1000;
-  const endless =
-    "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)" +
-    " INSERT INTO apps (id) SELECT 'never' FROM c WHERE x < 0";
-  const [late, other] = await Promise.all([
-    edge.api("POST", `/v1/transactions?timeout=${seconds}`, [endless]),
-    edge.api("POST", "/v1/transactions", ["INSERT INTO apps (id) VALUES ('other')"]),
-  ]);
-  expect(late).toMatchObject({ status: 500 });
-  expect(late.text).toContain(`interrupted: the transaction took longer than ${seconds * 1000} ms`);
-  expect(other).toMatchObject({ status: 200 });
-  expect(linesOf(edge, "loop-stalled")).toEqual([]);
+describe("with two data-plane threads", () => {
+  const cleanups = new AsyncDisposableStack();
+  let cluster: Cluster;
+  let edge: TestHost;
+  beforeAll(async () => {
+    ({ cluster, edge } = await startCluster({
+      threads: 2,
+      defer: (close) => cleanups.defer(close),
+    }));
+  });
+  afterAll(() => cleanups.disposeAsync());
+
+  test("SQL that outlasts the store thread's stall timeout is not a stall, and other writes wait for it", async () => {
+    const from = edge.log.length;
+    const seconds = (2 * BUDGET_MS) / 1000;
+    const endless =
+      "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)" +
+      " INSERT INTO apps (id) SELECT 'never' FROM c WHERE x < 0";
+    const [late, other] = await Promise.all([
+      edge.api("POST", `/v1/transactions?timeout=${seconds}`, [endless]),
+      edge.api("POST", "/v1/transactions", ["INSERT INTO apps (id) VALUES ('other')"]),
+    ]);
+    expect(late).toMatchObject({ status: 500 });
+    expect(late.text).toContain(
+      `interrupted: the transaction took longer than ${seconds * 1000} ms`,
+    );
+    expect(other).toMatchObject({ status: 200 });
+    expect(linesOf(edge, "loop-stalled", from)).toEqual([]);
+  });
+
+  test("a stalled data-plane thread is replaced, and its connections stop counting towards the client's limit", async () => {
+    const pid = edge.edgePid();
+    const clients = await openClients(edge);
+    const all = [...clients, ...(await openRest(edge, clients.length))];
+    expectSome(await Promise.all(clients.map((client) => client.get("one.test", STALL_PATH))));
+
+    const alert = await edge.logged("loop-stalled");
+    expect(alert).toMatchObject({ kind: "stall", loop: SECOND_LOOP });
+    expect(alert["at"]).toContain("blockForEver");
+    const line = await edge.logged("data-plane-replaced");
+    expect(line).toMatchObject({ loop: SECOND_LOOP, cause: "stall", tookMs: expect.any(Number) });
+    expect(edge.edgePid()).toBe(pid);
+    // The dead thread's connections must be released from the per-client limit, and no others.
+    const alive = await Promise.all(all.map((client) => client.get("one.test")));
+    expectSome(alive);
+    const opened = await openRest(edge, alive.filter((answer) => answer === "one").length);
+    await everyClientGets(opened, "one.test", "one");
+  });
+
+  test("a restarted edge serves the last known routing table and reports it as stale until it catches up", async () => {
+    await stop(edge);
+    const from = edge.log.length;
+    await cluster.start("edge");
+    expect(await edge.logged("table-stale", { from })).toMatchObject({ source: "file" });
+    expect((await edge.request("one.test")).text).toBe("one");
+    // These can occur in either order, because the first sync may finish while the replica is still
+    // publishing its own row.
+    await edge.logged("table-current", { from });
+    await edge.logged("replica-started", { from });
+    const events = edge.log.slice(from).map(({ event }) => event);
+    // The edge must serve before the replica has opened its database.
+    expect(events.indexOf("table-stale")).toBeLessThan(events.indexOf("replica-started"));
+    expect(events.indexOf("table-stale")).toBeLessThan(events.indexOf("table-current"));
+    await until("/readyz reports a current table", async () => {
+      const { text } = await get(edge.metricsPort, "/readyz");
+      return (JSON.parse(text) as { table: string }).table === "current";
+    });
+    expect(await edge.metric("patina_route_stale")).toBe(0);
+  });
 });
 
 const REPLICA_FAILURES = [
@@ -97,26 +152,6 @@ test("a changeset that crashes the store thread twice is quarantined, listed, re
   expect(linesOf(edge, "loop-crashed", from)).toEqual([]);
 });
 
-test("a stalled data-plane thread is replaced, and its connections stop counting towards the client's limit", async () => {
-  const { edge } = await startCluster({ threads: 2 });
-  const pid = edge.edgePid();
-  const clients = await openClients(edge);
-  const all = [...clients, ...(await openRest(edge, clients.length))];
-  expectSome(await Promise.all(clients.map((client) => client.get("one.test", STALL_PATH))));
-
-  const alert = await edge.logged("loop-stalled");
-  expect(alert).toMatchObject({ kind: "stall", loop: SECOND_LOOP });
-  expect(alert["at"]).toContain("blockForEver");
-  const line = await edge.logged("data-plane-replaced");
-  expect(line).toMatchObject({ loop: SECOND_LOOP, cause: "stall", tookMs: expect.any(Number) });
-  expect(edge.edgePid()).toBe(pid);
-  // The dead thread's connections must be released from the per-client limit, and no others.
-  const alive = await Promise.all(all.map((client) => client.get("one.test")));
-  expectSome(alive);
-  const opened = await openRest(edge, alive.filter((answer) => answer === "one").length);
-  await everyClientGets(opened, "one.test", "one");
-});
-
 test("a crashed data-plane thread is replaced, and a second failure restarts the process, which rejoins the cluster and can again replace a thread once", async () => {
   // The idle timeout exceeds the test timeout, so the worker must redial the new process instead of
   // waiting for its old connection to expire.
@@ -142,28 +177,6 @@ test("a crashed data-plane thread is replaced, and a second failure restarts the
   const pid = edge.edgePid();
   await crashDataPlane(edge);
   expect(edge.edgePid()).toBe(pid);
-});
-
-test("a restarted edge serves the last known routing table and reports it as stale until it catches up", async () => {
-  const { cluster, edge } = await startCluster({ threads: 2 });
-  await stop(edge);
-  const from = edge.log.length;
-  await cluster.start("edge");
-  expect(await edge.logged("table-stale", { from })).toMatchObject({ source: "file" });
-  expect((await edge.request("one.test")).text).toBe("one");
-  // These can occur in either order, because the first sync may finish while the replica is still
-  // publishing its own row.
-  await edge.logged("table-current", { from });
-  await edge.logged("replica-started", { from });
-  const events = edge.log.slice(from).map(({ event }) => event);
-  // The edge must serve before the replica has opened its database.
-  expect(events.indexOf("table-stale")).toBeLessThan(events.indexOf("replica-started"));
-  expect(events.indexOf("table-stale")).toBeLessThan(events.indexOf("table-current"));
-  await until("/readyz reports a current table", async () => {
-    const { text } = await get(edge.metricsPort, "/readyz");
-    return (JSON.parse(text) as { table: string }).table === "current";
-  });
-  expect(await edge.metric("patina_route_stale")).toBe(0);
 });
 
 test.runIf(RUNS_ALL_CASES)(
@@ -195,6 +208,8 @@ interface ClusterOptions {
   readonly fault?: ChangesetFault;
   /** Keys of the `[gossip]` section, for both hosts. */
   readonly gossip?: Readonly<Record<string, unknown>>;
+  /** Registers the cluster's cleanup. By default, it runs after the current test. */
+  readonly defer?: (close: () => Promise<void>) => void;
 }
 
 interface Hosts {
@@ -204,11 +219,12 @@ interface Hosts {
   readonly machine: TestMachine;
 }
 
-/** Starts a worker and an edge for the current test, and waits until the edge routes `one.test`. */
+/** Starts a worker and an edge, and waits until the edge routes `one.test`. */
 async function startCluster({
   threads = 1,
   fault,
   gossip = {},
+  defer = onTestFinished,
 }: ClusterOptions = {}): Promise<Hosts> {
   const trigger = { table: "machines", column: "region", value: FAULTY_REGION };
   const edgeConfig = {
@@ -240,7 +256,7 @@ async function startCluster({
     { name: "worker", kind: "worker", config: { gossip } },
     { name: "edge", kind: "edge", bootstrap: ["worker"], config: edgeConfig },
   ]);
-  onTestFinished(() => cluster.close());
+  defer(() => cluster.close());
   const [worker, edge] = [cluster.host("worker"), cluster.host("edge")];
   await cluster.start("worker", "edge");
   const machine = await cluster.startMachine("one");

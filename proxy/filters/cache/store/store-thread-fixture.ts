@@ -19,14 +19,16 @@ export interface StoreThreadData {
 }
 
 const { task, seed, counters } = workerData as StoreThreadData;
+if (task === "churn") {
+  parentPort?.postMessage("ready");
+  await once(parentPort as MessagePort, "message");
+}
 const memory = cacheMemory() as CacheMemory;
 const store = new CacheStore(memory, { nowMs: 0, offsetMs: 0 });
 const random = createPrng(seed);
 const readers: { readonly entry: Entry; readonly release: () => void }[] = [];
 
 if (task === "churn") {
-  parentPort?.postMessage("ready");
-  await once(parentPort as MessagePort, "message");
   for (;;) {
     for (let left = 10; left > 0; left -= 1) step(2 + random.below(counters.length - 2));
     // The pause lets other threads start on a computer with few cores.

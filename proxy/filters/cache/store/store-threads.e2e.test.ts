@@ -18,7 +18,9 @@ test(
   { timeout: IS_FULL ? 1_200_000 : 300_000 },
   async () => {
     const { store, start, counters, errors } = setUp();
-    const workers = await Promise.all(Array.from({ length: 32 }, () => start("churn", false)));
+    const load = (length: number) => Promise.all(Array.from({ length }, () => start("churn")));
+    // Next to 32 busy threads, a new thread needs seconds to load its code.
+    const [workers, spares] = await Promise.all([load(32), load(Math.min(KILLS, 8))]);
     for (const worker of workers) worker.postMessage("go", []);
     for (let kill = 0; kill < KILLS; kill += 1) {
       const wanted = Atomics.load(counters, 1) + 1_000;
@@ -27,7 +29,9 @@ test(
         { timeout: 120_000 },
       );
       await workers.shift()?.terminate();
-      workers.push(await start("churn"));
+      const next = spares.pop() ?? (await start("churn"));
+      next.postMessage("go", []);
+      workers.push(next);
     }
     await Promise.all(workers.map((worker) => worker.terminate()));
     expect(errors).toEqual([]);
@@ -94,7 +98,7 @@ function setUp() {
     store: new CacheStore(cacheMemory()!, { nowMs: 0, offsetMs: 0 }),
     counters,
     errors,
-    async start(task: StoreThreadData["task"], isReleased = true): Promise<Worker> {
+    async start(task: StoreThreadData["task"]): Promise<Worker> {
       const workerData: StoreThreadData = { task, seed: (seed += 1), counters };
       const worker = new Worker(new URL("./store-thread-fixture.ts", import.meta.url), {
         execArgv: [],
@@ -103,7 +107,6 @@ function setUp() {
       onTestFinished(async () => void (await worker.terminate()));
       worker.on("error", (error) => errors.push(error));
       await once(worker, "message");
-      if (isReleased) worker.postMessage("go", []);
       return worker;
     },
   };

@@ -6,8 +6,9 @@ import { runScenario } from "./scenario.ts";
 
 type Case = [ActionName[], number];
 
-/** The explorer covers these faults more quickly. */
+/** The explorer and the tests of snapshots cover these faults more quickly. */
 const RECOVERIES: Case[] = [
+  [["grow", "wipe"], 1],
   [["reinstall", "rollback-two"], 2],
   [["rollback-early", "lose-source"], 4],
 ];
@@ -15,7 +16,6 @@ const RECOVERIES: Case[] = [
 test.each<Case>([
   [["rollback", "rename", "fill", "wipe"], 2],
   [["schema", "kill", "join", "clone"], 8],
-  [["grow", "wipe"], 1],
   ...(IS_FULL ? RECOVERIES : []),
 ])(
   "after the actions %j, every host has the acknowledged writes, and an edge routes them",

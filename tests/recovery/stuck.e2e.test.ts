@@ -20,6 +20,7 @@ import { readStall } from "../../watchdog/stall-files.ts";
 import { get, until } from "../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
+import { IS_FULL } from "../support/rounds.ts";
 import { Traffic } from "../support/traffic-fixture.ts";
 
 const STALL_PATH = "/__stall";
@@ -86,7 +87,8 @@ afterAll(async () => {
   silent.close();
 });
 
-test(
+// This starves the tests that run concurrently, so CI relies on `starvation.e2e.test.ts` instead.
+test.runIf(IS_FULL || "PATINA_STARVED_SECONDS" in process.env)(
   `${STARVED_SECONDS} s of ${OVERSUBSCRIPTION}x CPU oversubscription is not reported as a stall`,
   { timeout: LONG_MS },
   async () => {

@@ -24,6 +24,11 @@ test("an idle memory cleanup continues despite its own CPU use, but stops when t
   expect(run([...times(4, [0, 40]), [0.5, 40], [0, 40]]).slice(4)).toEqual(["none", "none"]);
 });
 
+test("slow garbage collections do not make an idle thread repeat its memory cleanup", () => {
+  const steps = run([...times(4, [0, 40]), ...times(2, [0.15, 20]), ...times(1_000, [0, 20])]);
+  expect(steps.filter((step) => step !== "none")).toEqual(["shrink", "shrink", "trim"]);
+});
+
 test("idle memory cleanups become less frequent for a thread whose heap keeps growing, until the thread has been busy", () => {
   const growing = Array.from({ length: 2_000 }, (_, at): Sample => [0.01, at]);
   const steps = run([...growing, [1, 3_000], ...times(4, [0, 3_000])]);

@@ -51,8 +51,9 @@ export class IdleMemoryPolicy {
   }
 
   next({ utilisation, processLoad, heapBytes }: ThreadSample): MemoryStep {
-    this.#evaluateLastRound(utilisation);
-    if (utilisation > BUSY || processLoad > PROCESS_BUSY) {
+    const isBusy = utilisation > (this.#steps.length > 0 ? BUSY_IN_ROUND : BUSY);
+    this.#evaluateLastRound(isBusy);
+    if (isBusy || processLoad > PROCESS_BUSY) {
       this.#steps = [];
       this.#idleSamples = 0;
       this.#idleSamplesMin = this.#idleSamplesAfterBurst;
@@ -75,10 +76,10 @@ export class IdleMemoryPolicy {
     return "shrink";
   }
 
-  #evaluateLastRound(utilisation: number): void {
+  #evaluateLastRound(isBusy: boolean): void {
     if (this.#samplesSinceRound === null) return;
     this.#samplesSinceRound += 1;
-    if (utilisation > BUSY) this.#idleSamplesAfterBurst = longer(this.#idleSamplesAfterBurst);
+    if (isBusy) this.#idleSamplesAfterBurst = longer(this.#idleSamplesAfterBurst);
     else if (this.#samplesSinceRound >= SOON_SAMPLES)
       this.#idleSamplesAfterBurst = IDLE_SAMPLES_MIN;
     else return;
@@ -101,6 +102,11 @@ const IDLE = 0.02;
  */
 const IDLE_WITHOUT_CHANGES = 0.005;
 const BUSY = 0.1;
+/**
+ * Replaces `BUSY` after a collection, which can itself take a quarter of a second on a shared core. It would
+ * otherwise abort its own round, and the thread would start new rounds indefinitely.
+ */
+const BUSY_IN_ROUND = 0.25;
 /**
  * Process load above which no memory is released, because a garbage collection would take a core
  * from a proxy thread for up to 60 ms. The collections of all threads together stay below this

@@ -12,11 +12,7 @@ import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { type Logger, LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
-import {
-  preventSweeperPolling,
-  setSteadyFlagsSoon,
-  suspendMemoryReducer,
-} from "./process/v8-flags.ts";
+import { preventSweeperPolling, setSteadyFlagsSoon } from "./process/v8-flags.ts";
 import { loadEffectiveConfig } from "./process/effective-config.ts";
 import { exitCodeOf } from "./process/exit-code-of.ts";
 import { returnMemoryWhenIdle } from "./process/idle-memory.ts";
@@ -48,7 +44,6 @@ async function main(configPath: string): Promise<void> {
   startProcessLog();
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
-  if (effective.addonPath !== undefined) suspendMemoryReducer();
   BoundListeners.share();
   shareConditions();
   const startsMachines = effective.config.autostart.start_command !== undefined;

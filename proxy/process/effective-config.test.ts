@@ -52,6 +52,16 @@ test("an edge gets one malloc arena more than it has data-plane threads, an agen
   ]);
 });
 
+test.each(["edge", "agent"] as const)(
+  "an %s starts without V8's memory reducer only if the addon can shrink its heaps",
+  (mode) => {
+    const flagsOf = (hasAddon: boolean) =>
+      readEffectiveConfig(freeze(mode, { hasAddon })).supervisor.nodeFlags;
+    expect(flagsOf(true)).toContain("--no-memory-reducer");
+    expect(flagsOf(false)).not.toContain("--no-memory-reducer");
+  },
+);
+
 test("an edge keeps the operator's glibc settings, which follow its own and so override them", () => {
   const tunablesWith = (value: string | undefined): string | undefined => {
     vi.stubEnv("GLIBC_TUNABLES", value);
@@ -92,7 +102,7 @@ test("a replaced relay drains for an hour, unless proxy.drain_timeout_ms is set,
   );
 });
 
-function freeze(mode: Mode, { node = "host" } = {}): string {
+function freeze(mode: Mode, { node = "host", hasAddon = false } = {}): string {
   const { config, file, hash } = loadConfig({ file: join(ROOT, "docs/examples/worker.toml") });
   return writeEffectiveConfig({
     mode,
@@ -106,5 +116,6 @@ function freeze(mode: Mode, { node = "host" } = {}): string {
     stateFolder: join(folder, "state"),
     extensionPath: "/nowhere",
     deadlinePath: "/nowhere",
+    ...(hasAddon && { addonPath: "/nowhere" }),
   });
 }

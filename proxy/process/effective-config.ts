@@ -21,7 +21,7 @@ import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
 import { currentLibraries, requireCurrentLibraries } from "./current-libraries.ts";
-import { STARTUP_FLAGS } from "./v8-flags.ts";
+import { NO_MEMORY_REDUCER, STARTUP_FLAGS } from "./v8-flags.ts";
 import { DATA_PLANE_FLAGS, helperThreadsFlag } from "../threads/data-plane-heap.ts";
 
 /** The contents of the effective config file. The supervisor reads only `supervisor`. */
@@ -98,13 +98,17 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
     const text = "[uplink] makes this a restricted host, which cannot be an edge";
     throw new PatinaError("CONFIG_INVALID", `${text}; start it with patina agent`);
   }
+  const v8Flags = [
+    ...STARTUP_FLAGS,
+    ...(source.addonPath === undefined ? [] : [NO_MEMORY_REDUCER]),
+  ];
   const supervisor: SupervisorConfig = {
     listen: listenOf(config, mode),
     readyFiles: mode === "edge" ? readyFilesOf(config) : undefined,
     hasHttp3: mode === "edge" && config.proxy.http3,
     nodePath: process.execPath,
     edgeEntry: fileURLToPath(new URL("../edge-main.ts", import.meta.url)),
-    relay: config.relay.mode === "off" ? undefined : relayProcess(config, hasDrainTimeout),
+    relay: config.relay.mode === "off" ? undefined : relayProcess(config, hasDrainTimeout, v8Flags),
     stateFolder,
     alerts: alertRulesOf(config.alerts),
     standbyAfterMs: mode === "edge" ? config.watchdog.standby_ms : 0,
@@ -112,8 +116,8 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
     drainLimitMs: config.proxy.drain_timeout_ms + STOP_MARGIN_MS,
     drainingMax,
     ...(mode === "agent"
-      ? agentProcess(process.env)
-      : edgeProcess(process.env, config.proxy.threads)),
+      ? agentProcess(process.env, v8Flags)
+      : edgeProcess(process.env, config.proxy.threads, v8Flags)),
   };
   const effective: EffectiveConfig = {
     ...rest,
@@ -182,20 +186,25 @@ export function globalListenOf({ global }: PatinaConfig, mode: Mode): Supervisor
  * An agent therefore gets only two arenas, and its idle main thread the smallest young generation.
  * `edge-main.ts` resets that flag before other threads start.
  */
-function agentProcess({
-  MALLOC_ARENA_MAX = "2",
-}: NodeJS.ProcessEnv): Pick<SupervisorConfig, "env" | "nodeFlags"> {
+function agentProcess(
+  { MALLOC_ARENA_MAX = "2" }: NodeJS.ProcessEnv,
+  v8Flags: readonly string[],
+): Pick<SupervisorConfig, "env" | "nodeFlags"> {
   return {
     env: { MALLOC_ARENA_MAX, UV_THREADPOOL_SIZE: poolSizeOf(0) },
-    nodeFlags: ["--max-semi-space-size=1", ...commonFlags()],
+    nodeFlags: ["--max-semi-space-size=1", ...v8Flags, helperThreadsFlag(availableParallelism())],
   };
 }
 
 /** Describes the relay process. It copies bytes and performs handshakes, like one HTTP proxy thread. */
-function relayProcess({ proxy, watchdog }: PatinaConfig, hasDrainTimeout: boolean): RelayConfig {
+function relayProcess(
+  { proxy, watchdog }: PatinaConfig,
+  hasDrainTimeout: boolean,
+  v8Flags: readonly string[],
+): RelayConfig {
   return {
     entry: fileURLToPath(new URL("./relay/relay-main.ts", import.meta.url)),
-    nodeFlags: [...DATA_PLANE_FLAGS, ...STARTUP_FLAGS, helperThreadsFlag(1)],
+    nodeFlags: [...DATA_PLANE_FLAGS, ...v8Flags, helperThreadsFlag(1)],
     env: { MALLOC_ARENA_MAX: process.env["MALLOC_ARENA_MAX"] ?? "1" },
     stallLimitMs: watchdog.steady_ms,
     retireLimitMs: hasDrainTimeout ? proxy.drain_timeout_ms : RELAY_RETIRE_MS,
@@ -216,6 +225,7 @@ const MALLOC_TUNABLES = "glibc.malloc.tcache_count=20:glibc.malloc.mxfast=0";
 function edgeProcess(
   { MALLOC_ARENA_MAX, GLIBC_TUNABLES }: NodeJS.ProcessEnv,
   threads: number,
+  v8Flags: readonly string[],
 ): Pick<SupervisorConfig, "env" | "nodeFlags"> {
   const env = {
     MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1),
@@ -223,7 +233,10 @@ function edgeProcess(
     GLIBC_TUNABLES: GLIBC_TUNABLES ? `${MALLOC_TUNABLES}:${GLIBC_TUNABLES}` : MALLOC_TUNABLES,
     UV_THREADPOOL_SIZE: poolSizeOf(threads),
   };
-  return { env, nodeFlags: [...DATA_PLANE_FLAGS, ...commonFlags()] };
+  return {
+    env,
+    nodeFlags: [...DATA_PLANE_FLAGS, ...v8Flags, helperThreadsFlag(availableParallelism())],
+  };
 }
 
 /**
@@ -234,10 +247,6 @@ function edgeProcess(
 function poolSizeOf(threads: number): string {
   const needed = POOL_THREADS + threads * POOL_THREADS_PER_DATA_PLANE;
   return String(Math.max(needed, Number(process.env["UV_THREADPOOL_SIZE"]) || 0));
-}
-
-function commonFlags(): string[] {
-  return [...STARTUP_FLAGS, helperThreadsFlag(availableParallelism())];
 }
 
 function alertRulesOf(alerts: PatinaConfig["alerts"]): AlertRules {

@@ -1,7 +1,8 @@
 /** Tests the effects of V8 flags, which can change with every version of Node. */
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { text } from "node:stream/consumers";
 import { expect, test } from "vitest";
+import { NO_MEMORY_REDUCER } from "./v8-flags.ts";
 
 /** Causes a major collection, and then counts the event-loop iterations of a sleep. */
 const THREAD = `
@@ -46,4 +47,10 @@ test("after preventSweeperPolling, a new thread sleeps after a major collection 
   const result = JSON.parse(await text(child.stdout)) as Record<string, unknown>;
   expect(result["iterations"]).toBeLessThan(500);
   expect(result["keepsCache"]).toBe(true);
+});
+
+test("a process without the memory reducer uses the same compile cache", () => {
+  const tagWith = (...flags: string[]): string =>
+    execFileSync(process.execPath, [...flags, "--print", "v8.cachedDataVersionTag()"]).toString();
+  expect(tagWith(NO_MEMORY_REDUCER)).toBe(tagWith());
 });

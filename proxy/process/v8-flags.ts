@@ -30,18 +30,17 @@ export const STEADY_FLAGS: readonly string[] = [
   // V8 lets a slowly growing heap gain only a few megabytes between major collections. Closed connections
   // fill those in about ten seconds, and each collection pauses requests for 10 to 30 ms.
   "--heap-growing-percent=100",
-  // This reverts `suspendMemoryReducer` for the threads that start on demand.
+  // This reverts `NO_MEMORY_REDUCER` for the threads that start on demand.
   "--memory-reducer",
 ];
 
 /**
  * Disables V8's memory reducer in the threads that start with the process, which `idle-memory.ts` shrinks
- * instead. The reducer would collect each of their heaps twice, 8 seconds after startup and however busy
- * the process is. Call this before starting any thread.
+ * instead if the addon is available. The reducer compacts a heap however busy the process is: 8 seconds after
+ * startup, or 100 seconds after the last major collection. V8 reads the flag when it creates a heap, so the
+ * main thread needs it on the command line. It is not part of the compile cache's key.
  */
-export function suspendMemoryReducer(): void {
-  setFlagsFromString("--no-memory-reducer");
-}
+export const NO_MEMORY_REDUCER = "--no-memory-reducer";
 
 /**
  * Makes each thread that starts later sweep its own C++ heap, which is almost empty. Otherwise a thread

@@ -251,6 +251,19 @@ test("a drain ends tunnels only once the host is stopping", async () => {
   expect(link.relayDraining).toHaveBeenCalledOnce();
 });
 
+test("a tunnel that opens after its host has announced a stop is notified too", async () => {
+  const { open, relay } = await setUp();
+  const find = relay.services.find.bind(relay.services);
+  vi.spyOn(relay.services, "find").mockImplementation((request, then) => {
+    void relay.drain(3_600_000, { isStopping: true });
+    find(request, then);
+  });
+  const link = await open({ isTunnel: true });
+  expect(link.result).toBe("connected");
+  expect(link.relayDraining).toHaveBeenCalledOnce();
+  link.connection.destroy();
+});
+
 test("a drain resets the streams that are open at its deadline, even if the edge is silent", async () => {
   const { open, relay, path, counts } = await setUp({ hasFaultyPath: true });
   const link = await open();

@@ -68,6 +68,8 @@ export class UpstreamEvents implements UpstreamOwner {
   readonly #upload: RequestUpload;
   readonly #tunnel: Tunnel;
   readonly #attempts: Attempts;
+  /** The last connection whose host has announced a stop. It may become a tunnel only afterwards. */
+  #stoppingConnection: UpstreamLink | null = null;
 
   constructor(exchange: ExchangeControl, { upload, tunnel, attempts }: Parts) {
     this.#exchange = exchange;
@@ -139,6 +141,7 @@ export class UpstreamEvents implements UpstreamOwner {
   relayDraining(): void {
     const exchange = this.#exchange;
     const { connection } = exchange;
+    this.#stoppingConnection = connection;
     if (exchange.phase === "tunnel") this.#tunnel.leave();
     const endIfEndless = (): void => {
       if (exchange.connection !== connection) return;
@@ -256,7 +259,9 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#exchange.meter?.upgraded();
     this.#tunnel.start(!isTcp && this.#exchange.forwarder.isWebSocket);
     if (end > start) this.#tunnel.fromMachine(bytes, start, end);
-    if (this.#exchange.parts.isClosing) this.#tunnel.leave();
+    const { parts, connection } = this.#exchange;
+    if (parts.isClosing || (connection !== null && connection === this.#stoppingConnection))
+      this.#tunnel.leave();
     this.#exchange.client.flushHeld();
   }
 

@@ -10,6 +10,7 @@ import { WebSocket, WebSocketServer } from "ws";
 
 import type { TestProxy } from "../../testing/test-proxy.ts";
 import { TestStack } from "../../testing/test-stack.ts";
+import { dial } from "../../upstream/dial.ts";
 
 const stack = new TestStack();
 
@@ -63,6 +64,30 @@ test("a drain closes a WebSocket with 1001 for both the client and the machine",
   expect(((await closeEvent) as [number])[0]).toBe(1_001);
   expect(((await heard) as [number])[0]).toBe(1_001);
   expect(await drained).toBe(0);
+});
+
+test("a WebSocket is closed with 1001 if its host announces a stop during the handshake", async () => {
+  let announceStop = (): void => undefined;
+  const verifyClient = (): boolean => {
+    announceStop();
+    return true;
+  };
+  const server = new WebSocketServer({ host: "127.0.0.1", port: 0, verifyClient });
+  stack.defer(() => server.close());
+  await once(server, "listening");
+  const proxy = await stack.proxy({
+    ports: [(server.address() as AddressInfo).port],
+    hosts: {
+      probeSession: () => null,
+      firstHopOf: (upstream) => upstream,
+      dial: (_upstream, options, events) => {
+        announceStop = events.onDraining;
+        events.onSocket(dial(options));
+      },
+    },
+  });
+  const [code] = await once(new WebSocket(`ws://127.0.0.1:${proxy.port}`), "close");
+  expect(code).toBe(1_001);
 });
 
 test("a drain waits for the end of the current frame before sending the close frame", async () => {

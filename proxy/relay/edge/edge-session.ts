@@ -197,6 +197,7 @@ export class EdgeSession {
     socket.on("close", () => this.#remove(dial));
     onread = handOver(dial, { socket, rttMs, path: this.#pathOf(dial) });
     if (this.#isRetired) dial.events.onRetired();
+    if (this.#stopNoticedAtMs > -Infinity) dial.events.onDraining();
     this.#owner.dialEnded(dial, "OK");
   }
 

@@ -9,7 +9,7 @@ export const timeouts = {
     .describe(
       "Timeout for one connection to a machine, including TLS. The edge extends it by twice" +
         " the round-trip time to the machine. If no other machine is left to try, the edge" +
-        " retries this one for the rest of `proxy.connect_total_timeout_ms`.",
+        " retries those that timed out for the rest of `proxy.connect_total_timeout_ms`.",
     ),
   response_timeout_ms: milliseconds
     .default(60_000)

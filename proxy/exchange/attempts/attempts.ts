@@ -144,8 +144,8 @@ export class Attempts {
   }
 
   /**
-   * One lost SYN is enough for a connect timeout, so such upstreams are eligible again if no other is left.
-   * The router chooses among them, because other requests may have shown which of them is down.
+   * One lost SYN is enough for a connect timeout, so such upstreams are tried again if no other is left. They
+   * take turns, because the edge cannot know which of them is down.
    */
   #pickOrLastResort(): Pick {
     const record = this.#record;
@@ -155,12 +155,13 @@ export class Attempts {
       this.lastCode = null;
       return pick;
     }
-    if (pick.kind === "upstream" || this.#timedOutKeys === NO_KEYS || this.#isLastResort)
-      return pick;
+    if (pick.kind === "upstream" || this.#timedOutKeys.length === 0) return pick;
     if (pick.code === "ROUTE_ALL_FULL" || pick.code === "ROUTE_WAKING") return pick;
+    const [key, ...others] = this.#timedOutKeys;
     this.#isLastResort = true;
-    record.excluded = record.excluded.filter((key) => !this.#timedOutKeys.includes(key));
-    return pickUpstream(this.#parts.settings, record, this.#parts.policies);
+    this.#timedOutKeys = others;
+    record.excluded = record.excluded.filter((one) => one !== key);
+    return this.#pickOrLastResort();
   }
 
   /**
@@ -223,6 +224,7 @@ export class Attempts {
       rttMs: upstream.rttMs,
       // A request that has left early must still outlast a pause of the whole network.
       isLast: this.#isLastResort || (this.#hasLeftEarly && this.#attemptsUsed >= sizes.attemptsMax),
+      laterCount: Math.min(this.#timedOutKeys.length, sizes.attemptsMax - this.#attemptsUsed),
       // The timeout includes a TLS handshake, which may be slow on a healthy host.
       isSuspect: isSuspect && !upstream.isTls && record.attempts === 1 && sizes.attemptsMax > 1,
     };
@@ -307,7 +309,7 @@ export class Attempts {
     this.lastCode = upstream.isGateway ? "UPSTREAM_GATEWAY" : ofMachine;
     this.#budget.stop(this.#parts.deadlines.nowMs);
     if (isTimeout) {
-      if (!this.#leavesRetryToOrigin(upstream))
+      if (!this.#isLastResort && !this.#leavesRetryToOrigin(upstream))
         this.#timedOutKeys = [...this.#timedOutKeys, upstream.key];
       this.#parts.settings.pool.suspectHosts.suspect(upstream, this.#parts.deadlines.nowMs);
     }

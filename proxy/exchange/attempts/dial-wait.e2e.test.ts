@@ -27,12 +27,12 @@ test("a connect outlasts its total timeout while the host sends data, and fails 
   expect(checkCount).toBe(4);
 });
 
-test("after two machines have timed out, the router chooses which one gets the remaining time", async () => {
+test("after two machines have timed out, each gets another attempt", async () => {
   const ports = [await stack.deadPort(), await stack.deadPort()];
   const dialled: number[] = [];
   const proxy = await stack.proxy({
     ports,
-    times: { connectMs: 50, connectTotalMs: 60_000 },
+    times: { connectMs: 50, connectTotalMs: 6_000 },
     hosts: {
       probeSession: () => null,
       firstHopOf: (upstream) => upstream,
@@ -40,8 +40,8 @@ test("after two machines have timed out, the router chooses which one gets the r
     },
   });
   (await stack.client(proxy)).write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
-  await untilTrue(() => dialled.length === 3);
-  expect(dialled).toEqual([ports[0], ports[1], ports[0]]);
+  await untilTrue(() => dialled.length === 4);
+  expect(dialled).toEqual([...ports, ...ports]);
 });
 
 test.each([

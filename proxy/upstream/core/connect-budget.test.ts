@@ -27,6 +27,14 @@ test("a distant upstream's connect timeout is two round trips longer, and the la
   expect(budget.start(1_600, { rttMs: 300, isLast: true })).toBe(3_400);
 });
 
+test("the last attempts of two upstreams share the remaining time", () => {
+  const budget = new ConnectBudget({ connectMs: 1_000, connectTotalMs: 3_000 });
+  budget.reset(Infinity);
+  expect(budget.start(0, { rttMs: 0, isLast: true, laterCount: 1 })).toBe(1_500);
+  budget.stop(1_500);
+  expect(budget.start(1_500, { rttMs: 0, isLast: true, laterCount: 0 })).toBe(1_500);
+});
+
 test("a connect attempt shortened by a fly-replay timeout is marked, so that a timeout does not count against its upstream", () => {
   const budget = budgetUntil(300);
   expect([budget.start(100, NEAR), budget.isShortened]).toEqual([200, true]);

@@ -12,8 +12,10 @@ interface ConnectLimits {
 
 interface ConnectAttempt {
   readonly rttMs: number;
-  /** No other upstream is left to try. */
+  /** This is the upstream's last attempt, and every other upstream has been tried. */
   readonly isLast: boolean;
+  /** Number of other upstreams whose last attempts will follow a last attempt. */
+  readonly laterCount?: number;
   /** The host has stopped responding to other connections, and the request can be retried. */
   readonly isSuspect?: boolean;
 }
@@ -47,14 +49,16 @@ export class ConnectBudget {
     return Math.min(this.#leftMs, this.#untilMs - nowMs);
   }
 
-  /** Starts an attempt and returns its timeout. The last possible attempt gets all the remaining time. */
-  start(nowMs: number, { rttMs, isLast, isSuspect = false }: ConnectAttempt): number {
+  /** Starts an attempt and returns its timeout. The last attempts share all the remaining time. */
+  start(nowMs: number, attempt: ConnectAttempt): number {
+    const { rttMs, isLast, laterCount = 0, isSuspect = false } = attempt;
     const { connectMs, connectTotalMs } = this.#limits;
     const leftMs = this.leftMs(nowMs);
     this.#startedAtMs = nowMs;
     const attemptMs = isSuspect ? Math.min(connectMs, SUSPECT_CONNECT_MS) : connectMs;
     this.isShortened = Math.min(leftMs, attemptMs) < Math.min(connectMs, connectTotalMs);
-    return isLast ? leftMs : Math.min(leftMs, attemptMs + 2 * rttMs);
+    const usualMs = Math.min(leftMs, attemptMs + 2 * rttMs);
+    return isLast ? Math.max(usualMs, leftMs / (1 + Math.max(laterCount, 0))) : usualMs;
   }
 
   /** Returns the time by which an attempt that has timed out may continue. It is not positive at the limit. */

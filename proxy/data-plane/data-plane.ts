@@ -193,10 +193,9 @@ export class DataPlane {
     return this.#listeners[0]?.address ?? null;
   }
 
-  /** Records whether the routing table may be out of date. */
+  /** Sets the metric that shows whether the routing table may be out of date. */
   setStale(isStale: boolean): void {
     this.#stale.set(isStale ? 1 : 0);
-    if (!isStale) this.#relays?.expectHostsSoon();
   }
 
   /** Marks the routing table as completely loaded. */
@@ -290,6 +289,7 @@ export class DataPlane {
   handleUpdate(update: PlaneUpdate): void {
     if (update.kind === "bound") return this.#own.bound(update);
     if (update.kind === "tookOver") return this.#http3?.takeOver();
+    if (update.kind === "caughtUp") return this.#relays?.expectHostsSoon();
     if (update.kind === "lastDrain") return void (this.#passed = update.passed);
     if (update.kind === "keepIdle") {
       this.#hasSuccessor = update.keepsIdle;

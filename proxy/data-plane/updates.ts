@@ -86,10 +86,16 @@ interface LastDrainUpdate {
   readonly passed: readonly string[];
 }
 
+/** Reports that the replica has started, and that the routing table has caught up with it. */
+interface CaughtUpUpdate {
+  readonly kind: "caughtUp";
+}
+
 /** An update for every data plane. */
 export type PlaneUpdate =
   | ListenerBound
   | ReloadUpdate
   | KeepIdleUpdate
   | TookOverUpdate
+  | CaughtUpUpdate
   | LastDrainUpdate;

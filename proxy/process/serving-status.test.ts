@@ -39,6 +39,31 @@ test("an edge without peers publishes its region's names only while it has its o
   expect(report(ALONE)).toEqual(silent);
 });
 
+test("the data planes of all threads learn when the routing table has caught up", async () => {
+  const [handleUpdate, send, saved] = [vi.fn(), vi.fn(), Promise.withResolvers<void>()];
+  const subscribers = {
+    watchdog: { setReady() {} },
+    plane: { address: null, setReady() {}, setStale() {}, handleUpdate },
+    planes: { send },
+    table: { send() {}, caughtUp: () => Promise.resolve(true), saveNow: saved.resolve },
+    replica: { send() {}, threads: {} },
+    global: null,
+  };
+  const status = new ServingStatus(subscribers as never, {
+    mode: "edge",
+    awaitsEndpoints: false,
+    log: { error() {} } as never,
+    isStopping: () => false,
+    onFailure: saved.reject,
+  });
+  status.startupFinished();
+  expect(handleUpdate).not.toHaveBeenCalled();
+  status.handleReplicaEvent({ kind: "synced" });
+  await saved.promise;
+  for (const receiver of [handleUpdate, send])
+    expect(receiver).toHaveBeenCalledWith({ kind: "caughtUp" });
+});
+
 test.each([
   { address: null, raised: [] },
   { address: { port: 80 }, raised: ["edge-stale"] },

@@ -44,7 +44,7 @@ export type ReplicaStatusEvent = Extract<
 /** The components that depend on the status. They are looked up again for each change. */
 interface StatusSubscribers {
   readonly watchdog: Pick<Watchdog, "setReady">;
-  readonly plane: Pick<DataPlane, "setReady" | "setStale" | "address"> | null;
+  readonly plane: Pick<DataPlane, "setReady" | "setStale" | "handleUpdate" | "address"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
   readonly table: Pick<TableReplacement, "send" | "caughtUp" | "saveNow"> | null;
   readonly dns?: Pick<ServerThreadHandle, "setReady"> | null;
@@ -207,6 +207,8 @@ export class ServingStatus {
     this.#synced.resolve();
     await this.#startupFinished.promise;
     this.#setCaughtUp(true);
+    this.#subscribers.plane?.handleUpdate({ kind: "caughtUp" });
+    this.#subscribers.planes.send({ kind: "caughtUp" });
     this.#firstCatchUp.resolve();
     this.#firstSync.caughtUp();
     this.#options.log.info?.("table-current", "the routing table has caught up with the database");

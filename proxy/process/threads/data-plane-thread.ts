@@ -73,6 +73,7 @@ async function main(data: DataPlaneThreadData): Promise<void> {
       case "reload":
       case "keepIdle":
       case "tookOver":
+      case "caughtUp":
       case "lastDrain":
         return plane.handleUpdate(command);
       case "http3":

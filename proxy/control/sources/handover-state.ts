@@ -4,7 +4,7 @@ import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import { type AppHandover, type SourceMachine, STARTING } from "./handover-route.ts";
 import type { KeptMachine } from "./machine-handover.ts";
 import { authAppOf } from "./sites/auth-app.ts";
-import type { SourceName, UnreadUnit, Wanted } from "./source-update.ts";
+import type { SourceError, SourceName, UnreadUnit, Wanted } from "./source-update.ts";
 
 /** The state of a source after a pass of its reconciler. */
 export interface PassResult {
@@ -17,8 +17,7 @@ export interface PassResult {
   /** See `RetirementPlan`. */
   readonly weakened: ReadonlySet<string>;
   readonly unread: readonly UnreadUnit[] | null;
-  /** The problems that keep declarations from being read or written. */
-  readonly errors: readonly string[];
+  readonly errors: readonly SourceError[];
   readonly appByMessage: ReadonlyMap<string, string>;
 }
 
@@ -56,11 +55,12 @@ export async function describeHandover(
     pass.appByMessage.has(text)
       ? pass.appByMessage.get(text) === appId
       : units.some((unit) => text.startsWith(`${unit}:`) || text.includes(`/${unit}`));
+  const errors = pass.errors.filter((one) => one.apps?.includes(appId) ?? true);
   const unreadable = (pass.unread ?? []).flatMap((one) => (one.apps ? [] : (one.reason ?? [])));
   return {
     pending: machines.values().some(({ state }) => state !== "declared"),
     machines: [...machines.values()],
-    problems: [...pass.errors.filter(isRelevant), ...unreadable],
+    problems: [...errors.map(({ text }) => text).filter(isRelevant), ...unreadable],
   };
 }
 

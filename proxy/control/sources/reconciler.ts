@@ -30,6 +30,7 @@ import {
   MachineRetirement,
   type RetirementPlan,
 } from "./machine-retirement.ts";
+import { mergeUnits } from "./merge-units.ts";
 import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
 import type { SharedSites } from "./sites/coordination/shared-sites.ts";
@@ -43,9 +44,11 @@ import type {
   SourceState,
 } from "./source-policy.ts";
 import {
+  appsOf,
   type Declaration,
   type DeclaredKind,
   type PublishedMachine,
+  type SourceError,
   type SourceName,
   type SourceUpdate,
   type UnreadUnit,
@@ -71,7 +74,7 @@ interface ReconcilerOptions {
 interface Deferred {
   /** The digest that was tried. Another declaration is tried immediately. */
   readonly digest: string;
-  readonly problem: string | null;
+  readonly problem: SourceError | null;
   /** Number of calls to `retry` between two attempts. It doubles with each failure. */
   readonly backoff: number;
   retriesLeft: number;
@@ -208,7 +211,10 @@ export class Reconciler {
     const state = { units, declarations: declared, addresses: this.#addresses };
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;
-    const { wanted, conflicts, ignoredApps } = this.#collect(declarations);
+    const parts = { publisher: this.#options.publisher, policy: this.#policy };
+    const { wanted, conflicts, ignoredApps } = mergeUnits(declarations, parts, (one) =>
+      this.#has(one),
+    );
     conflicts.push(...(await this.#siteMachines.assign(wanted)));
     const objects = wanted.size;
     const stale =
@@ -344,38 +350,6 @@ export class Reconciler {
     }
   }
 
-  /** Merges all units. If two disagree about an object, the published version wins. */
-  #collect(declarations: DeclarationsByUnit): {
-    wanted: Map<string, Wanted>;
-    conflicts: string[];
-    ignoredApps: Wanted[];
-  } {
-    const wanted = new Map<string, Wanted>();
-    const conflicts: string[] = [];
-    const ignoredApps: Wanted[] = [];
-    const nameOf = ({ unit }: Wanted): string =>
-      this.#policy.describeUnit?.(unit, declarations.get(unit) ?? []) ?? unit;
-    for (const unit of [...declarations.keys()].toSorted()) {
-      for (const declaration of declarations.get(unit) ?? []) {
-        if (declaration.isReserved === true) continue;
-        const key = objectKey(declaration.kind, declaration.document.id);
-        const [one, other] = [{ ...declaration, unit }, wanted.get(key)];
-        const claim = this.#options.publisher.origins.get(key)?.claim;
-        if (other === undefined) wanted.set(key, one);
-        else if (other.digest !== one.digest) {
-          const isPublished = claim?.unit === unit || claim?.digest === one.digest;
-          const [used, ignored] = isPublished && !this.#has(other) ? [one, other] : [other, one];
-          wanted.set(key, used);
-          if (ignored.kind === "apps") ignoredApps.push(ignored);
-          conflicts.push(
-            `${nameOf(ignored)}: ${key} is ignored, because ${nameOf(used)} defines it too; remove one of the two`,
-          );
-        } else if (claim?.unit === unit) wanted.set(key, one);
-      }
-    }
-    return { wanted, conflicts, ignoredApps };
-  }
-
   /** Returns the objects of this source whose unit is gone, or was read and lacks them. */
   #obsolete(
     wanted: ReadonlyMap<string, Wanted>,
@@ -418,7 +392,8 @@ export class Reconciler {
       instance !== undefined &&
       previous !== null &&
       (previous.unit !== unit || (previous.instance ?? instance) !== instance);
-    await this.#attempt({ key, digest, label: `${unit}: ${key} was not published` }, async () => {
+    const label = `${unit}: ${key} was not published`;
+    await this.#attempt({ key, digest, label, apps: appsOf(wanted) }, async () => {
       if (origin !== undefined && previous?.digest === digest && !isSuccessor) {
         // The declaration has only moved to another unit.
         await publisher.saveOrigin({ ...origin, claim });
@@ -522,7 +497,7 @@ export class Reconciler {
 
   /** Runs one object's work. After a failure or "later", the same work waits for `retry`. */
   async #attempt(
-    { key, digest, label }: Readonly<Record<"key" | "digest" | "label", string>>,
+    { key, digest, label, apps }: { key: string; digest: string; label: string; apps?: string[] },
     work: () => Promise<"done" | "later" | "waiting">,
   ): Promise<void> {
     const deferred = this.#deferred.get(key);
@@ -534,7 +509,7 @@ export class Reconciler {
         this.#deferred.set(key, { digest, problem: null, backoff: 0, retriesLeft: 1 });
     } catch (error) {
       const backoff = Math.min((deferred?.backoff ?? 0) * 2 || 1, BACKOFF_MAX);
-      const problem = `${label}: ${errorText(error)}`;
+      const problem = { text: `${label}: ${errorText(error)}`, apps };
       this.#deferred.set(key, { digest, problem, backoff, retriesLeft: backoff });
     }
   }
@@ -550,11 +525,11 @@ export class Reconciler {
     }
   }
 
-  #report(objects: number, conflicts: readonly string[], admission?: Admission) {
+  #report(objects: number, conflicts: readonly SourceError[], admission?: Admission) {
     const { log, source, onPass } = this.#options;
     const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
-    const errors = [...this.#sourceProblems, ...conflicts, ...failures];
-    const problems = new Set([...errors, ...this.#delays]);
+    const errors = [...this.#sourceProblems.map((text) => ({ text })), ...conflicts, ...failures];
+    const problems = new Set([...errors.map(({ text }) => text), ...this.#delays]);
     this.#problemLog.update(problems);
     const { published, removed } = this.#counts;
     if (published + removed > 0) {
@@ -566,7 +541,10 @@ export class Reconciler {
     const appByMessage = new Map([...this.#appByMessage, ...appByProblem]);
     const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#audit?.warnings ?? [])];
     onPass?.({ objects, problems: [...problems], warnings, appByMessage, remedyByMessage });
-    return { errors: [...errors, ...(admission?.problems ?? [])], appByMessage };
+    return {
+      errors: [...errors, ...(admission?.problems ?? []).map((text) => ({ text }))],
+      appByMessage,
+    };
   }
 }
 

@@ -32,6 +32,19 @@ export interface Declaration {
 /** A declaration, and the unit from which it is published. */
 export type Wanted = Declaration & { readonly unit: string };
 
+/** A problem that keeps declarations from being read or written. */
+export interface SourceError {
+  readonly text: string;
+  /** The affected apps, if the unit's other apps are unaffected. */
+  readonly apps?: readonly string[] | undefined;
+}
+
+/** Returns the app to which an object belongs, and the app of the site that defines it. */
+export function appsOf({ document, site }: Declaration): string[] {
+  const app = "appId" in document ? document.appId : document.id;
+  return [app, site ?? app];
+}
+
 /** A machine that a source has published. */
 export interface PublishedMachine {
   readonly unit: string;

@@ -37,6 +37,16 @@ test("a removed backend leaves immediately, and its cordon does not pass to the 
   expect(await host.machine(other ?? "")).not.toHaveProperty("cordonedAtMs");
 });
 
+test("a site that two files define does not fail the deploy of another site in the ignored file", async () => {
+  const blog = { hostnames: "blog.test", app: "blog", backends: "192.0.2.8:80" };
+  writeFileSync(join(directory, "blog.json"), JSON.stringify({ sites: [blog] }));
+  await edit({ backends: OLD }, [{ ...blog, backends: "192.0.2.9:80", compression: true }]);
+  expect(host.currentProblems).toHaveLength(2);
+  const [pass, { publisher }] = [reconciler.lastPass, host];
+  const { problems } = await describeHandover("shop", { source: "files", pass, publisher });
+  expect(problems).toEqual([]);
+});
+
 test("a machine of 0.6 keeps its ID without a write, until its address is replaced", async () => {
   const machine = { app: "shop", state: "started", services: [{ name: "web", address: OLD }] };
   const file = { machines: [{ id: "here:site:shop:1", ...machine }] };

@@ -5,7 +5,7 @@
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { digestOf } from "../document-digest.ts";
-import type { Declaration, Wanted } from "../source-update.ts";
+import { appsOf, type Declaration, type SourceError, type Wanted } from "../source-update.ts";
 
 export function isSiteMachine({ kind, id }: { kind: string; id: string }): boolean {
   return kind === "machines" && id.includes(":site:");
@@ -52,7 +52,7 @@ export class SiteMachines {
   }
 
   /** Updates the sites' machines in `wanted`, and returns the conflicts. Rejects if the store cannot be read. */
-  async assign(wanted: Map<string, Wanted>): Promise<string[]> {
+  async assign(wanted: Map<string, Wanted>): Promise<SourceError[]> {
     const conflicts = this.#dropDuplicates(wanted);
     const { origins, backend } = this.#publisher;
     const unclaimed = machinesIn(wanted).filter((one) => !origins.get(keyIn(one))?.claim);
@@ -75,8 +75,8 @@ export class SiteMachines {
   }
 
   /** Of two files that define the same site, only the published one contributes backends. */
-  #dropDuplicates(wanted: Map<string, Wanted>): string[] {
-    const conflicts = new Set<string>();
+  #dropDuplicates(wanted: Map<string, Wanted>): SourceError[] {
+    const conflicts = new Map<string, SourceError>();
     const claimedUnit = (one: Wanted) => this.#publisher.origins.get(keyIn(one))?.claim?.unit;
     for (const [site, all] of Map.groupBy(machinesIn(wanted), (one) => one.site)) {
       const appUnit = wanted.get(objectKey("apps", site ?? ""))?.unit;
@@ -87,12 +87,11 @@ export class SiteMachines {
       )?.unit;
       for (const one of all.filter(({ unit }) => unit !== used)) {
         wanted.delete(keyIn(one));
-        conflicts.add(
-          `${one.unit}: the backends of the site ${site} are ignored, because ${used} defines it too; remove one of the two`,
-        );
+        const text = `${one.unit}: the backends of the site ${site} are ignored, because ${used} defines it too; remove one of the two`;
+        conflicts.set(text, { text, apps: appsOf(one) });
       }
     }
-    return [...conflicts];
+    return [...conflicts.values()];
   }
 }
 

@@ -6,14 +6,14 @@ import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { accessEntriesOf, findWeakened } from "../access-changes.ts";
-import type { Wanted } from "../source-update.ts";
+import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "./auth-app.ts";
 import { definitionsIn, type SiteDefinition } from "./coordination/site-states.ts";
 
 export interface StaleEdits {
   /** The keys of the published objects that must stay, although they are not in `wanted`. */
   readonly frozen: ReadonlySet<string>;
-  readonly problems: readonly string[];
+  readonly problems: readonly SourceError[];
 }
 
 /**
@@ -26,13 +26,13 @@ export async function rejectStaleEdits(
   weakening: ReadonlySet<string> = new Set(),
 ): Promise<StaleEdits> {
   const sites = new Set<string>();
-  const problems: string[] = [];
+  const problems: SourceError[] = [];
   for (const [id, definition] of definitionsIn(wanted.values())) {
     if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) continue;
     for (const appId of await findReplacedApps(publisher, definition)) {
       const problem = await findProblem(publisher, appId, definition.app);
       if (problem === null) continue;
-      problems.push(problem);
+      problems.push({ text: problem, apps: [id, appId] });
       sites.add(id).add(appId);
     }
   }

@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
 import { PublishingFixture } from "../../../apps/objects/publishing-fixture.ts";
 import { FileSource } from "../../files/file-source.ts";
+import { describeHandover } from "../../handover-state.ts";
 import type { Reconciler } from "../../reconciler.ts";
 
 class Host {
@@ -23,10 +24,16 @@ class Host {
   }
 
   /** Writes version N of the site, which allows the network `10.N.0.0/16` and has the alias `vN`. */
-  write(version: number, more: object = {}): void {
+  write(version: number, more: object = {}, others: object[] = []): void {
     const hostnames = [app(), `v${version}.${app()}`];
     const site = { hostnames, backends: "192.0.2.1:80", ip_allow: `10.${version}.0.0/16`, ...more };
-    writeFileSync(join(this.directory, "site.json"), JSON.stringify({ sites: [site] }));
+    writeFileSync(join(this.directory, "site.json"), JSON.stringify({ sites: [site, ...others] }));
+  }
+
+  /** Returns the problems that would fail a deploy of the app. */
+  async deployProblems(appId: string): Promise<readonly string[]> {
+    const [pass, { publisher }] = [this.#reconciler.lastPass, this.fixture];
+    return (await describeHandover(appId, { source: "files", pass, publisher })).problems;
   }
 
   delete(): void {
@@ -513,6 +520,21 @@ test.each<[string, () => Promise<void> | void]>([
   await settle();
   expect((await a.servingApp())?.id).toBe(app());
   expect(hosts.flatMap(({ fixture }) => fixture.currentProblems).join()).toContain("is owned by");
+});
+
+test("a rejected edit fails the deploy of its site, but not of another site in the same file", async () => {
+  const open = { ip_allow: undefined };
+  const other = { hostnames: `other.${app()}`, backends: "192.0.2.9:80" };
+  for (const host of [a, b]) {
+    host.write(1, open);
+    await settle();
+  }
+  a.write(2);
+  await settle();
+  b.write(1, { ...open, compression: true }, [other]);
+  await settle();
+  expect(await b.deployProblems(app())).toEqual([expect.stringContaining("lacks the ip_allow")]);
+  expect(await b.deployProblems(other.hostnames)).toEqual([]);
 });
 
 async function publishOn(...declaring: Host[]): Promise<void> {

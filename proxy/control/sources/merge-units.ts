@@ -1,0 +1,35 @@
+/** Merges the declarations of a source's units into one set of objects. */
+import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import type { DeclarationsByUnit, SourcePolicy } from "./source-policy.ts";
+import { appsOf, type SourceError, type Wanted } from "./source-update.ts";
+
+/** If two units disagree about an object, the published version wins. */
+export function mergeUnits(
+  declarations: DeclarationsByUnit,
+  { publisher, policy }: { publisher: Publisher; policy: SourcePolicy },
+  isPublished: (one: Wanted) => boolean,
+): { wanted: Map<string, Wanted>; conflicts: SourceError[]; ignoredApps: Wanted[] } {
+  const wanted = new Map<string, Wanted>();
+  const conflicts: SourceError[] = [];
+  const ignoredApps: Wanted[] = [];
+  const nameOf = ({ unit }: Wanted): string =>
+    policy.describeUnit?.(unit, declarations.get(unit) ?? []) ?? unit;
+  for (const unit of [...declarations.keys()].toSorted()) {
+    for (const declaration of declarations.get(unit) ?? []) {
+      if (declaration.isReserved === true) continue;
+      const key = objectKey(declaration.kind, declaration.document.id);
+      const [one, other] = [{ ...declaration, unit }, wanted.get(key)];
+      const claim = publisher.origins.get(key)?.claim;
+      if (other === undefined) wanted.set(key, one);
+      else if (other.digest !== one.digest) {
+        const isClaimed = claim?.unit === unit || claim?.digest === one.digest;
+        const [used, ignored] = isClaimed && !isPublished(other) ? [one, other] : [other, one];
+        wanted.set(key, used);
+        if (ignored.kind === "apps") ignoredApps.push(ignored);
+        const text = `${nameOf(ignored)}: ${key} is ignored, because ${nameOf(used)} defines it too; remove one of the two`;
+        conflicts.push({ text, apps: appsOf(ignored) });
+      } else if (claim?.unit === unit) wanted.set(key, one);
+    }
+  }
+  return { wanted, conflicts, ignoredApps };
+}

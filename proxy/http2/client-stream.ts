@@ -72,6 +72,7 @@ export class ClientStream
   #lengthLeft = -1;
   #upgrade: Http1Request["upgrade"] = null;
   #isHeldBack = false;
+  #isClosed = false;
 
   constructor(connection: StreamConnection, stream: SessionStream) {
     this.#connection = connection;
@@ -367,6 +368,8 @@ export class ClientStream
    * a moment first.
    */
   #finish(): void {
+    // The upload has been discarded. If the client now ends it, the stream closes without `#close`.
+    if (this.#backlog !== null) this.#countBacklog();
     const { stalledBodyMs } = this.#connection.share.parts.settings.times;
     if (this.pendingBytes > 0) this.setDeadline(this.tailTimeoutMs ?? stalledBodyMs);
     else if (this.#stream.hasReceivedAll || this.isGrpc || this.isConnect) {
@@ -376,7 +379,8 @@ export class ClientStream
 
   /** Counts the bytes that wait in either direction, and drops the response if they do not fit. */
   #countBacklog(): void {
-    if (this.#response === null) return;
+    // The call that changed the backlog may also have closed the stream, which releases it only once.
+    if (this.#response === null || this.#isClosed) return;
     const { pendingBytes } = this;
     const upstream = pendingBytes > 0 ? this.#exchange?.record.upstream : null;
     // A paused upstream fills its initial window. A lease covers whatever a window has grown by.
@@ -407,6 +411,7 @@ export class ClientStream
 
   /** Releases everything after the stream has been reset. */
   #close(): void {
+    this.#isClosed = true;
     this.#leaveExchange();
     this.#backlog?.resize(0);
   }

@@ -6,11 +6,16 @@ import type { EdgeAddress } from "../topics.ts";
 import { DialledSession, type DialParts } from "./dialled-session.ts";
 import { CONGESTED_SESSIONS_MAX } from "./messages.ts";
 
+interface LinkParts extends DialParts {
+  /** Called when a session has been accepted or has closed. */
+  readonly onChange: () => void;
+}
+
 export class EdgeLink {
   /** All sessions that have not closed. */
   readonly sessions = new Set<DialledSession>();
   readonly edge: EdgeAddress;
-  readonly #parts: DialParts;
+  readonly #parts: LinkParts;
   readonly #log: Logger;
   #current: DialledSession | null = null;
   #next: DialledSession | null = null;
@@ -19,7 +24,7 @@ export class EdgeLink {
   #attempts = 0;
   #isDialling = true;
 
-  constructor(edge: EdgeAddress, parts: DialParts, log: Logger) {
+  constructor(edge: EdgeAddress, parts: LinkParts, log: Logger) {
     this.edge = edge;
     this.#parts = parts;
     this.#log = log;
@@ -86,6 +91,7 @@ export class EdgeLink {
       this.#current = session;
       this.#next = null;
       this.#report(null);
+      this.#parts.onChange();
     });
     this.#next = session;
     this.sessions.add(session);
@@ -94,6 +100,7 @@ export class EdgeLink {
 
   #handleClose(session: DialledSession, reason: string): void {
     this.sessions.delete(session);
+    this.#parts.onChange();
     if (session === this.#current) this.#current = null;
     if (session === this.#next) {
       this.#next = null;

@@ -69,7 +69,8 @@ export class EdgeLinks {
 
   #createLink(edge: EdgeAddress): EdgeLink {
     const status = () => ({ instance: this.#instance, isRetiring: this.#isRetiring });
-    const link = new EdgeLink(edge, { ...this.#options, status }, this.#options.log);
+    const parts = { ...this.#options, status, onChange: () => this.#countSessions() };
+    const link = new EdgeLink(edge, parts, this.#options.log);
     this.#all.add(link);
     return link;
   }
@@ -78,14 +79,17 @@ export class EdgeLinks {
     return [...this.#all].flatMap(({ sessions }) => [...sessions]);
   }
 
+  #countSessions(): void {
+    const accepted = this.#sessions().filter(({ acceptedAtMs }) => acceptedAtMs < Infinity);
+    this.#options.metrics.gauge("patina_relay_outbound_connections").set(accepted.length);
+  }
+
   #tick(): void {
     const listed = new Set(this.#listed.values());
     for (const link of this.#all) {
       link.tick(performance.now());
       if (link.sessions.size === 0 && !listed.has(link)) this.#all.delete(link);
     }
-    const accepted = this.#sessions().filter(({ acceptedAtMs }) => acceptedAtMs < Infinity);
-    this.#options.metrics.gauge("patina_relay_outbound_connections").set(accepted.length);
     if (this.#isRetiring && !listed.values().some(({ isNeeded }) => isNeeded))
       this.#handedOver.resolve();
   }

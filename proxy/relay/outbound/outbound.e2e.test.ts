@@ -34,9 +34,10 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
   test("a connection waits for its host, and then carries bytes and a half-close both ways", async () => {
     const { open, startHost } = await setUpOutbound(platform, sockets);
     const opening = open({ isTunnel: true });
-    startHost();
+    const host = startHost();
     const { result, connection, ending, received } = await opening;
     expect(result).toBe("connected");
+    expect(host.read("outbound_connections")).toBe(1);
     connection.write(LARGE);
     connection.end();
     expect(await ending).toBe("end");

@@ -193,6 +193,20 @@ test("for a site's backends, a deploy names the file, waits for a removed backen
   writeSite(worker, { ...site, backends: [next.port] });
 });
 
+test("a deploy that waits for an earlier edit also reports that a later edit is invalid", async () => {
+  const old = await startApp("old");
+  const site = { hostnames: "typo.test", app: "typo" };
+  const run = () => patina(worker, "deploy typo --timeout 1s");
+  writeSite(worker, { ...site, backends: old.port });
+  await edge.routes("typo.test", "old");
+  const [closed] = await freePorts(1);
+  writeSite(worker, { ...site, backends: closed });
+  await untilFails(run, /ECONNREFUSED/);
+  writeSite(worker, { ...site, backends: old.port, chek: "/" });
+  await untilFails(run, /the latest change may not have been applied.*chek/s);
+  writeSite(worker, { ...site, backends: old.port });
+});
+
 test("a deploy without --to fails while the old version's machine from the API still serves", async () => {
   await publish("mixed");
   writeSite(worker, {

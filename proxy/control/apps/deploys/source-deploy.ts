@@ -26,7 +26,10 @@ export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
     // A failing check is the cause of a pending handover, so it is the better reason.
     const probed = declared.filter((one) => !usesDashboard(one));
     const problems = await Promise.all(probed.map((one) => findHealthProblem(deploy, one)));
-    return problems.find((one) => one !== null) ?? progress.waiting;
+    const reason = problems.find((one) => one !== null) ?? progress.waiting;
+    // An earlier edit's handover continues after a later edit has been rejected.
+    if (reason === null || !progress.problem || reason === progress.problem) return reason;
+    return `${reason}; the latest change may not have been applied: ${progress.problem}`;
   });
   for (const { id } of declared) await starting.until(() => pollEdges(deploy, id, "routed"));
   const draining = new Phase(deploy, "DRAIN_TIMEOUT");
@@ -119,5 +122,5 @@ async function readProgress(deploy: Deploy) {
   let waiting = pending && closing === undefined ? "the host is reading its sources" : null;
   if (open?.state === "unpublished") waiting = problem ?? `${open.id} is not published yet`;
   else if (open) waiting = open.reason ?? `${open.id} has not been replaced yet`;
-  return { declared, waiting, draining: closing ? `${closing.id} is not drained` : null };
+  return { declared, problem, waiting, draining: closing ? `${closing.id} is not drained` : null };
 }

@@ -39,9 +39,14 @@ export interface SourceError {
   readonly apps?: readonly string[] | undefined;
 }
 
+/** Returns the app that a document defines or belongs to. */
+export function appIdOf(document: Declaration["document"]): string {
+  return "appId" in document ? document.appId : document.id;
+}
+
 /** Returns the app to which an object belongs, and the app of the site that defines it. */
 export function appsOf({ document, site }: Declaration): string[] {
-  const app = "appId" in document ? document.appId : document.id;
+  const app = appIdOf(document);
   return [app, site ?? app];
 }
 

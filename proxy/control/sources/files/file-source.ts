@@ -8,7 +8,7 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import type { Declaration, SourceUpdate, UnreadUnit } from "../source-update.ts";
+import { appIdOf, type Declaration, type SourceUpdate, type UnreadUnit } from "../source-update.ts";
 import { fingerprintDirectory, SCAN_MIN_MS } from "./directory-fingerprint.ts";
 import {
   fingerprintFiles,
@@ -299,7 +299,7 @@ function appsOfMessages({ apps, app, problems }: LoadedFile): LoadedFile["apps"]
 }
 
 function appsOfWarnings({ declaration: { document }, warnings }: FileObject): LoadedFile["apps"] {
-  return warnings.map((line) => [line, "appId" in document ? document.appId : document.id]);
+  return warnings.map((line) => [line, appIdOf(document)]);
 }
 
 function firstLines(path: string, lines: readonly string[]): readonly string[] {

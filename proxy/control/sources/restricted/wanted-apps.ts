@@ -15,7 +15,7 @@ import {
 } from "../../hosts/uplink/app-comparison.ts";
 import { accessSettingsOf, readSettings } from "../docker/label-settings.ts";
 import type { DeclarationsByUnit } from "../source-policy.ts";
-import type { Declaration } from "../source-update.ts";
+import { appIdOf, type Declaration } from "../source-update.ts";
 
 interface WantedSettings {
   /** The values by path. A setting that must be unset has the value undefined. */
@@ -39,9 +39,7 @@ export interface WantedApp extends Omit<WantedSettings, "digests"> {
 
 export function listWantedApps(declarations: DeclarationsByUnit): WantedApp[] {
   const all = [...declarations].flatMap(([unit, list]) => list.map((one) => ({ unit, one })));
-  const byApp = Map.groupBy(all, ({ one: { document } }) =>
-    "appId" in document ? document.appId : document.id,
-  );
+  const byApp = Map.groupBy(all, ({ one: { document } }) => appIdOf(document));
   return [...byApp].flatMap(([app, entries]) => {
     const active = entries.flatMap(({ one }) => (one.isReserved === true ? [] : one));
     const definers = entries.filter(({ one }) => one.kind === "apps");

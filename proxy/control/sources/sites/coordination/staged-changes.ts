@@ -7,7 +7,7 @@ import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { authAppOf } from "../auth-app.ts";
 import { isServing, REPLICATION_MS } from "../../machine-handover.ts";
-import type { Wanted } from "../../source-update.ts";
+import { appIdOf, type Wanted } from "../../source-update.ts";
 import { MACHINES_SAMPLED } from "./needed-machines.ts";
 import { useOf, usesAuthServer } from "./service-use.ts";
 import type { SiteDefinition } from "./site-states.ts";
@@ -124,7 +124,7 @@ export class StagedChanges {
     const moving = new Set(changes.flatMap((change) => change.moving));
     const delayed: string[] = [];
     for (const [key, one] of pass.wanted) {
-      const isFrozen = frozen.has("appId" in one.document ? one.document.appId : one.document.id);
+      const isFrozen = frozen.has(appIdOf(one.document));
       if (moving.has(one) || (isFrozen && !awaited.has(one) && this.#isPending(one)))
         delayed.push(key);
     }

@@ -73,6 +73,20 @@ test("a worker host that knows no edge rejects a claim until it has caught up, a
   expect(cluster.logged).toEqual([expect.stringContaining("token-write-unchecked")]);
 });
 
+test.each<[string, (cluster: Cluster) => void]>([
+  ["has not received the edge's row", (cluster) => (cluster.isCatchingUp = true)],
+  ["has not found the edge by gossip", (cluster) => (cluster.hasMembers = false)],
+  ["gets no response from the edge", (cluster) => (cluster.lossesLeft = Infinity)],
+])("a claim waits for a verdict while a worker host %s", async (_, interrupt) => {
+  const cluster = new Cluster();
+  cluster.add("edge", "regional");
+  interrupt(cluster);
+  const result = cluster.add("worker", "worker").isTaken(TAKEN);
+  const recovered = { isCatchingUp: false, hasMembers: true, lossesLeft: 0 };
+  setTimeout(() => Object.assign(cluster, recovered), 4_000);
+  expect(await settled(result)).toBe(true);
+});
+
 test.each(["single", "regional"] as const)(
   "an access rule is taken if a %s edge has a default for it",
   async (role) => {
@@ -98,6 +112,7 @@ class Cluster {
   readonly logged: string[] = [];
   lossesLeft = 0;
   isCatchingUp = false;
+  hasMembers = true;
   readonly #handlers = new Map<string, Parameters<DirectMessages["listen"]>[1]>();
   readonly #table = new RoutingTable({ standpoint: { region: "ams" } });
 
@@ -125,7 +140,7 @@ class Cluster {
       defaultNames: role === "worker" ? [] : ["ip_allow"],
       isCatchingUp: () => this.isCatchingUp,
       direct: {
-        members: () => this.edges,
+        members: () => (this.hasMembers ? this.edges : []),
         send: (target, _topic, payload) => {
           if (this.lossesLeft-- <= 0) this.#handlers.get(target)?.(actorId, payload);
           return true;
@@ -135,7 +150,7 @@ class Cluster {
           return () => void this.#handlers.delete(actorId);
         },
       },
-      listEdges: async () => this.edges.map((one) => ({ actorId: one })),
+      listEdges: async () => (this.isCatchingUp ? [] : this.edges).map((one) => ({ actorId: one })),
       queryEdge: async (query) =>
         query.kind === "globalClaims" && answerAdmin(this.#table, query, 0),
       log: createLogger({
@@ -150,6 +165,6 @@ class Cluster {
 /** Lets all retries run, and returns the promise's value or error. */
 async function settled(promise: Promise<boolean>): Promise<unknown> {
   const result = promise.catch((error: unknown) => error);
-  await vi.advanceTimersByTimeAsync(2_000);
+  await vi.advanceTimersByTimeAsync(7_000);
   return result;
 }

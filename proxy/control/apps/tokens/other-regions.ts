@@ -12,7 +12,7 @@ import { Repeats } from "#base/repeats.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import type { EdgeQuery, GlobalClaims } from "../../../table-builder/edge-query.ts";
-import { evenPauses, resendQuery } from "../../edge-queries.ts";
+import { evenPauses, pollUntil, resendQuery } from "../../edge-queries.ts";
 import { APP_TOKEN_SETTINGS } from "./app-limits.ts";
 
 /** A hostname that `app` is about to get or, if `hostname` is empty, the app's first row. */
@@ -66,16 +66,21 @@ export class OtherRegions {
 
   /**
    * Returns whether the claim conflicts with another region's rows or an edge's defaults. Rejects with
-   * `TOKEN_UNVERIFIED` if that is possible and no edge can check the claim.
+   * `TOKEN_UNVERIFIED` if that is possible and no edge checks the claim in time. It waits because a host
+   * that has just started accepts requests before it has found the edges.
    */
   async isTaken(claim: Claim): Promise<boolean> {
     const isWorker = this.#options.role === "worker";
-    const verdict = await (isWorker ? this.#queryEdges(claim) : this.#check(claim));
-    if (verdict !== "unsure") return verdict === "taken";
-    if (this.#isSingle && claim.rules === undefined) return false;
-    const text =
-      "no edge could check this write against the other regions and its own defaults; retry shortly";
-    throw new PatinaError("TOKEN_UNVERIFIED", text);
+    const deadlineMs = performance.now() + WAIT_MS;
+    return await pollUntil(POLL_BACKOFF, async () => {
+      const verdict = await (isWorker ? this.#queryEdges(claim) : this.#check(claim));
+      if (verdict !== "unsure") return verdict === "taken";
+      if (this.#isSingle && claim.rules === undefined) return false;
+      if (performance.now() < deadlineMs) return undefined;
+      const text =
+        "no edge could check this write against the other regions and its own defaults; retry shortly";
+      throw new PatinaError("TOKEN_UNVERIFIED", text);
+    });
   }
 
   close(): void {
@@ -147,3 +152,5 @@ const TOPIC = "claims";
 const VERDICTS: readonly Verdict[] = ["free", "taken", "single", "unsure"];
 /** Longer than a round trip within a region. All attempts together take one second. */
 const PAUSES_MS = evenPauses(10, 100);
+const POLL_BACKOFF = { firstMs: 20, maxMs: 200 };
+const WAIT_MS = 5_000;

@@ -9,7 +9,8 @@ const OBJECT_PATH =
 
 /**
  * Resolves when the request may run, or rejects with `STORE_INCOMPLETE`. A `PUT`, and a write to an object
- * that this host has, need not wait, because the store repeats them if older rows overwrite them.
+ * that this host has, need not wait, because the store repeats them if older rows overwrite them. An app
+ * token's write to an app or a hostname always waits, because the missing rows may forbid it.
  */
 export async function awaitMissingRows(
   { method, path }: Pick<ApiRoute, "method" | "path">,
@@ -18,9 +19,12 @@ export async function awaitMissingRows(
 ): Promise<void> {
   // A host that has only restarted keeps serving reads, which may lag anyway.
   if (method === "GET" && completeness.state !== "incomplete") return;
-  if (method === "PUT" && request.url.searchParams.get("take_over") !== "true") return;
   const [, name, idPart] = OBJECT_PATH.exec(path) ?? [];
   const kind = name as Parameters<Replica["store"]["getObject"]>[0] | undefined;
+  const isClaim = method !== "GET" && (kind === "apps" || kind === "hostnames");
+  if (isClaim && request.token?.scope === "app" && completeness.state === "incomplete")
+    return await completeness.awaitComplete();
+  if (method === "PUT" && request.url.searchParams.get("take_over") !== "true") return;
   if (kind !== undefined && idPart !== undefined) {
     const id = pathParameter(request, "id", "the id");
     const stored = kind === "hostnames" ? (readHostnameOrPort(id) ?? id) : id;

@@ -69,6 +69,9 @@ describe("the guide to custom domains", needs("pebble", "bind", "dig", "curl"), 
     createEdgeKeyFile(join(cluster.host("edge").folder, "edge.key"));
     await cluster.start("edge", "worker");
     await cluster.host("edge").publish("saas.test", await cluster.startMachine("saas"));
+    // A write waits only five seconds for the worker host to catch up, and this computer may be slower.
+    const listApps = () => call("GET /v1/apps", undefined, ADMIN_TOKEN);
+    await expect.poll(listApps, PATIENT).toMatchObject({ status: 200 });
     await follow("Set up the platform");
     token = readFileSync(join(cluster.folder, "saas.auth"), "utf8").trim().split(" ")[2]!;
     const rival = { name: "rival", scope: "app", app: "rival", custom_domains: true };

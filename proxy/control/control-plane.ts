@@ -71,7 +71,7 @@ export function apiHandlersOf(
         // Every token comes from the `authenticate` hook of the tokens service.
         const handle = () => route.handle(request as ServiceRequest, instance);
         if (replica?.completeness.isComplete !== false) return handle();
-        return awaitMissingRows(route, request, replica).then(handle);
+        return awaitMissingRows(route, request as ServiceRequest, replica).then(handle);
       },
     })),
   );

@@ -26,20 +26,29 @@ test.each([
 ] as const)(
   "on an incomplete host, an app token's %s %s for %j waits: %s",
   async (method, path, id, waits) => {
-    expect(await waitsFor(method, path, { id, scope: "app" })).toBe(waits);
-    expect(await waitsFor(method, path, { id, scope: "admin" })).toBe(false);
+    expect(await waitsFor(method, path, { id, token: { scope: "app" } })).toBe(waits);
+    expect(await waitsFor(method, path, { id, token: { scope: "admin" } })).toBe(false);
   },
 );
 
-test("an app token's new hostname does not wait on a host that has only restarted", async () => {
-  const options = { id: "unknown", scope: "app", state: "unconfirmed" };
-  expect(await waitsFor("PUT", "/v1/hostnames/{id}", options)).toBe(false);
-});
+test.each([
+  ["PUT", "/v1/hostnames/{id}", true, true],
+  ["DELETE", "/v1/hostnames/{id}", true, true],
+  ["GET", "/v1/hostnames/{id}", true, false],
+  ["PUT", "/v1/apps/{id}", true, false],
+  ["PUT", "/v1/hostnames/{id}", false, false],
+] as const)(
+  "before the first sync after a restart, %s %s by a token with custom_domains = %s waits: %s",
+  async (method, path, custom_domains, waits) => {
+    const token = { scope: "app", custom_domains };
+    expect(await waitsFor(method, path, { id: "stored", token, state: "unconfirmed" })).toBe(waits);
+  },
+);
 
 async function waitsFor(
   method: ApiRoute["method"],
   path: string,
-  { id, scope, state = "incomplete" }: { id: string; scope?: string; state?: string },
+  { id, token, state = "incomplete" }: { id: string; token?: object; state?: string },
 ): Promise<boolean> {
   let hasWaited = false;
   const awaitComplete = () => Promise.resolve(void (hasWaited = true));
@@ -48,7 +57,6 @@ async function waitsFor(
     listObjects: (kind: string, { appId }: { appId: string }) =>
       Promise.resolve(kind === "machines" && appId === "referenced" ? [{}] : []),
   };
-  const token = scope === undefined ? null : { scope };
   const request = { url: new URL("http://api.test/"), segments: { id }, token };
   const replica = { completeness: { state, awaitComplete }, store };
   await awaitMissingRows({ method, path }, request as never, replica as never);

@@ -1,28 +1,27 @@
 /** Delays the API requests whose response would be wrong on a host that lacks the cluster's data. */
-import { pathParameter, type ApiRequest } from "../../replica/api/server/api-request.ts";
+import { pathParameter } from "../../replica/api/server/api-request.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import type { Replica } from "../../replica/replica.ts";
 import { readHostnameOrPort } from "./apps/objects/documents/hostname.ts";
+import type { ServiceRequest } from "./service.ts";
 
 const OBJECT_PATH =
   /^\/v1\/(nodes|apps|hostnames|machines)(\/\{id\}(?:\/(?:cordon|uncordon|drain|take-over))?)?$/;
 
 /**
  * Resolves when the request may run, or rejects with `STORE_INCOMPLETE`. A `PUT`, and a write to an object
- * that this host has, need not wait, because the store repeats them if older rows overwrite them. An app
- * token's write to an app or a hostname always waits, because the missing rows may forbid it.
+ * that this host has, need not wait, because the store repeats them if older rows overwrite them.
  */
 export async function awaitMissingRows(
   { method, path }: Pick<ApiRoute, "method" | "path">,
-  request: ApiRequest,
+  request: ServiceRequest,
   { completeness, store }: Pick<Replica, "completeness" | "store">,
 ): Promise<void> {
   // A host that has only restarted keeps serving reads, which may lag anyway.
   if (method === "GET" && completeness.state !== "incomplete") return;
   const [, name, idPart] = OBJECT_PATH.exec(path) ?? [];
   const kind = name as Parameters<Replica["store"]["getObject"]>[0] | undefined;
-  const isClaim = method !== "GET" && (kind === "apps" || kind === "hostnames");
-  if (isClaim && request.token?.scope === "app" && completeness.state === "incomplete")
+  if (method !== "GET" && mayBeForbidden(request.token, kind, completeness.state))
     return await completeness.awaitComplete();
   if (method === "PUT" && request.url.searchParams.get("take_over") !== "true") return;
   if (kind !== undefined && idPart !== undefined) {
@@ -35,6 +34,20 @@ export async function awaitMissingRows(
   } else if (kind !== undefined || (method !== "PUT" && readsClusterRows(method, path))) {
     if (completeness.state === "incomplete") await completeness.awaitComplete();
   }
+}
+
+/**
+ * Returns whether rows that the host lacks may forbid an app token's write. Any app can have claimed a custom
+ * domain while the host was stopped, so such a token also waits after an ordinary restart.
+ */
+function mayBeForbidden(
+  token: ServiceRequest["token"],
+  kind: string | undefined,
+  state: Replica["completeness"]["state"],
+): boolean {
+  if (token?.scope !== "app") return false;
+  if (state === "incomplete") return kind === "apps" || kind === "hostnames";
+  return kind === "hostnames" && token.custom_domains === true;
 }
 
 /** API tokens are stored only on this host, so their routes never wait. */

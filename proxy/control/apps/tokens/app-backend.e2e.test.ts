@@ -26,6 +26,24 @@ test("an app token cannot fill an empty app row that leaves another region's set
   expect(results).toMatchObject([{ reason: DENIED }, { reason: DENIED }]);
 });
 
+test.each([
+  [true, "rejected"],
+  [false, "fulfilled"],
+])(
+  "without an edge, the new hostname of a token with custom_domains = %s is %s",
+  async (custom_domains, status) => {
+    const id = `${status}.customer.com`;
+    const isTaken = async ({ isContested }: Claim) =>
+      isContested === true ? await Promise.reject(new Error("no edge responds")) : false;
+    const grant = { ...grantOf("saas"), hostnames: custom_domains ? [] : [id], custom_domains };
+    const written = confineToApp(api.backend, grant, { isTaken }).put("hostnames", {
+      id,
+      appId: "saas",
+    });
+    expect(await Promise.allSettled([written])).toMatchObject([{ status }]);
+  },
+);
+
 test("an app token cannot publish a deleted protected app, even without routes, until an admin has", async () => {
   const settings = api.backend.settings.toColumn({ ip_allow: ["192.0.2.1"] });
   const hostname = { id: "gone.test", appId: "gone" };

@@ -157,8 +157,9 @@ class AppScope {
 
   /** Checks a new hostname or, if `hostname` is empty, the app's first row in this region. */
   async assertFreeElsewhere(hostname: string): Promise<void> {
-    const { app } = this.#grant;
-    if ((await this.#regions?.isTaken({ app, hostname })) !== true) return;
+    const { app, custom_domains } = this.#grant;
+    const isContested = hostname !== "" && custom_domains === true;
+    if ((await this.#regions?.isTaken({ app, hostname, isContested })) !== true) return;
     throw scopeError(
       hostname === ""
         ? `the app ${app} has reserved settings in another region, so only an admin token can publish it in this one`

@@ -56,6 +56,16 @@ test("a worker host that knows that the platform is one cluster allows a claim w
   );
 });
 
+test("a worker host in a single cluster rejects a custom domain while no edge responds", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "single");
+  const worker = cluster.add("worker", "worker");
+  const claim = { ...TAKEN, isContested: true };
+  expect(await worker.isTaken(claim)).toBe(false);
+  cluster.lossesLeft = Infinity;
+  expect(await settled(worker.isTaken(claim))).toMatchObject(UNVERIFIED);
+});
+
 test("a worker host rejects a claim if no edge has responded since it started", async () => {
   const cluster = new Cluster();
   cluster.add("edge", "regional");

@@ -21,6 +21,8 @@ export interface Claim {
   readonly hostname: string;
   /** Access rules that the app is about to set. If present, only the edges' defaults are checked. */
   readonly rules?: readonly string[] | undefined;
+  /** True if an app on another host may claim the same hostname, so that an isolated host must not accept it. */
+  readonly isContested?: boolean;
 }
 
 export interface OtherRegionsOptions {
@@ -69,13 +71,13 @@ export class OtherRegions {
    * `TOKEN_UNVERIFIED` if that is possible and no edge checks the claim in time. It waits because a host
    * that has just started accepts requests before it has found the edges.
    */
-  async isTaken(claim: Claim): Promise<boolean> {
+  async isTaken({ isContested = false, ...claim }: Claim): Promise<boolean> {
     const isWorker = this.#options.role === "worker";
     const deadlineMs = performance.now() + WAIT_MS;
     return await pollUntil(POLL_BACKOFF, async () => {
       const verdict = await (isWorker ? this.#queryEdges(claim) : this.#check(claim));
       if (verdict !== "unsure") return verdict === "taken";
-      if (this.#isSingle && claim.rules === undefined) return false;
+      if (this.#isSingle && claim.rules === undefined && !isContested) return false;
       if (performance.now() < deadlineMs) return undefined;
       const text =
         "no edge could check this write against the other regions and its own defaults; retry shortly";

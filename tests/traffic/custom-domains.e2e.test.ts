@@ -18,7 +18,7 @@ import { parseSteps } from "../repository/example-blocks.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { needs } from "../support/peer-tests.ts";
-import { LIMIT_MS, send } from "../support/request-fixture.ts";
+import { LIMIT_MS, send, until } from "../support/request-fixture.ts";
 import { ROOT } from "../support/source-tree.ts";
 import { cliScript } from "../support/tested-code.ts";
 
@@ -70,8 +70,9 @@ describe("the guide to custom domains", needs("pebble", "bind", "dig", "curl"), 
     await cluster.start("edge", "worker");
     await cluster.host("edge").publish("saas.test", await cluster.startMachine("saas"));
     // A write waits only five seconds for the worker host to catch up, and this computer may be slower.
-    const listApps = () => call("GET /v1/apps", undefined, ADMIN_TOKEN);
-    await expect.poll(listApps, PATIENT).toMatchObject({ status: 200 });
+    await until("the worker host has caught up", async () => {
+      return (await call("GET /v1/apps", undefined, ADMIN_TOKEN)).status === 200;
+    });
     await follow("Set up the platform");
     token = readFileSync(join(cluster.folder, "saas.auth"), "utf8").trim().split(" ")[2]!;
     const rival = { name: "rival", scope: "app", app: "rival", custom_domains: true };

@@ -140,7 +140,12 @@ export class EarlyObjects {
       for (const change of write.changes) objects.act({ kind: "blockList", change }, writer);
       return;
     }
-    if (saved === null) return void objects.delete(write.kind, write.id, writer);
+    if (saved === null) {
+      const existed = objects.delete(write.kind, write.id, writer);
+      // An older change can restore a service or a check without its machine.
+      if (!existed && write.kind === "machines") objects.deleteLeftoverParts(write.id, writer);
+      return;
+    }
     // `expected` describes the object before the write, which may have survived the merge.
     const { expected = {}, ...unconditional } = writer;
     const [stored, own]: (Readonly<Record<string, unknown>> | null)[] = [

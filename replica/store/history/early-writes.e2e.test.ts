@@ -43,6 +43,16 @@ test("a wiped host's machine replaces the old one as a whole, and a deleted ID c
   ]);
 });
 
+test("a wiped host's delete also removes the services that it had not received", () => {
+  original.putObject("machines", machine("m", { web: "10.0.0.9:80" }), TS);
+  const wiped = startEmpty();
+  syncFrom(wiped, original);
+  original.putObject("machines", machine("m", { web: "10.0.0.9:80", admin: "10.0.0.9:81" }), TS);
+  wiped.deleteObject("machines", "m", TS);
+  expect(meet(wiped)).toEqual([]);
+  expect(rowsOf(peer, "SELECT id FROM machines UNION SELECT name FROM services")).toEqual([]);
+});
+
 test("a wiped host's SQL insert takes effect after a repair has removed it for an older tombstone", () => {
   write(original, "INSERT INTO k VALUES ('missed')");
   syncFrom(peer, original);

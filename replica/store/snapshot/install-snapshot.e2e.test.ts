@@ -63,6 +63,24 @@ test.each([1, 2, 3, 4])(
   },
 );
 
+test("a machine that is deleted during the transfer leaves no service, even if the snapshot has updated it", async () => {
+  const former = folder.open("former", { schemaFiles, nodeId: "host" });
+  const moveTo = (address: string): void => {
+    const services = [{ name: "web", address, protocol: "http", softLimit: 0, hardLimit: 0 }];
+    const machine = { id: "m", appId: "a", region: "r", state: "started", services, checks: [] };
+    former.putObject("machines", machine, TS);
+    syncFrom(peer, former);
+  };
+  const before = startHost();
+  before.shareOwnVersions(1, LATER);
+  moveTo("10.0.0.1:80");
+  syncFrom(before, peer);
+  moveTo("10.0.0.2:80");
+  before.deleteObject("machines", "m", TS);
+  expect(catchUp(await join(before))).toEqual([]);
+  expect(contentsOf(peer).flat()).toEqual([]);
+});
+
 test("the new host keeps its ID and its local tables, and numbers its next write after its earlier ones", async () => {
   write(peer, "INSERT INTO t (id) VALUES ('cluster')");
   const before = startHost();

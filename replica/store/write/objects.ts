@@ -321,6 +321,14 @@ export class ObjectStore {
     return true;
   }
 
+  /** Deletes the services and checks that this node has written for a machine that no longer exists. */
+  deleteLeftoverParts(machineId: string, { nodeId }: ObjectWriter): void {
+    for (const table of ["patina_services", "patina_checks"]) {
+      const sql = `DELETE FROM ${table} WHERE machine_id = ? AND node_id = ?`;
+      this.#rows.prepare(sql).run(machineId, nodeId);
+    }
+  }
+
   get<Kind extends ObjectKind>(kind: Kind, id: string): StoredObject<Kind> | null {
     const row = this.#rows.read(kind, [id]);
     return row === null ? null : this.#toObject<Kind>(kind, row);

@@ -208,6 +208,11 @@ export class ClientSession
     else if (this.#state === "leaving") this.#setIdle(this.#hasLeft ? 0 : LEAVING_MS);
   }
 
+  /** Firefox stops counting a stream once its response is complete, and does not reset an unfinished upload. */
+  releaseStreams(): void {
+    this.#streams.each((stream) => stream.stopLingering());
+  }
+
   refusedStream(): void {
     this.share.parts.settings.observer.parseRefused("client", "HTTP2_STREAMS");
   }

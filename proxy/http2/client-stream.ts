@@ -139,6 +139,11 @@ export class ClientStream
     queueMicrotask(() => this.#leaveExchange());
   }
 
+  /** Closes the stream if its response has been sent, and it only discards the rest of an upload. */
+  stopLingering(): void {
+    if (this.#exchange === null && this.#stream.hasSentAll) this.#reset(HTTP2_ERROR.none);
+  }
+
   retireConnection(): void {
     if (this.#stream.retriesElsewhere !== true) this.#connection.leave();
   }

@@ -30,6 +30,8 @@ export interface SessionOwner {
   outputIsFull(): void;
   /** Called when a stream is closed in both directions. */
   closed(stream: Stream): void;
+  /** Called before a stream is refused, so that the owner can close those that it no longer needs. */
+  releaseStreams?(): void;
   /** Called when the peer tries to exceed its stream limit. */
   refusedStream?(): void;
   /** Called with the error code when the peer sends GOAWAY. */

@@ -476,6 +476,7 @@ export class Session implements FrameHandler {
       this.#closed.add(streamId, true);
       return this.#spend("HTTP2_FRAMES");
     }
+    if (this.#streams.size >= this.#streamsMax) this.#owner.releaseStreams?.();
     if (this.#streams.size >= this.#streamsMax) {
       this.#owner.refusedStream?.();
       this.#closed.add(streamId, true);

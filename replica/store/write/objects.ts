@@ -323,8 +323,8 @@ export class ObjectStore {
 
   /** Deletes the services and checks that this node has written for a machine that no longer exists. */
   deleteLeftoverParts(machineId: string, { nodeId }: ObjectWriter): void {
-    for (const table of ["patina_services", "patina_checks"]) {
-      const sql = `DELETE FROM ${table} WHERE machine_id = ? AND node_id = ?`;
+    for (const table of ["services", "checks"]) {
+      const sql = `DELETE FROM ${reservedName(table)} WHERE machine_id = ? AND node_id = ?`;
       this.#rows.prepare(sql).run(machineId, nodeId);
     }
   }

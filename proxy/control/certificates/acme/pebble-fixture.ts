@@ -75,6 +75,7 @@ export async function startPebble(
   const env = {
     PATH: process.env["PATH"],
     PEBBLE_VA_NOSLEEP: "1",
+    // Pebble still reuses one in a hundred authorizations, so a test must not depend on a second validation.
     PEBBLE_AUTHZREUSE: "0",
     PEBBLE_WFE_NONCEREJECT: "15",
   };

@@ -134,8 +134,10 @@ describe("with BIND and Pebble", needs("bind", "pebble"), () => {
     const { order, store, leafOf, startDnsChallenges } = platformWith();
     const locate = () => startDnsChallenges().locate("late.shop.test");
     await order("late.shop.test");
+    // Pebble could reuse the first account's authorization, and then the order would succeed.
+    const other = platformWith();
     served.clear();
-    const { reason } = { reason: "", ...(await order("late.shop.test")) };
+    const { reason } = { reason: "", ...(await other.order("late.shop.test")) };
     expect(reason).toMatch(/add an A, AAAA or CNAME record for late\.shop\.test; http-01 failed/);
     await store.setStatus("late.shop.test", { state: "failed", reason });
     await expect(locate()).rejects.toThrow("would hide");

@@ -69,9 +69,10 @@ export function apiHandlersOf(
         if (isRestricted && service.needsMembership === true) throw machinesOnlyError();
         if (instance === null) throw new HttpProblem(404, "");
         // Every token comes from the `authenticate` hook of the tokens service.
-        const handle = () => route.handle(request as ServiceRequest, instance);
+        const authenticated = request as ServiceRequest;
+        const handle = () => route.handle(authenticated, instance);
         if (replica?.completeness.isComplete !== false) return handle();
-        return awaitMissingRows(route, request as ServiceRequest, replica).then(handle);
+        return awaitMissingRows(route, authenticated, replica).then(handle);
       },
     })),
   );

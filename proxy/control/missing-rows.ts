@@ -10,7 +10,8 @@ const OBJECT_PATH =
 
 /**
  * Resolves when the request may run, or rejects with `STORE_INCOMPLETE`. A `PUT`, and a write to an object
- * that this host has, need not wait, because the store repeats them if older rows overwrite them.
+ * that this host has, need not wait, because the store repeats them if older rows overwrite them. The
+ * exception is an app token's write that the missing rows may forbid.
  */
 export async function awaitMissingRows(
   { method, path }: Pick<ApiRoute, "method" | "path">,

@@ -17,6 +17,7 @@ import {
   registrationToId,
 } from "../../core/change-stream/owner-rule.ts";
 import type { CheckDefinition } from "./check-definition.ts";
+import { MACHINE_PARTS } from "../../core/change-stream/owner-rule.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
 import type { CheckDefinitions } from "./check-definitions.ts";
 import { hasNewAddress } from "./checked-address.ts";
@@ -323,7 +324,7 @@ export class ObjectStore {
 
   /** Deletes the services and checks that this node has written for a machine that no longer exists. */
   deleteLeftoverParts(machineId: string, { nodeId }: ObjectWriter): void {
-    for (const table of ["services", "checks"]) {
+    for (const table of MACHINE_PARTS) {
       const sql = `DELETE FROM ${reservedName(table)} WHERE machine_id = ? AND node_id = ?`;
       this.#rows.prepare(sql).run(machineId, nodeId);
     }

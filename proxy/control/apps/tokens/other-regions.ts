@@ -155,4 +155,5 @@ const VERDICTS: readonly Verdict[] = ["free", "taken", "single", "unsure"];
 /** Longer than a round trip within a region. All attempts together take one second. */
 const PAUSES_MS = evenPauses(10, 100);
 const POLL_BACKOFF = { firstMs: 20, maxMs: 200 };
+/** Time for which a write waits until an edge can check it. */
 const WAIT_MS = 5_000;

@@ -42,5 +42,7 @@ export type EdgeQuery =
   | { readonly kind: "absentApps"; readonly apps: readonly string[] }
   /** Returns `RegionConflicts`, or null while the routing table is being built. */
   | { readonly kind: "regionConflicts" }
+  /** See `TableSaver.awaitSave`. Returns false while the process does not save its routing table. */
+  | { readonly kind: "save"; readonly limitMs: number }
   /** Returns `TableOmissions` once the routing table has caught up, or null after `limitMs`. */
   | { readonly kind: "omissions"; readonly limitMs: number };

@@ -85,6 +85,11 @@ export class TableWorker {
     this.#saver?.saveNow();
   }
 
+  /** See `TableSaver.awaitSave`. */
+  async awaitSave(limitMs: number): Promise<boolean> {
+    return (await this.#saver?.awaitSave(limitMs)) ?? false;
+  }
+
   /** Saves a final snapshot of the routing table and stops saving until the next `startSaving`. */
   async stopSaving(): Promise<void> {
     const savers = [this.#saver, this.#historyFile];

@@ -149,7 +149,8 @@ async function handleCall(call: TableCall): Promise<unknown> {
   }
 }
 
-async function answer({ builder }: TableWorker, question: TableQuery): Promise<unknown> {
+async function answer(worker: TableWorker, question: TableQuery): Promise<unknown> {
+  const { builder } = worker;
   const { table } = builder;
   const { app_defaults: defaults, require_app_settings: requiresSettings } =
     data.effective.config.proxy;
@@ -157,6 +158,8 @@ async function answer({ builder }: TableWorker, question: TableQuery): Promise<u
   switch (question.kind) {
     case "omissions":
       return await builder.omissions(AbortSignal.timeout(question.limitMs));
+    case "save":
+      return await worker.awaitSave(question.limitMs);
     case "hosts":
       return table.inspector.hosts();
     case "history":

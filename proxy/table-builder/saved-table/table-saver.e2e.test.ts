@@ -1,8 +1,16 @@
-/** Tests the files that `TableSaver` leaves for the next process when the routing table is large. */
-import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+/** Tests when `TableSaver` saves, and the files that it leaves for the next process. */
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import { hostnameRow, machineRows, rowsEvent, settingsRow } from "../../../routing/rows-fixture.ts";
 import { allocateSharedTable } from "../../../routing/table/shared-table.ts";
@@ -58,6 +66,35 @@ test("TableSaver writes a complete snapshot after a large change, or if the last
   }
 });
 
+test("an urgent save starts immediately, and the next one waits for the pause that the first has skipped", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { saver, change, load } = await setUp(1);
+  const saveAfter = async (waitMs: number, limitMs = 2 * PERIOD_MS): Promise<boolean> => {
+    change([]);
+    const saving = saver.awaitSave(limitMs);
+    vi.advanceTimersByTime(waitMs);
+    return await saving;
+  };
+  // The first uses the periodic save that is due, and the second the burst.
+  expect([await saveAfter(0), await saveAfter(0)]).toEqual([true, true]);
+  expect(await saver.awaitSave(0)).toBe(true);
+  for (const dbVersion of [3, 5]) {
+    expect(await saveAfter(PERIOD_MS - 1, PERIOD_MS - 1)).toBe(false);
+    expect(load().result).toMatchObject({ value: { watermarks: [{ dbVersion }] } });
+    expect(await saveAfter(1)).toBe(true);
+  }
+  expect(load().result).toMatchObject({ value: { watermarks: [{ dbVersion: 7 }] } });
+});
+
+test("awaitSave returns false if the file cannot be written, and the previous snapshot stays usable", async () => {
+  const { path, saver, change, load } = await setUp(1);
+  mkdirSync(`${path}.tmp`);
+  change([]);
+  expect(await saver.awaitSave(PERIOD_MS)).toBe(false);
+  expect(load().result).toMatchObject({ value: { watermarks: [{ dbVersion: 1 }] } });
+});
+
 async function setUp(apps: number) {
   const directory = mkdtempSync(join(tmpdir(), "patina-table-saver-"));
   const path = join(directory, "patina.db.table");
@@ -73,7 +110,7 @@ async function setUp(apps: number) {
     databasePath: join(directory, "patina.db"),
     guards: undefined,
     savedPosition: "",
-    periodMs: 3_600_000,
+    periodMs: PERIOD_MS,
     metrics: {
       counter: (_name: string, { result }: { result: string }) => ({
         add: () => saved.resolve(result),
@@ -82,9 +119,12 @@ async function setUp(apps: number) {
     log: {} as never,
   });
   onTestFinished(() => saver.stop().then(() => rmSync(directory, { recursive: true })));
-  const save = async (rows: readonly RowChange[]): Promise<void> => {
+  const change = (rows: readonly RowChange[]): void => {
     table.apply(rowsEvent(rows));
     feed.position = String(++watermark.dbVersion);
+  };
+  const save = async (rows: readonly RowChange[]): Promise<void> => {
+    change(rows);
     saved = Promise.withResolvers();
     saver.saveNow();
     expect(await saved.promise).toBe("done");
@@ -100,7 +140,7 @@ async function setUp(apps: number) {
       ...machineRows(app, { app }),
     ]),
   );
-  return { path, table, saver, save, load };
+  return { path, table, saver, change, save, load };
 }
 
 function deployRows(at: number): RowChange[] {
@@ -109,6 +149,7 @@ function deployRows(at: number): RowChange[] {
   return [...machineRows(`${app}-next`, { app }), ...removed];
 }
 
+const PERIOD_MS = 3_600_000;
 const SIZE = {
   bytesMax: 2 ** 24,
   servicesMax: 2 ** 14,

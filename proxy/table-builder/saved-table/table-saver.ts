@@ -3,6 +3,9 @@
  * failed write is logged as a warning, and only means that the next process starts from an older
  * snapshot.
  *
+ * Each save is followed by a pause, which limits the load on the disk. An urgent save may start one pause
+ * early, and delays the next save by as much. Customers can cause urgent saves, but not raise their rate.
+ *
  * For a large table, it writes deltas until they add up to the size of the snapshot. Each delta includes the
  * previous one, so that is the point at which a new snapshot minimizes the bytes written.
  */
@@ -10,6 +13,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { isAwaitingSnapshot, isJoining } from "../../../replica/database/join-files.ts";
+import { withinLimit } from "../../../watchdog/time-limit.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableDelta, saveTableImage, tableFileOf } from "./table-file.ts";
 
@@ -26,13 +30,24 @@ interface TableSaverOptions {
   readonly log: Logger;
 }
 
+/** A caller of `awaitSave`, with the `TableFeed.position` at its call. */
+interface Waiter {
+  readonly position: string;
+  readonly resolve: (isSaved: boolean) => void;
+}
+
 export class TableSaver {
   readonly #options: TableSaverOptions;
-  #timer: NodeJS.Timeout | undefined;
+  /** Null while the save that the timer has started is in progress. */
+  #timer: NodeJS.Timeout | null = null;
+  /** Monotonic times from which the next periodic save and the next urgent one may start. */
+  #allowedMs = { periodic: -Infinity, urgent: -Infinity };
+  #isUrgent = false;
+  readonly #waiters = new Set<Waiter>();
   #saving: Promise<void> = Promise.resolve();
   /** The change stream position of the snapshot on disk. */
   #savedPosition: string;
-  /** Size of the routing table, if it was saved since the timer last fired. */
+  /** Size of the routing table at the last save. */
   #bytes = 0;
   /** Size of the last snapshot that this instance has written, and of all deltas since. */
   #written = { snapshot: 0, deltas: 0 };
@@ -44,35 +59,66 @@ export class TableSaver {
   constructor(options: TableSaverOptions) {
     this.#options = options;
     this.#savedPosition = options.savedPosition;
-    this.#schedule(options.periodMs);
+    this.#schedule();
   }
 
-  /** Saves a snapshot now if the routing table has changed. */
+  /** Saves a snapshot now if the routing table has changed. Only for events that no customer can cause. */
   saveNow(): void {
     this.#saving = this.#saving.then(() => this.#save());
+  }
+
+  /** Starts an urgent save, immediately unless the previous one has used up the budget. */
+  saveSoon(): void {
+    if (this.#isUrgent) return;
+    this.#isUrgent = true;
+    if (this.#timer !== null) this.#schedule();
+  }
+
+  /**
+   * Starts an urgent save, and resolves with true once the file has the routing table as it is now. Resolves
+   * with false if the save fails or takes longer than `limitMs`.
+   */
+  async awaitSave(limitMs: number): Promise<boolean> {
+    const { position } = this.#options.builder.feed;
+    if (position === this.#savedPosition) return true;
+    const { promise, resolve } = Promise.withResolvers<boolean>();
+    const waiter = { position, resolve };
+    this.#waiters.add(waiter);
+    this.saveSoon();
+    return await withinLimit(promise, limitMs, false).finally(() => this.#waiters.delete(waiter));
   }
 
   /** Stops the timer and saves a final snapshot if the routing table has changed. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#timer ?? undefined);
     await this.#saving;
     await this.#save();
   }
 
-  #schedule(waitMs: number): void {
+  #schedule(): void {
+    clearTimeout(this.#timer ?? undefined);
+    if (this.#isStopped) return;
+    const nowMs = performance.now();
+    const waitMs = this.#isUrgent
+      ? Math.max(0, this.#allowedMs.urgent - nowMs)
+      : Math.max(this.#options.periodMs, this.#allowedMs.periodic - nowMs);
     this.#timer = setTimeout(() => {
-      this.#bytes = 0;
-      this.saveNow();
-      void this.#saving.then(() => {
-        if (this.#isStopped) return;
-        this.#schedule(Math.max(this.#options.periodMs, pauseAfter(this.#bytes)));
-      });
+      this.#timer = null;
+      this.#isUrgent = false;
+      const saving = this.#saving.then(() => this.#save(() => this.#chargeBudget()));
+      this.#saving = saving.then(() => this.#schedule());
     }, waitMs).unref();
   }
 
-  /** Saves a snapshot if the routing table has changed. Never rejects. */
-  async #save(): Promise<void> {
+  #chargeBudget(): void {
+    const urgent = Math.max(this.#allowedMs.periodic, performance.now());
+    const pauseMs = Math.max(this.#options.periodMs, pauseAfter(this.#bytes));
+    this.#allowedMs = { urgent, periodic: urgent + pauseMs };
+  }
+
+  /** Saves a snapshot if the routing table has changed, and then calls `onAttempt`. Never rejects. */
+  async #save(onAttempt?: () => void): Promise<void> {
     const { builder, databasePath, guards, metrics, log } = this.#options;
     const { feed, table } = builder;
     if (feed.resumePoints === null || feed.position === this.#savedPosition) return;
@@ -81,7 +127,9 @@ export class TableSaver {
     if (this.#isJoining || isAwaitingSnapshot(databasePath)) return;
     const path = tableFileOf(databasePath);
     let position = "";
+    let earlier: ReadonlySet<Waiter> = new Set();
     const take = () => {
+      earlier = new Set(this.#waiters);
       const watermarks = feed.resumePoints;
       position = watermarks === null ? "" : feed.position;
       if (watermarks === null) return null;
@@ -95,6 +143,8 @@ export class TableSaver {
       if (position === "") return;
       this.#savedPosition = position;
       this.#isFailing = false;
+      for (const one of this.#waiters)
+        if (earlier.has(one) || one.position === position) one.resolve(true);
       log.debug?.("table-saved", "saved the routing table snapshot", { file: path, stillMs });
       metrics.counter("patina_table_saves_total", { result: "done" }).add(1);
     } catch (error) {
@@ -103,6 +153,9 @@ export class TableSaver {
       if (!this.#isFailing) log.warn?.("table-save-failed", errorText(error), { file: path });
       this.#isFailing = true;
       this.#written.snapshot = 0;
+      for (const { resolve } of this.#waiters) resolve(false);
+    } finally {
+      onAttempt?.();
     }
   }
 

@@ -16,6 +16,7 @@ import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync }
 import { join } from "node:path";
 import { certificatesAmong, readPemFile, readStrictPem } from "#base/net/pem.ts";
 import { PatinaError } from "#base/errors.ts";
+import { CaDirectory } from "../../../proxy/control/hosts/enrollment/ca-directory.ts";
 import { isFromSigner } from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
 import {
@@ -46,17 +47,24 @@ type Tls = NonNullable<GossipConfig["tls"]> & { readonly ca_file: string };
 
 /** Creates the new CA as `next.pem` and `next.key`. */
 export async function begin({ ca }: RotateOptions): Promise<void> {
+  await rejectParentDirectory(ca);
   readAuthority({ ca });
   if (existsSync(join(ca, NEXT_CERTIFICATE)))
-    return print("the rotation has already begun; next, run on each host: patina tls rotate trust");
+    return print([`the rotation has already begun; ${TRUST_STEP}`, JOINED_HOSTS_STEP]);
   const nowMs = Date.now();
   // Use a unique name. Two CAs with the same name could be distinguished only by their keys.
   const commonName = `Patina cluster CA ${new Date(nowMs).toISOString()}`;
   save(ca, "next", await createCertificateAuthority({ nowMs, commonName }));
-  print([
-    "next, run on each host: patina tls rotate trust",
-    "(hosts from patina init or patina join need: patina tls renew)",
-  ]);
+  print([TRUST_STEP, JOINED_HOSTS_STEP]);
+}
+
+/** Throws `USAGE` for the directory of a signer that has a CA for each region and a global one. */
+async function rejectParentDirectory(ca: string): Promise<void> {
+  const directory = new CaDirectory(ca);
+  if ((await directory.global()) === null) return;
+  const names = ["global", ...(await directory.regions()).map((one) => join("regions", one))];
+  const flags = names.map((name) => `  --ca ${join(ca, name)}`).join("\n");
+  throw usageError(`${ca} has a CA for each cluster; rotate them separately, with:\n${flags}`);
 }
 
 /** Adds the new CA to the CAs that this host trusts. */
@@ -127,7 +135,8 @@ export async function forget(options: RotateOptions): Promise<void> {
 }
 
 /** Makes the new CA the current one, and keeps the old CA as `former.pem` and `former.key`. */
-export function end({ ca }: RotateOptions): void {
+export async function end({ ca }: RotateOptions): Promise<void> {
+  await rejectParentDirectory(ca);
   const left = ["key", "pem"].filter((kind) => existsSync(join(ca, `next.${kind}`)));
   if (left.length === 0) return print(`${ca}: no rotation is in progress`);
   // Rename the certificate last. As long as `next.pem` exists, an interrupted run can be resumed.
@@ -267,6 +276,8 @@ function usageError(message: string): PatinaError {
   return new PatinaError("USAGE", message);
 }
 
+const TRUST_STEP = "next, run on each host: patina tls rotate trust";
+const JOINED_HOSTS_STEP = "(hosts from patina init or patina join need: patina tls renew)";
 const NEXT_CERTIFICATE = "next.pem";
 const RELOAD_NOTE = "A running replica reloads the change within 5 seconds";
 const CLUSTER_ID_MAX = 0xffff;

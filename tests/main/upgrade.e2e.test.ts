@@ -98,7 +98,7 @@ test("if the new process cannot open its replica, the upgrade and its database r
   const restore = ["restore", file, "--yes", "--config", edge.configFile];
   const { code, stderr } = await callPatina(restore);
   writeFileSync(edge.configFile, config);
-  expect(stderr).toContain("not upgraded: the new edge process exited (exit code 8)");
+  expect(stderr).toContain("not upgraded: the new process exited (exit code 8)");
   expect(code).toBe(EXIT.upgradeFailed);
   await edge.logged("database-put-back", { from });
   expect(existsSync(`${edge.databaseFile}.next`)).toBe(false);

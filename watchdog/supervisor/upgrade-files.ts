@@ -112,7 +112,7 @@ export function failureText({ step, cause, code, signal }: UpgradeFailure): stri
     cause === "edgeLost"
       ? "the old process exited too and is being restarted"
       : "the old process keeps serving";
-  return `the new edge process ${how} ${what}; ${after}`;
+  return `the new process ${how} ${what}; ${after}`;
 }
 
 /** Returns the operator's message for a rejected upgrade. */

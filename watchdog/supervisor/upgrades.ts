@@ -169,7 +169,7 @@ export class Upgrades {
   #startCandidate(): void {
     const from = this.#next ?? this.#activeConfig;
     const { edgeEntry } = from.config;
-    this.#parts.log.info?.("upgrade-begins", "starting a new edge process for an upgrade", {
+    this.#parts.log.info?.("upgrade-begins", "starting a new process for an upgrade", {
       edgeEntry,
     });
     this.#parts.begun();
@@ -194,8 +194,8 @@ export class Upgrades {
     // After a long upgrade, the standby would otherwise start just when the new process is busiest.
     if (isReady) candidate.startedMs = performance.now();
     const reason = isReady
-      ? "the new edge process has taken over"
-      : "the old edge process exited during the upgrade, and the new process is replacing it";
+      ? "the new process has taken over"
+      : "the old process exited during the upgrade, and the new process is replacing it";
     const previousPid = previous?.process.pid ?? null;
     this.#parts.log.info?.("upgrade-done", reason, { pid, previousPid, tookMs });
     this.#parts.alerts.resolve("upgrade-rolled-back", "");

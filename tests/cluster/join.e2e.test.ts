@@ -327,8 +327,9 @@ describe("renewal", () => {
 
   test("renewal accepts a certificate for 30 days after its expiry", async () => {
     await using platform = await Platform.create();
-    expect(await renewAt(platform, "first", 121)).toBe(false);
-    expect(await renewAt(platform, "first", 119)).toBe(true);
+    await platform.add("w");
+    expect(await renewAt(platform, "w", 121)).toBe(false);
+    expect(await renewAt(platform, "w", 119)).toBe(true);
   });
 
   test("renewal fails over to a signer that was added after the host joined", async () => {

@@ -10,11 +10,13 @@ import { join } from "node:path";
 import { parse, stringify } from "smol-toml";
 import { expect } from "vitest";
 import { createLogger } from "#base/logger.ts";
+import { DAY_MS } from "#base/text/duration.ts";
 import { loadConfig } from "../../bin/config/config-file.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import type { CensusOptions } from "../../proxy/control/hosts/enrollment/census.ts";
+import { isKeyOf } from "../../proxy/control/hosts/enrollment/renewal.ts";
 import { SignerServer } from "../../proxy/control/hosts/enrollment/signer-server.ts";
 import { Signer } from "../../proxy/control/hosts/enrollment/signer.ts";
 import type { MemberReport, Survey } from "../../proxy/control/hosts/removals/member-report.ts";
@@ -78,6 +80,20 @@ export class Platform implements AsyncDisposable {
     return command.trim().replace("patina join ", "");
   }
 
+  /** Creates a token with the command that a message names. */
+  async tokenFrom(message: string): Promise<string> {
+    const [, flags] = /`patina join-token create ([^`]+)`/.exec(message) ?? [];
+    expect(flags, message).toBeDefined();
+    return await this.token(...flags!.split(" "));
+  }
+
+  /** Gives a host the certificates that it would have after this many days without a renewal. */
+  async expire(host: string, days: number): Promise<void> {
+    this.clockOffsetMs = -days * DAY_MS;
+    await this.succeed(host, "tls", "renew");
+    this.clockOffsetMs = 0;
+  }
+
   async join(host: string, token: string, ...flags: string[]): Promise<CommandOutcome> {
     return await this.run(host, "join", token, "--name", host, ...flags);
   }
@@ -123,6 +139,7 @@ export class Platform implements AsyncDisposable {
       config,
       own,
       census,
+      isOwnKey: (pin) => isKeyOf(this.config(host).gossip, pin),
       nowMs: () => Date.now() + this.clockOffsetMs,
     });
     this.#signers.set(host, signer);

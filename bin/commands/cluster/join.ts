@@ -15,7 +15,9 @@ import {
   termsOf,
   type JoinToken,
 } from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
+import { ownRecordOf } from "../../../proxy/control/hosts/enrollment/host-identity.ts";
 import * as protocol from "../../../proxy/control/hosts/enrollment/protocol.ts";
+import { removed } from "../../../proxy/control/hosts/enrollment/readmission.ts";
 import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
 import {
   currentSigners,
@@ -28,7 +30,7 @@ import {
   statusesOf,
   trySigners,
 } from "../../../proxy/control/hosts/enrollment/signer-client.ts";
-import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts";
+import { OwnRemoval } from "../../../proxy/removals/own-removal.ts";
 import { RemovalStore, storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { isTakeover } from "../../../proxy/removals/removal.ts";
 import { certificatesIn } from "../../../proxy/tls/pem-files.ts";
@@ -42,6 +44,7 @@ import { addressesOf, TLS_DIRECTORY } from "../../enrollment/host-config.ts";
 import * as files from "../../enrollment/host-files.ts";
 import { requireOwner } from "../../enrollment/signing-host.ts";
 import { print, remark } from "../../terminal/output.ts";
+import { runningOn, upgrade } from "../run/upgrade.ts";
 
 interface JoinOptions extends files.HostOptions {
   readonly signer?: string[];
@@ -84,8 +87,9 @@ export async function join(text: string, options: JoinOptions): Promise<void> {
   if (config.renewal === undefined) files.rejectExisting([configFile]);
   if ((token.isOutboundOnly ?? false) !== (config.uplink?.outbound_only ?? false)) {
     const text = `the token is ${token.isOutboundOnly ? "" : "not "}for an outbound-only host, unlike ${configFile}`;
-    const fix = `stop this host, run patina hosts remove ${config.replica.node} on a signer, move that file and ${attempt.paths.dataDirectory} away, and run the command again`;
-    throw new PatinaError("USAGE", `${text}; to convert the host, ${fix}`);
+    const fix = `create a token ${token.isOutboundOnly ? "without" : "with"} --outbound-only`;
+    const conversion = `stop this host, run patina hosts remove ${config.replica.node} on a signer, move that file and ${attempt.paths.dataDirectory} away, and run the command again`;
+    throw new PatinaError("USAGE", `${text}; ${fix}, or to convert the host, ${conversion}`);
   }
   const isConfigured = attempt.chosenIp === boot.ipsOf(config).local;
   await rejoin(isConfigured ? attempt : await withLocalIp(attempt), config);
@@ -141,18 +145,14 @@ async function joinFirst(attempt: Attempt): Promise<void> {
   ]);
 }
 
-/** Has a signer certify the current address of a host that has joined before. It needs no valid token. */
+/** Certifies the current address of a host that has joined. Only an expired or removed one needs a valid token. */
 async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   const { paths, signers, chosenIp, waiting } = attempt;
   boot.rejectLostKeys(paths, config);
   const stateFolder = stateFolderOf(config);
-  const { cert_file = "", ca_file = "" } = config.uplink ?? config.gossip.tls ?? {};
+  const { cert_file = "" } = config.uplink ?? config.gossip.tls ?? {};
   requireOwner(cert_file);
-  if (!certificatesIn(ca_file).some(({ publicKey }) => pinOf(publicKey) === attempt.token.pin))
-    remark(`The token is for another cluster or an earlier CA, so ${paths.configFile} is kept.`);
-  const own = new OwnRemoval(stateFolder, cert_file);
-  const removals = new RemovalStore(stateFolder).all.filter((one) => !isTakeover(one));
-  if (own.isAmong(removals)) throw new PatinaError("SIGNER_REFUSED", REMOVED_TEXT);
+  const standing = standingOf(cert_file, stateFolder, attempt.token);
   // An earlier attempt to join again may have installed only some of the new files.
   if (existsSync(pendingFileOf(paths))) return await joinAgain(attempt, config);
   const before = boot.ipsOf(config);
@@ -173,16 +173,12 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   if (needsSigner || named === null)
     boot.rejectCopy(paths, config, named ?? (config.uplink ? undefined : attempt.options.name));
   const source = { ...config, stateFolder };
-  const request = { boot: { isMoved }, localAddress, signers };
+  const token = tokenForSigners(attempt, config, known);
+  const request = { boot: { isMoved }, token, localAddress, signers };
   const renew = () => renewCertificates(source, { ...request, nowMs: Date.now() });
   // A host that has kept its address must be able to start while all signers are down.
   const canStart = (error: unknown): boolean =>
-    !needsSigner &&
-    added.length === 0 &&
-    !own.isRejected &&
-    isUnreachable(error) &&
-    // A signer that postpones the request has seen a restricted host or a NAT at a new address.
-    (!isPending(error) || isUnconfirmed(error));
+    !needsSigner && added.length === 0 && canStartDespite(error, standing);
   const isTemporary = (error: unknown): boolean => !canStart(error) && waiting.isTemporary(error);
   try {
     const { signer, host, arrival } = await boot.retry(renew, { ...waiting, isTemporary });
@@ -200,9 +196,8 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
     }
     await announceArrival(paths.configFile, { arrival });
     const change = certified === before.certified ? "" : `, which replaces ${before.certified}`;
-    print(
-      `This host has already joined as ${config.replica.node}, ${placeOf(certified)}${change}.`,
-    );
+    const outcome = standing.isExpired ? "has new certificates" : "has already joined";
+    print(`This host ${outcome} as ${config.replica.node}, ${placeOf(certified)}${change}.`);
   } catch (error) {
     if (statusesOf(error).includes(protocol.STATUS_REPLACED))
       return await joinAgain(attempt, config);
@@ -217,13 +212,60 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   }
 }
 
-/** Joins with new keys, because another host has had this host's name in the meantime. */
+interface Standing {
+  readonly isExpired: boolean;
+  /** Whether the host is known to have been removed or replaced. */
+  readonly isRejected: boolean;
+}
+
+/** Throws `SIGNER_REFUSED` for a removed host with a reusable token, which would wait for a signer in vain. */
+function standingOf(certificateFile: string, stateFolder: string, token: JoinToken): Standing {
+  const [certificate] = certificatesIn(certificateFile);
+  const own = new OwnRemoval(stateFolder, certificateFile);
+  const isRemoved = own.isAmong(
+    new RemovalStore(stateFolder).all.filter((one) => !isTakeover(one)),
+  );
+  const record = certificate && ownRecordOf(certificate);
+  if (isRemoved && record && termsOf(token) !== null)
+    throw new PatinaError("SIGNER_REFUSED", removed(record).message);
+  const isExpired = certificate !== undefined && certificate.validToDate.getTime() < Date.now();
+  return { isExpired, isRejected: isRemoved || own.isRejected };
+}
+
+/** Returns whether a host that has kept its address may start after a failed renewal. */
+function canStartDespite(error: unknown, { isExpired, isRejected }: Standing): boolean {
+  if (isRejected || !isUnreachable(error)) return false;
+  // Its peers reject an expired host, so a signer's rejection means that the operator must act.
+  if (isExpired && statusesOf(error).some((status) => status < 500)) return false;
+  // A signer that postpones the request has seen a restricted host or a NAT at a new address.
+  return !isPending(error) || isUnconfirmed(error);
+}
+
+/** Returns the token's secret part, unless it belongs to another cluster, whose signers must not get it. */
+function tokenForSigners(
+  { token, paths }: Attempt,
+  { uplink, gossip }: PatinaConfig,
+  knownSigners: readonly string[],
+): protocol.RenewRequest["token"] {
+  const trusted = certificatesIn((uplink ?? gossip.tls)?.ca_file ?? "");
+  const presented = { id: token.id, secret: token.secret, terms: token.terms };
+  if (trusted.some(({ publicKey }) => pinOf(publicKey) === token.pin)) return presented;
+  remark([
+    `The token is for another cluster or CA, so ${paths.configFile} is kept.`,
+    `If this host has missed a rotation of the CA, move that file and ${joinPath(paths.dataDirectory, TLS_DIRECTORY.cluster)} away, and run the command again.`,
+  ]);
+  // During a rotation, a signer still accepts the former CA.
+  return knownSigners.includes(token.signer) ? presented : undefined;
+}
+
+/** Joins with new keys, because the present ones have been removed or replaced, or are too old. */
 async function joinAgain(attempt: Attempt, config: PatinaConfig): Promise<void> {
   const { paths, token } = attempt;
   const { node } = config.replica;
   if (config.uplink !== undefined && termsOf(token)?.name === null) {
     const fix = `delete ${paths.configFile} and ${paths.dataDirectory} to join as a new host`;
-    throw new PatinaError("SIGNER_REFUSED", `another host has taken the name ${node}; ${fix}`);
+    const text = `the keys of ${node} are no longer accepted, and the token is not for that name`;
+    throw new PatinaError("SIGNER_REFUSED", `${text}; ${fix}`);
   }
   const before = boot.ipsOf(config);
   const again = { ...attempt, proxy: config.uplink?.proxy };
@@ -246,6 +288,9 @@ async function joinAgain(attempt: Attempt, config: PatinaConfig): Promise<void> 
   rmSync(pendingFileOf(paths));
   await announceArrival(paths.configFile, grant);
   print(`Joined again as ${node} ${placeOf(ips.certified)}, with new keys.`);
+  // A running process would keep the identity of its former keys.
+  const options = { ...attempt.options, config: paths.configFile, set: [] };
+  if (runningOn(config.db.path, options) !== null) await upgrade(options);
 }
 
 async function requestJoin(

@@ -202,6 +202,8 @@ export function createSigner(
   };
   return new Signer({
     config,
+    // This signer does not listen, so every request comes from its own host.
+    isOwnKey: () => Promise.resolve(true),
     own: { region, gossip: null, globalGossip: null },
     census: (directory) => {
       const client = createMemberClient(directory, { addonPath: http3AddonPath() });

@@ -92,13 +92,14 @@ export class Enrollment {
       const failedWith = isDone ? null : await this.#readCertificate();
       // The jitter spreads out hosts that were started together.
       let leftMs = delayMs * (0.5 + Math.random() / 2);
-      for (; leftMs > 0 && !signal.aborted; leftMs -= ISOLATED_INTERVAL_MS) {
-        if (await this.#alarm.wait(Math.min(leftMs, ISOLATED_INTERVAL_MS), signal)) {
+      const stepMs = isDone ? ISOLATED_INTERVAL_MS : FILE_INTERVAL_MS;
+      for (; leftMs > 0 && !signal.aborted; leftMs -= stepMs) {
+        if (await this.#alarm.wait(Math.min(leftMs, stepMs), signal)) {
           failures = 0;
           await new Alarm().wait(Math.random() * CONTACT_SPREAD_MS, signal);
           break;
         }
-        // If `patina tls renew` has succeeded meanwhile, the next attempt clears the condition.
+        // If a command has renewed the certificates meanwhile, the next attempt clears the condition.
         if (!isDone && failedWith !== (await this.#readCertificate())) break;
         // After a failure, the backoff applies instead.
         if (signal.aborted || !isDone) continue;
@@ -142,7 +143,7 @@ export async function attemptRenewal(
     const reason = errorText(error).replaceAll("\n", "; ");
     const isUrgent = isDue || isRemoval(error);
     const text = isUrgent
-      ? `the ${kind} certificates cannot be renewed, and will expire: ${reason}`
+      ? `the ${kind} certificates cannot be renewed: ${reason}`
       : `the ${kind} certificates are not due yet, but a renewal would fail: ${reason}`;
     setCondition(log, "signer-unreachable", isUrgent ? null : text);
     if (isUrgent) raiseCondition(log, "certificate-renewal-failed", text);
@@ -153,6 +154,8 @@ export async function attemptRenewal(
 
 const CONTACT_INTERVAL_MS = 3_600_000;
 const ISOLATED_INTERVAL_MS = 60_000;
+/** An operator who has run the remedy expects the condition to leave the status promptly. */
+const FILE_INTERVAL_MS = 2_000;
 const RETRY_FIRST_MS = 10_000;
 /** A new signer announces itself to all hosts at once, and accepts 200 connections per second. */
 const CONTACT_SPREAD_MS = 3_000;

@@ -107,13 +107,15 @@ export function isRestricted(holder: { readonly role: Role }): boolean {
 
 const keyRequest = z.object({ signingRequest: z.string().max(2_048), gossipPort: port });
 
+const presentedToken = z.object({
+  id: tokenId,
+  secret: z.string().max(64),
+  terms: z.string().max(5_120).optional(),
+});
+
 /** The joining host does not know its role yet, so it always requests both memberships. */
 export const joinRequest = z.object({
-  token: z.object({
-    id: tokenId,
-    secret: z.string().max(64),
-    terms: z.string().max(5_120).optional(),
-  }),
+  token: presentedToken,
   name,
   cluster: keyRequest,
   global: keyRequest,
@@ -130,6 +132,8 @@ const sentServer = z.object({ pem: z.string().max(3_072), gossipPort: port });
 export const renewRequest = z.object({
   /** Set by `patina join`. `isMoved` is true if the host no longer has the address in its config. */
   boot: z.object({ isMoved: z.boolean() }).optional(),
+  /** Set by `patina join` since 0.8. The signer uses it only for a host that cannot renew otherwise. */
+  token: presentedToken.optional(),
   /** The server certificates of a member whose certificates have no identity. */
   servers: z.object({ cluster: sentServer, global: sentServer.nullable() }).optional(),
 });
@@ -237,7 +241,7 @@ export class Rejection {
 /** HTTP status for a removed host, or a revoked or expired token. No other signer will accept it either. */
 export const STATUS_REMOVED = 410;
 
-/** HTTP status for a host whose name another host has taken. It can join again with new keys. */
+/** HTTP status for a host that has to join with new keys, for example because another has taken its name. */
 export const STATUS_REPLACED = 412;
 
 /** HTTP status for a request that can succeed later without any change. */

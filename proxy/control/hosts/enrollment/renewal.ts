@@ -14,6 +14,7 @@ import { assert, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { readStateFile } from "#base/state-file.ts";
 import type { GossipConfig } from "../../../../replica/config.ts";
+import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";
 import { OwnRemoval } from "../../../removals/own-removal.ts";
@@ -65,6 +66,7 @@ interface RenewalOptions {
   /** Signers to try before the known ones. */
   readonly signers?: readonly string[];
   readonly boot?: RenewRequest["boot"];
+  readonly token?: RenewRequest["token"];
   readonly localAddress?: string | undefined;
 }
 
@@ -142,6 +144,11 @@ export async function isRenewalDue(config: RenewalSource, nowMs: number): Promis
   return false;
 }
 
+/** Returns whether a pin belongs to the key in a member's own certificate. */
+export async function isKeyOf({ tls }: GossipConfig, pin: string): Promise<boolean> {
+  return tls !== undefined && pinOf((await readCertificate(tls.cert_file)).publicKey) === pin;
+}
+
 /** Returns whether an error from `renewCertificates` means that the host has been removed or replaced. */
 export function isRemoval(error: unknown): boolean {
   return statusesOf(error).some(
@@ -178,7 +185,7 @@ async function saveMembers({ client }: MemberFiles, members: readonly string[]):
 async function requestRenewal<Response>(
   config: RenewalSource,
   schema: z.ZodType<Response>,
-  { signal, signers = [], boot, localAddress }: RenewalOptions,
+  { signal, signers = [], boot, token, localAddress }: RenewalOptions,
 ): Promise<{ signer: string; response: Response }> {
   const files = clientFilesOf(config);
   const known = [...(await currentSigners(config)), ...(config.renewal?.signers ?? [])];
@@ -191,7 +198,8 @@ async function requestRenewal<Response>(
     throw new PatinaError("CERTIFICATE_UNREADABLE", `${text}; join the host again`);
   }
   const hasIdentity = config.uplink !== undefined || ownRecordOf(own) !== null;
-  const body: RenewRequest = { boot, servers: hasIdentity ? undefined : await serversOf(config) };
+  const servers = hasIdentity ? undefined : await serversOf(config);
+  const body: RenewRequest = { boot, token, servers };
   const message = { path: "/v1/renew", body, response: schema };
   const route = config.uplink;
   const renewAt = async (address: string, attempt: AbortSignal) => {

@@ -18,6 +18,7 @@ import type { RemovalEnforcer } from "../removals/removal-enforcer.ts";
 import { Alarm } from "./alarm.ts";
 import { createMemberClient } from "./member-client.ts";
 import type { GossipSettings } from "./protocol.ts";
+import { isKeyOf } from "./renewal.ts";
 import { exchangeHosts } from "./signer-peers.ts";
 import { SignerServer } from "./signer-server.ts";
 import { Sweeper } from "./signer-sweep.ts";
@@ -208,6 +209,7 @@ function createSigner(signerConfig: SignerConfig, options: EnrollmentOptions): S
     (await resolveBootstrap(config.gossip.bootstrap, replica.gossipAddress, SILENT)).addresses;
   return new Signer({
     config: signerConfig,
+    isOwnKey: (pin) => isKeyOf(config.gossip, pin),
     own: {
       region,
       gossip,

@@ -44,11 +44,14 @@ import {
   type RenewRequest,
   type RestrictedRenewal,
 } from "./protocol.ts";
+import { type LockedOutHost, lockedOut, readmissionOf, removed } from "./readmission.ts";
 import { RemovalIssuer } from "./removal-issuer.ts";
 import { ResponseIssuer, type IssuerOptions } from "./response-issuer.ts";
 import { isRevoked, UNCONFIRMED_TEXT, unconfirmedTimes } from "./token-revocations.ts";
 
 export interface SignerOptions extends IssuerOptions {
+  /** Returns whether a key is the signing host's. That host has the CA keys, so it never needs a token. */
+  readonly isOwnKey?: ((pin: string) => Promise<boolean>) | undefined;
   /** Connects the signer to the running clusters. Without it, no name passes to another host. */
   readonly census?: ((directory: CaDirectory) => CensusOptions) | undefined;
   /** Returns the removals and revocations that the signing host has received from its peers. */
@@ -149,18 +152,15 @@ export class Signer {
     // `#reinstate` recognizes a superseded host, because that changes records.
     const revocations = { isRemoved: () => isRemoved, isSuperseded: () => false };
     const checked = checkHost(host, HOST_POLICIES.renewal, revocations, this.#options.nowMs());
-    if (!checked.ok && checked.error.reason === "removed") return removed(claimed);
-    if (!checked.ok) return new Rejection(403, `${checked.error.message}; join the host again`);
-    if (await this.#isUnconfirmed(claimed.joinedAtMs))
-      return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
-    const record = await this.#serially(() => this.#reinstate(claimed, request, host.expiresAtMs));
-    if (record instanceof Rejection) return record;
-    if (request.boot === undefined) return await this.#responses.renewal(record);
-    // The origin of an address that 0.3 has recorded is unknown, so it changes only with the host's own.
-    const isObserved = record.addressedAtMs !== undefined || request.boot.isMoved;
-    const isAssigned = record.isAssigned === true || (!isObserved && sourceIp !== ipOfHost(record));
-    if (isAssigned) return await this.#boot({ ...record, isAssigned }, ipOfHost(record));
-    return await this.#boot(record, sourceIp);
+    const recertify = () => this.#recertify(claimed, request, sourceIp, host.expiresAtMs);
+    if (checked.ok || (!isRemoved && (await this.#options.isOwnKey?.(claimed.id))))
+      return await recertify();
+    const lockedOutHost = { record: claimed, isRemoved, validFromMs: host.validFromMs };
+    const token = await this.#readmit(lockedOutHost, request.token, checked.error.message);
+    if (token instanceof Rejection) return token;
+    const response = await recertify();
+    if (!(response instanceof Rejection)) await this.tokens.deleteIfSingleUse(token.id);
+    return response;
   }
 
   /** Changes the assigned address of the signing host itself. */
@@ -206,6 +206,44 @@ export class Signer {
       return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
     await this.tokens.remember(token);
     return token;
+  }
+
+  /** Returns the token if it readmits a host with its present keys. `cause` says why it cannot renew. */
+  async #readmit(
+    host: LockedOutHost,
+    presented: RenewRequest["token"],
+    cause: string,
+  ): Promise<TokenRecord | Rejection> {
+    const { record, isRemoved } = host;
+    const rejection = isRemoved ? removed(record) : lockedOut(record, cause);
+    if (presented === undefined || !this.#options.config.allow_join) return rejection;
+    const token = await this.#authorize(presented);
+    // The status for an expired token would make the host conclude that it has been removed.
+    if (token instanceof Rejection || isUsedUp(token, await this.hosts.list())) return rejection;
+    const keys = readmissionOf(host, token, this.#options.nowMs());
+    if (keys === null) return rejection;
+    if (keys === "same-keys") return token;
+    // The operator has created this token for the name, which therefore needs no grace period.
+    if (!isRemoved && !token.isReusable) await this.hosts.remove(record.id);
+    return new Rejection(STATUS_REPLACED, `${record.name} has to join with new keys`);
+  }
+
+  async #recertify(
+    claimed: HostRecord,
+    request: RenewRequest,
+    sourceIp: string,
+    validToMs: number,
+  ): Promise<Renewal | RestrictedRenewal | Rejection> {
+    if (await this.#isUnconfirmed(claimed.joinedAtMs))
+      return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
+    const record = await this.#serially(() => this.#reinstate(claimed, request, validToMs));
+    if (record instanceof Rejection) return record;
+    if (request.boot === undefined) return await this.#responses.renewal(record);
+    // The origin of an address that 0.3 has recorded is unknown, so it changes only with the host's own.
+    const isObserved = record.addressedAtMs !== undefined || request.boot.isMoved;
+    const isAssigned = record.isAssigned === true || (!isObserved && sourceIp !== ipOfHost(record));
+    if (isAssigned) return await this.#boot({ ...record, isAssigned }, ipOfHost(record));
+    return await this.#boot(record, sourceIp);
   }
 
   /** Returns whether a token or host from this time could have been revoked without a trace. */
@@ -255,9 +293,8 @@ export class Signer {
     if (list.hosts.some((host) => this.removals.keysOf(host).some((key) => keys.includes(key)))) {
       return new Rejection(409, "another host has already joined with this key");
     }
-    if (!claim.isReusable && claim.id && list.hosts.some(({ tokenId }) => tokenId === claim.id)) {
+    if (isUsedUp(claim, list))
       return new Rejection(403, `the join token has already been used; ${NEW_TOKEN}`);
-    }
     const holder = this.#holderOf(draft, list);
     const obstacle = await this.#obstacleTo(draft, claim, holder);
     if (obstacle !== null) return obstacle;
@@ -475,12 +512,8 @@ function nameOf(token: TokenRecord, request: JoinRequest, secret: string): strin
   return `${(token.pool ?? token.role).slice(0, 54)}-${suffix.slice(0, 8)}`;
 }
 
-function removed({ name }: HostRecord): Rejection {
-  const fix = "to join it again, move its config and data directory away, and use a new token";
-  return new Rejection(
-    STATUS_REMOVED,
-    `the host ${name} has been removed from the cluster; ${fix}`,
-  );
+function isUsedUp({ id, isReusable }: rules.NameClaim, { hosts }: HostList): boolean {
+  return !isReusable && id !== null && hosts.some(({ tokenId }) => tokenId === id);
 }
 
 const NEW_TOKEN = "create one with patina join-token create";

@@ -88,6 +88,7 @@ export class Reconciler {
   /** The units of the last successful read. Nothing is removed before the first one. */
   #units: ReadonlySet<string> | null = null;
   #addresses: SourceState["addresses"] = new Map();
+  #apps: SourceState["apps"] = [];
   #sourceProblems: readonly string[] = [];
   #sourceWarnings: readonly string[] = [];
   #appByMessage: ReadonlyMap<string, string> = new Map();
@@ -160,6 +161,7 @@ export class Reconciler {
     this.#appByMessage = update.appByMessage ?? this.#appByMessage;
     this.#unread = unread ?? this.#unread;
     for (const [unit, declarations] of changed) this.#declarations.set(unit, declarations);
+    this.#apps = update.apps ?? this.#apps;
     this.#addresses = update.addresses ?? this.#addresses;
     // An earlier thread of the source may have read these units.
     for (const unit of update.addresses?.keys() ?? []) this.#declarations.delete(unit);
@@ -208,7 +210,7 @@ export class Reconciler {
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
     const [units, unread, declared] = [this.#units, this.#unread, new Map(this.#declarations)];
     const updates = this.#updates;
-    const state = { units, declarations: declared, addresses: this.#addresses };
+    const state = this.#describeSource(declared);
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;
     const parts = { publisher: this.#options.publisher, policy: this.#policy };
@@ -294,6 +296,17 @@ export class Reconciler {
       weakened: plan.weakened,
     };
     this.#appliedUpdates = updates;
+  }
+
+  #describeSource(declarations: DeclarationsByUnit): SourceState {
+    const hasGaps = this.#sourceProblems.length > 0 || (this.#unread ?? []).length > 0;
+    return {
+      units: this.#units,
+      declarations,
+      hasGaps,
+      apps: this.#apps,
+      addresses: this.#addresses,
+    };
   }
 
   /** Removes the objects that another host's definition of a site decides from `wanted` and from the obsolete ones. */

@@ -10,6 +10,10 @@ export interface SourceState {
   readonly units: ReadonlySet<string> | null;
   /** The declarations of the units that have been read. */
   readonly declarations: DeclarationsByUnit;
+  /** True if the source has reported a problem or an unread unit, so that declarations may be missing. */
+  readonly hasGaps: boolean;
+  /** See `SourceUpdate.apps`. */
+  readonly apps: readonly string[];
   /** See `SourceUpdate.addresses`. */
   readonly addresses: ReadonlyMap<string, UnitAddress | null>;
 }

@@ -75,6 +75,8 @@ export interface UnreadUnit {
 export interface SourceUpdate {
   /** All units that exist, or null if the source as a whole could not be read. */
   readonly units: readonly string[] | null;
+  /** The apps that containers or services name, even without declaring anything. If absent, the previous ones still apply. */
+  readonly apps?: readonly string[];
   /** The declarations of the units that have changed since the previous update. */
   readonly changed: ReadonlyMap<string, readonly Declaration[]>;
   /**

@@ -83,6 +83,7 @@ export class UnitSet {
       addresses,
       appByMessage,
       units: this.names,
+      apps: [...this.#units.values()].flatMap(({ app }) => app ?? []),
       changed: this.#changed,
       problems,
       warnings: this.#warnings,

@@ -14,8 +14,21 @@ export interface AppRequest {
   readonly hostnames: readonly WantedHostname[];
 }
 
+/** Names that a host still uses without requesting them, for a stopped container or an app that was not selected. */
+export interface ReservedNames {
+  readonly app: string;
+  /** Paths of settings. */
+  readonly settings: readonly string[];
+  readonly hostnames: readonly string[];
+}
+
 export interface AppRequests {
   readonly apps: readonly AppRequest[];
+  /**
+   * The host uses nothing except `apps` and these names. Null if that is unknown, because a source has a
+   * problem, the list is truncated, or the host or its member runs 0.7.
+   */
+  readonly reserved: readonly ReservedNames[] | null;
   /** Whether the host has omitted an app that waits for approval, because of the limits. */
   readonly is_partial: boolean;
 }
@@ -26,20 +39,31 @@ export const REQUESTED_HOSTNAMES_MAX = 1_000;
 
 /** Returns a copy that has only the known fields, or null if the value is malformed or exceeds a limit. */
 export function readAppRequests(value: unknown): AppRequests | null {
-  const { apps: sent, is_partial: isPartial } = isObject(value) ? value : {};
+  const { apps: sent, reserved, is_partial: isPartial } = isObject(value) ? value : {};
   if (!Array.isArray(sent) || sent.length > REQUESTED_APPS_MAX) return null;
   const apps = sent.flatMap((one) => readAppRequest(one) ?? []);
   if (new Set(apps.map(({ app }) => app)).size !== sent.length) return null;
   if (apps.flatMap(({ hostnames }) => hostnames).length > REQUESTED_HOSTNAMES_MAX) return null;
-  return { apps, is_partial: isPartial === true };
+  return { apps, reserved: readReserved(reserved), is_partial: isPartial === true };
+}
+
+function readReserved(sent: unknown): ReservedNames[] | null {
+  if (!Array.isArray(sent)) return null;
+  const all = sent
+    .filter(isObject)
+    .flatMap(({ app, settings, hostnames }) =>
+      typeof app === "string" && isStrings(settings) && isStrings(hostnames)
+        ? { app, settings, hostnames }
+        : [],
+    );
+  return all.length === sent.length ? all : null;
 }
 
 function readAppRequest(value: unknown): AppRequest | null {
   const { app, set, unset, hostnames: sent } = isObject(value) ? value : {};
   if (typeof app !== "string" || !OBJECT_ID.test(app)) return null;
   if (!isObject(set) || !isWithinDepth(set, DEPTH_MAX)) return null;
-  if (!Array.isArray(unset) || !unset.every((path) => typeof path === "string")) return null;
-  if (!Array.isArray(sent)) return null;
+  if (!isStrings(unset) || !Array.isArray(sent)) return null;
   const hostnames = sent.flatMap((one) => readHostname(one) ?? []);
   return hostnames.length === sent.length ? { app, set, unset, hostnames } : null;
 }
@@ -50,6 +74,10 @@ function readHostname(value: unknown): WantedHostname | null {
   return typeof id === "string" && isField(service) && isField(tcp) && isField(tls)
     ? { id, service, tcp, tls }
     : null;
+}
+
+function isStrings(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every((one) => typeof one === "string");
 }
 
 function isWithinDepth(value: unknown, depth: number): boolean {

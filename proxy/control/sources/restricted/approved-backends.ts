@@ -1,10 +1,11 @@
 /**
- * Finds the machines that a site no longer declares, but to which its approved definition still sends
- * requests. They stay published until a member approves the new definition.
+ * Finds the backends that an edit of a site must not remove or add until a member approves it, because the
+ * approved definition still routes the site's requests.
  */
 import { isObject } from "#model/settings/setting-values.ts";
 import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";
+import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import { DEFAULT_SERVICE, digestOfValue } from "../../hosts/uplink/app-comparison.ts";
 import { readSettings } from "../docker/label-settings.ts";
@@ -12,8 +13,32 @@ import { authAppOf } from "../sites/auth-app.ts";
 import { MAIN_SERVICE } from "../sites/site-types.ts";
 import { isSiteMachine } from "../sites/site-machines.ts";
 import type { Declaration } from "../source-update.ts";
+import type { ConfirmedRules } from "./confirmed-rules.ts";
+import type { WantedApp } from "./wanted-apps.ts";
 
-/** Returns the app of each such machine's site, by machine ID. Rejects if the store cannot be read. */
+/** Returns a check for named backends, which would receive any path while their app has no default service. */
+export function createEarlyCheck(
+  wanted: readonly WantedApp[],
+  { keys, approved }: ConfirmedRules,
+): (machine: Declaration) => boolean {
+  const defaultByApp = new Map<string, unknown>();
+  for (const { query, rules, rulesKey, values } of wanted) {
+    const hasDefault = keys.has(rulesKey) || approved.get(query.app)?.has(DEFAULT_SERVICE);
+    if (rules.includes(DEFAULT_SERVICE) && hasDefault !== true)
+      defaultByApp.set(query.app, values.get(DEFAULT_SERVICE));
+  }
+  return ({ document }) => {
+    const { appId, services } = document as MachineDocument;
+    const main = defaultByApp.get(appId);
+    const isNamed = (name: string) => name !== main && !name.startsWith(SITE_PATH_SERVICE);
+    return main !== undefined && services.some(({ name }) => isNamed(name));
+  };
+}
+
+/**
+ * Returns the machines that a site no longer declares but still needs, as the site's app by machine ID.
+ * Rejects if the store cannot be read.
+ */
 export async function findApprovedBackends(
   declarations: readonly Declaration[],
   approved: ReadonlyMap<string, ReadonlyMap<string, unknown>>,

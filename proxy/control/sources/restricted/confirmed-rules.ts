@@ -7,6 +7,13 @@ import { errorText } from "#base/errors.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { writePrivately } from "../../hosts/enrollment/record-files.ts";
+import {
+  type AppDifferences,
+  DEFAULT_SERVICE,
+  digestOfValue,
+} from "../../hosts/uplink/app-comparison.ts";
+import { addsProtection } from "./added-protection.ts";
+import type { WantedApp } from "./wanted-apps.ts";
 
 export class ConfirmedRules {
   /** The `rulesKey` of each definition whose access rules the cluster has. */
@@ -26,6 +33,47 @@ export class ConfirmedRules {
     this.#keysPath = join(stateFolder, `confirmed-rules-${source}.json`);
     this.#approvedPath = join(stateFolder, `approved-settings-${source}.json`);
     this.loaded = this.#load();
+  }
+
+  /** Returns whether the cluster is known to protect an app at least as well as its definition does. */
+  covers({ query, values, rules, rulesKey }: WantedApp): boolean {
+    if (this.keys.has(rulesKey)) return true;
+    const approved = this.approved.get(query.app) ?? new Map<string, unknown>();
+    // A missing default service concerns only the named backends.
+    return !rules.some(
+      (path) => path !== DEFAULT_SERVICE && addsProtection(path, values.get(path), approved),
+    );
+  }
+
+  /** Returns the digests of the confirmed values that a definition has changed or removed, by path. */
+  listEdited({ query }: WantedApp): (readonly [path: string, digest: string])[] {
+    return [...(this.approved.get(query.app) ?? [])]
+      .map(([path, value]) => [path, digestOfValue(value)] as const)
+      .filter(([path, digest]) => digest !== (query.settings[path] ?? ""));
+  }
+
+  /** Stores a member's response. `replaced` has the paths from `listEdited` whose value the cluster no longer has. */
+  record(one: WantedApp, differences: AppDifferences, replaced: readonly string[]): void {
+    const { query, values, rules, rulesKey } = one;
+    const differing = new Set(differences.settings);
+    const isMet = rules.length > 0 && !rules.some((path) => differing.has(path));
+    if (differences.isGranted && isMet) this.keys.add(rulesKey);
+    else this.keys.delete(rulesKey);
+    if (!differences.isGranted) return void this.approved.delete(query.app);
+    const approved = this.approved.getOrInsert(query.app, new Map());
+    for (const path of replaced) approved.delete(path);
+    for (const [path, value] of values) {
+      if (!differing.has(path)) approved.set(path, value);
+      else if (digestOfValue(approved.get(path)) === query.settings[path]) approved.delete(path);
+    }
+  }
+
+  /** Forgets the definitions and apps that a source no longer has. */
+  keepOnly(wanted: readonly WantedApp[]): void {
+    const rulesKeys = new Set(wanted.map(({ rulesKey }) => rulesKey));
+    const apps = new Set(wanted.map(({ query }) => query.app));
+    for (const key of this.keys.difference(rulesKeys)) this.keys.delete(key);
+    for (const app of this.approved.keys()) if (!apps.has(app)) this.approved.delete(app);
   }
 
   /** Writes the files that have changed. Returns a warning for each failure. */

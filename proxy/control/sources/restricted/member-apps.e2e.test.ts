@@ -3,9 +3,10 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { success } from "#base/result.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
-import { type DefinedApp, listRequests } from "../../hosts/uplink/agent/request-list.ts";
+import { listRequests, type SourceDefinitions } from "../../hosts/uplink/agent/request-list.ts";
 import { type AppQuery, readAppQuery } from "../../hosts/uplink/app-comparison.ts";
 import type { AppRequest } from "../../hosts/uplink/app-requests.ts";
 import { findDifferences } from "../../hosts/uplink/member/app-differences.ts";
@@ -14,6 +15,7 @@ import { FileSource } from "../files/file-source.ts";
 import { declareWorkload } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";
 import type { Declaration, SourceName } from "../source-update.ts";
+import { UnitSet } from "../unit-set.ts";
 
 const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 const LOGIN = { forward_auth: { app: "sso", path: "/check" } };
@@ -27,7 +29,7 @@ let reconciler: Reconciler;
 const queries = {
   obstacle: null as string | null,
   canApprove: true,
-  sources: new Map<string, () => readonly DefinedApp[]>(),
+  sources: new Map<string, () => SourceDefinitions>(),
   compare: (query: AppQuery) =>
     findDifferences(query, query.app.startsWith("shop"), member.base.store),
 };
@@ -206,6 +208,45 @@ test("a label's rule closes all containers of its app until the member has it", 
   await expectState(["plain", "ruled"]);
 });
 
+test("a host lists its other names only while all of its files can be read", async () => {
+  start("files");
+  const readReserved = () => listRequests(definitions()).reserved;
+  expect(readReserved()).toBeNull();
+  await writeSite({});
+  expect(readReserved()).toEqual([]);
+  await writeSite({ hostnames: 7 });
+  expect(readReserved()).toBeNull();
+  await writeSite({});
+  expect(readReserved()).toEqual([]);
+  await reconciler.update(new FileSource(join(stateFolder, "missing"), []).scan()!);
+  expect(readReserved()).toBeNull();
+});
+
+test("a stopped container reserves its app and hostnames, and its settings unless a running one has others", async () => {
+  start("docker");
+  const stopped = container("old", { hostnames: "old.test", "settings.via": "true" }).flatMap(
+    (one) => (one.kind === "machines" ? [] : { ...one, isReserved: true }),
+  );
+  const units = new UnitSet([]);
+  const run = async (running: Declaration[]) => {
+    const all = { stopped, running, worker: [] };
+    for (const [unit, declarations] of Object.entries(all))
+      units.set(
+        unit,
+        unit,
+        success({ declarations, warnings: [], app: unit === "worker" ? "jobs" : "shop" }),
+      );
+    await reconciler.update(units.takeUpdate()!);
+    return listRequests(definitions()).reserved;
+  };
+  expect(await run(container("new"))).toEqual([
+    { app: "shop", settings: ["via"], hostnames: ["old.test"] },
+    { app: "jobs", settings: [], hostnames: [] },
+  ]);
+  const [shop] = (await run(container("new", { "settings.compression": "true" }))) ?? [];
+  expect(shop).toEqual({ app: "shop", settings: [], hostnames: ["old.test"] });
+});
+
 test("a member's responses do not depend on other apps or their hostnames", async () => {
   const query = { settings: { ip_allow: "" }, hostnames: [{ id: "other.test" }] };
   const compare = () =>
@@ -257,8 +298,8 @@ async function setOnMember(written: object, id = "shop"): Promise<void> {
   await member.base.backend.put("apps", { id, name: "", settings });
 }
 
-function definitions(): DefinedApp[] {
-  return [...queries.sources.values()].flatMap((list) => list());
+function definitions(): SourceDefinitions[] {
+  return [...queries.sources.values()].map((list) => list());
 }
 
 function requests(): readonly AppRequest[] {
@@ -279,7 +320,7 @@ async function approve(): Promise<void> {
   }
   const listPending = async () => {
     await readMessages();
-    return definitions().filter(({ isPending }) => isPending);
+    return definitions().flatMap(({ apps }) => apps.filter(({ isPending }) => isPending));
   };
   await expect.poll(listPending, POLL).toEqual([]);
 }

@@ -1,30 +1,56 @@
 /**
- * Admits the declarations of one source on a restricted host, which can publish only machines. Its apps and
- * hostnames are compared with the cluster's instead. An app with access rules stays closed, which means that
- * no source publishes its machines, unless a member has confirmed rules that protect it at least as well.
+ * Admits the declarations of one source on a restricted host, which can publish only machines. A member compares
+ * each definition of an app with the cluster's objects, and the result puts it into one of the `STATES`.
  */
 import { isDeepStrictEqual } from "node:util";
 import { errorText } from "#base/errors.ts";
 import { serialTask } from "#base/serial-task.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
-import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import type { AppQueries } from "../../hosts/uplink/agent/app-queries.ts";
-import type { DefinedApp } from "../../hosts/uplink/agent/request-list.ts";
-import {
-  type AppDifferences,
-  DEFAULT_SERVICE,
-  digestOfValue,
-} from "../../hosts/uplink/app-comparison.ts";
+import type { SourceDefinitions } from "../../hosts/uplink/agent/request-list.ts";
+import type { AppDifferences } from "../../hosts/uplink/app-comparison.ts";
 import type { AppHolds } from "../app-holds.ts";
 import type { Admission, DeclarationsByUnit, SourceState } from "../source-policy.ts";
-import type { Declaration, SourceName } from "../source-update.ts";
-import { addsProtection } from "./added-protection.ts";
-import { findApprovedBackends } from "./approved-backends.ts";
+import type { SourceName } from "../source-update.ts";
+import { createEarlyCheck, findApprovedBackends } from "./approved-backends.ts";
 import { ConfirmedRules } from "./confirmed-rules.ts";
 import { describeMissing, type MissingParts } from "./missing-parts.ts";
-import { listWantedApps, type WantedApp } from "./wanted-apps.ts";
+import { listReservedNames, listWantedApps, type WantedApp } from "./wanted-apps.ts";
+
+interface State {
+  /** Whether all sources withdraw the app's machines. */
+  readonly isClosed: boolean;
+  /** The list of the host's status that names the app. */
+  readonly report: "problems" | "warnings" | null;
+  /** The time until the next comparison. A member can serve a thousand hosts, so only urgent states are compared often. */
+  readonly intervalMs: number;
+}
+
+/** The first state that applies to a definition wins. */
+const STATES = {
+  /** No member has confirmed access rules that protect the app as well as the definition does. */
+  unprotected: { isClosed: true, report: "problems", intervalMs: 1_000 },
+  /** No member has responded yet. */
+  uncompared: { isClosed: false, report: null, intervalMs: 0 },
+  /** The cluster lacks the grant or a hostname. */
+  unreachable: { isClosed: false, report: "problems", intervalMs: 1_000 },
+  /** An access rule differs, but the cluster's is at least as strict. */
+  rulesPending: { isClosed: false, report: "warnings", intervalMs: 1_000 },
+  /** Another setting differs. */
+  settingsPending: { isClosed: false, report: "warnings", intervalMs: 5_000 },
+  /** The cluster has the definition, but could lose an access rule or unset a removed setting. */
+  watched: { isClosed: false, report: null, intervalMs: 5_000 },
+  /** The cluster has the definition. */
+  approved: { isClosed: false, report: null, intervalMs: 30_000 },
+} as const satisfies Record<string, State>;
+
+/** The latest response about a definition. */
+interface Comparison {
+  readonly differences: AppDifferences;
+  readonly missing: MissingParts | null;
+  dueMs: number;
+}
 
 export interface MemberAppsOptions {
   readonly source: SourceName;
@@ -41,12 +67,13 @@ export interface MemberAppsOptions {
 export class MemberApps {
   readonly #options: MemberAppsOptions;
   readonly #confirmed: ConfirmedRules;
+  #source: SourceState | null = null;
   #wanted: readonly WantedApp[] = [];
-  /** The latest result for each `WantedApp.key`, and the time of its next query. */
-  readonly #results = new Map<string, { missing: MissingParts | null; dueMs: number }>();
+  /** The comparisons by `WantedApp.key`. */
+  readonly #comparisons = new Map<string, Comparison>();
   /** The result of the last successful `findApprovedBackends`. */
   #retained = new Map<string, string>();
-  readonly #refresh = serialTask(() => this.#queryDue());
+  readonly #refresh = serialTask(() => this.#compareDue());
 
   constructor(options: MemberAppsOptions) {
     const { stateFolder, source, queries } = options;
@@ -56,40 +83,38 @@ export class MemberApps {
   }
 
   /** Returns the machines that may be published. Never rejects. */
-  async apply({ declarations, units }: SourceState): Promise<Admission> {
-    const { source, holds, queries } = this.#options;
-    await this.#update(listWantedApps(declarations), units?.isSubsetOf(declarations) === true);
+  async apply(state: SourceState): Promise<Admission> {
+    const { source, holds } = this.#options;
+    await this.#update(state);
     const warnings = await this.#confirmed.save();
-    const appByProblem = this.#rejectedRules(declarations);
-    const problems = [...appByProblem.keys()];
+    const appByProblem = this.#rejectedRules(state.declarations);
+    const messages = { problems: [...appByProblem.keys()], warnings };
     const closed = new Set(appByProblem.values());
+    const withheldUnits = new Set<string>();
     const remedyByMessage = new Map<string, string>();
-    for (const one of this.#wanted.filter(({ isActive }) => isActive)) {
-      const { app } = one.query;
-      const missing = this.#results.get(one.key)?.missing;
-      if (!this.#isConfirmed(one)) closed.add(app);
-      else if (!missing) continue;
-      const message =
-        missing?.message ??
-        `the app ${app} is closed until a member confirms its access rules: ${queries.obstacle ?? "waiting for the response"}`;
-      if (appByProblem.has(message)) continue;
-      (missing?.isCritical === false ? warnings : problems).push(message);
-      appByProblem.set(message, app);
-      if (missing?.command) remedyByMessage.set(message, missing.command);
+    for (const one of this.#wanted) {
+      const { isClosed, report } = this.#stateOf(one);
+      if (!one.isActive) {
+        // A stopped container does not close its app, but a request must not start it.
+        if (isClosed) for (const unit of one.units) withheldUnits.add(unit);
+        continue;
+      }
+      if (isClosed) closed.add(one.query.app);
+      if (report === null) continue;
+      const { message, command } = this.#missingPartsOf(one);
+      if (!appByProblem.has(message)) messages[report].push(message);
+      appByProblem.set(message, one.query.app);
+      if (command !== null) remedyByMessage.set(message, command);
     }
     holds.setClosed(source, closed);
-    // A stopped container does not close its app, but a request must not start it.
-    const withheld = new Set(
-      this.#wanted.flatMap((one) => (one.isActive || this.#isConfirmed(one) ? [] : one.units)),
-    );
-    const isEarly = this.#createEarlyCheck();
+    const isEarly = createEarlyCheck(this.#wanted, this.#confirmed);
     const admitted = new Map(
-      [...declarations].map(([unit, all]) => [
+      [...state.declarations].map(([unit, all]) => [
         unit,
-        all.filter((one) => one.kind === "machines" && !withheld.has(unit) && !isEarly(one)),
+        all.filter((one) => one.kind === "machines" && !withheldUnits.has(unit) && !isEarly(one)),
       ]),
     );
-    return { admitted, problems, warnings, appByProblem, remedyByMessage, isWaiting: false };
+    return { admitted, ...messages, appByProblem, remedyByMessage, isWaiting: false };
   }
 
   /** Returns the removed backends that approved sites still need, and their warnings. Never rejects. */
@@ -112,117 +137,100 @@ export class MemberApps {
     return { retained: new Set(this.#retained.keys()), warnings };
   }
 
-  /** Returns a check for named backends, which would receive any path while their app has no default service. */
-  #createEarlyCheck(): (machine: Declaration) => boolean {
-    const { keys, approved } = this.#confirmed;
-    const defaultByApp = new Map<string, unknown>();
-    for (const { query, rules, rulesKey, values } of this.#wanted) {
-      const hasDefault = keys.has(rulesKey) || approved.get(query.app)?.has(DEFAULT_SERVICE);
-      if (rules.includes(DEFAULT_SERVICE) && hasDefault !== true)
-        defaultByApp.set(query.app, values.get(DEFAULT_SERVICE));
-    }
-    return ({ document }) => {
-      const { appId, services } = document as MachineDocument;
-      const main = defaultByApp.get(appId);
-      const isNamed = (name: string) => name !== main && !name.startsWith(SITE_PATH_SERVICE);
-      return main !== undefined && services.some(({ name }) => isNamed(name));
-    };
+  #stateOf(one: WantedApp): State {
+    if (!this.#confirmed.covers(one)) return STATES.unprotected;
+    const comparison = this.#comparisons.get(one.key);
+    if (comparison === undefined) return STATES.uncompared;
+    const { isGranted, hostnames, settings } = comparison.differences;
+    if (!isGranted || hostnames.length > 0) return STATES.unreachable;
+    if (one.rules.some((path) => settings.includes(path))) return STATES.rulesPending;
+    if (comparison.missing !== null) return STATES.settingsPending;
+    if (one.rules.length > 0 || this.#listRemoved(one).length > 0) return STATES.watched;
+    return STATES.approved;
   }
 
-  /** An approved setting that a definition no longer has is listed as unset. */
-  #listDefinitions(): DefinedApp[] {
-    return this.#wanted.flatMap(({ query: { app, hostnames }, values, key, isActive }) => {
-      if (!isActive) return [];
-      const approved = this.#confirmed.approved.get(app) ?? new Map<string, unknown>();
-      const paths = new Set([...values.keys(), ...approved.keys()]);
-      const isRemoved = (path: string) => !values.has(path) && approved.get(path) !== undefined;
-      const unset = [...paths].filter((path) =>
-        values.has(path) ? values.get(path) === undefined : isRemoved(path),
-      );
-      const set = Object.fromEntries([...values].filter(([, value]) => value !== undefined));
-      const isPending = this.#results.get(key)?.missing !== null || unset.some(isRemoved);
-      return { app, set, unset, hostnames, isPending };
+  #missingPartsOf({ key, query }: WantedApp): MissingParts {
+    const reason = this.#options.queries.obstacle ?? "waiting for the response";
+    const message = `the app ${query.app} is closed until a member confirms its access rules: ${reason}`;
+    return this.#comparisons.get(key)?.missing ?? { message, command: null };
+  }
+
+  /** Returns the paths of the confirmed settings that a definition no longer has. */
+  #listRemoved({ query, values }: WantedApp): string[] {
+    return [...(this.#confirmed.approved.get(query.app) ?? [])].flatMap(([path, value]) =>
+      value === undefined || values.has(path) ? [] : path,
+    );
+  }
+
+  #listDefinitions(): SourceDefinitions {
+    const source = this.#source;
+    if (source === null) return { apps: [], reserved: null };
+    const reserved = listReservedNames(source, this.#wanted);
+    const pathsByApp = new Map(reserved.map(({ app, settings }) => [app, settings]));
+    const apps = this.#wanted.flatMap((one) => {
+      if (!one.isActive) return [];
+      const { app, hostnames } = one.query;
+      const removed = this.#listRemoved(one).filter((path) => !pathsByApp.get(app)?.includes(path));
+      const values = [...one.values];
+      const set = Object.fromEntries(values.filter(([, value]) => value !== undefined));
+      const unset = values.flatMap(([path, value]) => (value === undefined ? path : []));
+      const isPending = this.#comparisons.get(one.key)?.missing !== null || removed.length > 0;
+      return { app, set, unset: [...unset, ...removed], hostnames, isPending };
     });
+    return { apps, reserved: hasAllUnits(source) && !source.hasGaps ? reserved : null };
   }
 
-  /** Starts the queries that are due. `isComplete` is true if all of the source's units have been read. */
-  async #update(wanted: readonly WantedApp[], isComplete: boolean): Promise<void> {
+  /** Reads the source's definitions, and starts the comparisons that are due. */
+  async #update(source: SourceState): Promise<void> {
     await this.#confirmed.loaded;
     const before = new Set(this.#wanted.map(({ key }) => key));
+    const wanted = listWantedApps(source.declarations);
+    this.#source = source;
     this.#wanted = wanted;
-    const { keys, approved } = this.#confirmed;
-    const used = new Set(wanted.flatMap(({ key, rulesKey, query }) => [key, rulesKey, query.app]));
-    for (const entries of isComplete ? [this.#results, keys, approved] : [this.#results])
-      for (const key of entries.keys()) if (!used.has(key)) entries.delete(key);
+    const keys = new Set(wanted.map(({ key }) => key));
+    for (const key of this.#comparisons.keys()) if (!keys.has(key)) this.#comparisons.delete(key);
+    if (hasAllUnits(source)) this.#confirmed.keepOnly(wanted);
     const refreshed = this.#refresh();
     // Adding a rule that the cluster already has must not interrupt the app.
-    if (wanted.some((one) => !before.has(one.key) && !this.#isConfirmed(one)))
+    if (wanted.some((one) => !before.has(one.key) && this.#stateOf(one).isClosed))
       await withinLimit(refreshed, FIRST_RESPONSE_MS, undefined);
   }
 
-  async #queryDue(): Promise<void> {
-    const { queries, node, nowMs, onChange } = this.#options;
+  async #compareDue(): Promise<void> {
+    const { queries, nowMs } = this.#options;
     const wanted = this.#wanted;
-    const dueMsOf = ({ key }: WantedApp): number => this.#results.get(key)?.dueMs ?? 0;
+    const dueMsOf = ({ key }: WantedApp): number => this.#comparisons.get(key)?.dueMs ?? 0;
     const due = wanted.filter((one) => dueMsOf(one) <= nowMs());
     for (const one of due.toSorted((left, right) => dueMsOf(left) - dueMsOf(right))) {
       // The next run starts with the new definitions.
       if (wanted !== this.#wanted || queries.obstacle !== null) return;
-      // In the other order, an approval between the two queries would match neither, and close the app.
-      const replaced = await this.#findReplaced(one);
-      const differences = replaced && (await queries.compare(one.query));
-      if (replaced === null || differences === null) continue;
-      const before = [this.#isConfirmed(one), this.#results.get(one.key)?.missing ?? null];
-      this.#record(one, differences, replaced);
-      const isOpen = this.#isConfirmed(one);
-      const { canApprove } = queries;
-      const missing = describeMissing(one, differences, { host: node, isOpen, canApprove });
-      const isWaiting =
-        missing?.isCritical === true ||
-        one.rules.some((path) => differences.settings.includes(path));
-      const hasRemoval = (this.#confirmed.approved.get(one.query.app)?.size ?? 0) > one.values.size;
-      const isWatched = missing !== null || one.rules.length > 0 || hasRemoval;
-      // A member can serve a thousand hosts, so only an app that waits for the operator is compared often.
-      const intervalMs = isWaiting ? 1_000 : isWatched ? 5_000 : 30_000;
-      this.#results.set(one.key, { missing, dueMs: nowMs() + intervalMs });
-      if (!isDeepStrictEqual(before, [isOpen, missing])) onChange();
+      await this.#compare(one);
     }
   }
 
-  /** Returns the paths whose earlier approved value the cluster no longer has, or null without a response. */
-  async #findReplaced({ query }: WantedApp): Promise<readonly string[] | null> {
-    const earlier = [...(this.#confirmed.approved.get(query.app) ?? [])]
-      .map(([path, value]) => [path, digestOfValue(value)] as const)
-      .filter(([path, digest]) => digest !== (query.settings[path] ?? ""));
-    if (earlier.length === 0) return [];
-    const settings = Object.fromEntries(earlier);
-    const differences = await this.#options.queries.compare({ ...query, settings, hostnames: [] });
-    return differences?.settings ?? null;
+  async #compare(one: WantedApp): Promise<void> {
+    const { queries, node, nowMs, onChange } = this.#options;
+    // In the other order, an approval between the two queries would match neither, and close the app.
+    const replaced = await this.#findReplaced(one);
+    const differences = replaced && (await queries.compare(one.query));
+    if (replaced === null || differences === null) return;
+    const before = [this.#confirmed.covers(one), this.#comparisons.get(one.key)?.missing ?? null];
+    this.#confirmed.record(one, differences, replaced);
+    const isOpen = this.#confirmed.covers(one);
+    const { canApprove } = queries;
+    const missing = describeMissing(one, differences, { host: node, isOpen, canApprove });
+    const comparison = { differences, missing, dueMs: nowMs() };
+    this.#comparisons.set(one.key, comparison);
+    comparison.dueMs += this.#stateOf(one).intervalMs;
+    if (!isDeepStrictEqual(before, [isOpen, missing])) onChange();
   }
 
-  #record(one: WantedApp, differences: AppDifferences, replaced: readonly string[]): void {
-    const { query, values, rules, rulesKey } = one;
-    const { keys, approved: byApp } = this.#confirmed;
-    const differing = new Set(differences.settings);
-    const isMet = rules.length > 0 && !rules.some((path) => differing.has(path));
-    if (differences.isGranted && isMet) keys.add(rulesKey);
-    else keys.delete(rulesKey);
-    if (!differences.isGranted) return void byApp.delete(query.app);
-    const approved = byApp.getOrInsert(query.app, new Map());
-    for (const path of replaced) approved.delete(path);
-    for (const [path, value] of values) {
-      if (!differing.has(path)) approved.set(path, value);
-      else if (digestOfValue(approved.get(path)) === query.settings[path]) approved.delete(path);
-    }
-  }
-
-  /** A missing default service does not close the app, because it concerns only the named backends. */
-  #isConfirmed({ query, values, rules, rulesKey }: WantedApp): boolean {
-    if (this.#confirmed.keys.has(rulesKey)) return true;
-    const approved = this.#confirmed.approved.get(query.app) ?? new Map<string, unknown>();
-    return !rules.some(
-      (path) => path !== DEFAULT_SERVICE && addsProtection(path, values.get(path), approved),
-    );
+  /** Returns the edited paths whose confirmed value the cluster no longer has, or null without a response. */
+  async #findReplaced(one: WantedApp): Promise<readonly string[] | null> {
+    const edited = this.#confirmed.listEdited(one);
+    if (edited.length === 0) return [];
+    const query = { app: one.query.app, settings: Object.fromEntries(edited), hostnames: [] };
+    return (await this.#options.queries.compare(query))?.settings ?? null;
   }
 
   /** Returns the apps that may lack a rule of a rejected container, by their problems. */
@@ -234,7 +242,7 @@ export class MemberApps {
           (one) =>
             one.query.app === document.id &&
             one.values.get(name) !== undefined &&
-            this.#isConfirmed(one),
+            this.#confirmed.covers(one),
         );
       const names = requiredRules.filter((name) => !isInEffect(name)).join(", ");
       if (names === "") continue;
@@ -243,6 +251,10 @@ export class MemberApps {
     }
     return appByProblem;
   }
+}
+
+function hasAllUnits({ units, declarations }: SourceState): boolean {
+  return units?.isSubsetOf(declarations) === true;
 }
 
 /** Maximum time for which a new access rule delays the source's other changes. */

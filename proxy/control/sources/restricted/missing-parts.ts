@@ -9,8 +9,6 @@ export interface MissingParts {
   readonly message: string;
   /** One line for a POSIX shell, or null if the member can approve. It can contain secrets. */
   readonly command: string | null;
-  /** False if the app serves, but with other settings. */
-  readonly isCritical: boolean;
 }
 
 /**
@@ -56,7 +54,6 @@ export function describeMissing(
     command: canApprove
       ? null
       : commands.map((words) => `patina ${words.map(shellWord).join(" ")}`).join(" && "),
-    isCritical: isClosed || hostnames.length > 0,
   };
 }
 

@@ -13,8 +13,9 @@ import {
   digestOfValue,
   type WantedHostname,
 } from "../../hosts/uplink/app-comparison.ts";
+import type { ReservedNames } from "../../hosts/uplink/app-requests.ts";
 import { accessSettingsOf, readSettings } from "../docker/label-settings.ts";
-import type { DeclarationsByUnit } from "../source-policy.ts";
+import type { DeclarationsByUnit, SourceState } from "../source-policy.ts";
 import { appIdOf, type Declaration } from "../source-update.ts";
 
 interface WantedSettings {
@@ -58,6 +59,25 @@ export function listWantedApps(declarations: DeclarationsByUnit): WantedApp[] {
       const rulesKey = digestOfValue([app, rules.map((path) => [path, digests[path]])]);
       return { ...definition, query, key: digestOfValue([query, rules]), rulesKey };
     });
+  });
+}
+
+/** Returns the names that stopped containers need when they start again. */
+export function listReservedNames(
+  { declarations, apps }: SourceState,
+  wanted: readonly WantedApp[],
+): ReservedNames[] {
+  const stopped = [...declarations.values()].flat().filter(({ isReserved }) => isReserved);
+  const stoppedByApp = Map.groupBy(stopped, ({ document }) => appIdOf(document));
+  const wantedByApp = Map.groupBy(wanted, ({ query }) => query.app);
+  const undeclared = apps.filter((app) => !wantedByApp.has(app));
+  return [...new Set([...stoppedByApp.keys(), ...undeclared])].map((app) => {
+    const definitions = wantedByApp.get(app) ?? [];
+    // Deploy tools leave stopped containers behind, whose labels a running container supersedes.
+    const isSuperseded = definitions.some(({ isActive, units }) => isActive && units.length > 0);
+    const paths = isSuperseded ? [] : definitions.flatMap(({ values }) => [...values.keys()]);
+    const hostnames = hostnamesIn(stoppedByApp.get(app) ?? []).map(({ id }) => id);
+    return { app, settings: [...new Set(paths)], hostnames };
   });
 }
 

@@ -4,11 +4,11 @@ import { withinLimit } from "../../../../../watchdog/time-limit.ts";
 import { type AppDifferences, type AppQuery, QUERY_HOSTNAMES_MAX } from "../app-comparison.ts";
 import { BYTES_PER_UNIT, type MemberMessage } from "../messages.ts";
 import type { Link } from "./member-links.ts";
-import { type DefinedApp, listRequests } from "./request-list.ts";
+import { listRequests, type SourceDefinitions } from "./request-list.ts";
 
 export class AppQueries {
   /** Each source adds a function that returns its current definitions. */
-  readonly sources = new Map<string, () => readonly DefinedApp[]>();
+  readonly sources = new Map<string, () => SourceDefinitions>();
   #link: Link | null = null;
   /** Resolves when the next query may be sent. Each source has at most one query waiting. */
   #idle: Promise<unknown> = Promise.resolve();
@@ -27,7 +27,7 @@ export class AppQueries {
   }
 
   describe({ seq, app }: Extract<MemberMessage, { kind: "describe" }>): void {
-    const all = [...this.sources.values()].flatMap((list) => list());
+    const all = [...this.sources.values()].map((list) => list());
     this.#link?.frames.send({ kind: "described", seq, requests: listRequests(all, app) });
   }
 

@@ -5,6 +5,7 @@ import {
   type AppRequests,
   REQUESTED_APPS_MAX,
   REQUESTED_HOSTNAMES_MAX,
+  type ReservedNames,
 } from "../app-requests.ts";
 import { FRAME_BYTES_MAX } from "../frame-socket.ts";
 
@@ -13,29 +14,49 @@ export interface DefinedApp extends AppRequest {
   readonly isPending: boolean;
 }
 
+export interface SourceDefinitions {
+  readonly apps: readonly DefinedApp[];
+  /** The names of stopped containers, or null if the source could not be read completely. */
+  readonly reserved: readonly ReservedNames[] | null;
+}
+
 /** Returns as many apps as fit, the pending ones first. `only` selects one app and its auth app. */
-export function listRequests(all: readonly DefinedApp[], only?: string): AppRequests {
-  const selected = all.filter(
-    ({ app }) => only === undefined || app === only || app === authAppOf(only),
-  );
-  const sorted = selected.toSorted((one, other) => Number(other.isPending) - Number(one.isPending));
+export function listRequests(sources: readonly SourceDefinitions[], only?: string): AppRequests {
+  const all = sources.flatMap((source) => source.apps);
+  const isSelected = ({ app }: DefinedApp): boolean =>
+    only === undefined || app === only || app === authAppOf(only);
+  const sorted = all
+    .filter(isSelected)
+    .toSorted((one, other) => Number(other.isPending) - Number(one.isPending));
   const apps: AppRequest[] = [];
   let bytesLeft = FRAME_BYTES_MAX - ENVELOPE_BYTES;
   let hostnamesLeft = REQUESTED_HOSTNAMES_MAX;
   let isPartial = false;
+  // A host without sources may have lost that part of its config.
+  let isComplete = sources.length > 0 && sources.every(({ reserved }) => reserved !== null);
   for (const [app, definitions] of Map.groupBy(sorted, (one) => one.app)) {
     const request = merge(app, definitions);
     const bytes = Buffer.byteLength(JSON.stringify(request)) + 1;
     const { length } = request.hostnames;
     if (apps.length === REQUESTED_APPS_MAX || bytes > bytesLeft || length > hostnamesLeft) {
       isPartial ||= definitions.some(({ isPending }) => isPending);
+      isComplete = false;
       continue;
     }
     apps.push(request);
     bytesLeft -= bytes;
     hostnamesLeft -= length;
   }
-  return { apps, is_partial: isPartial };
+  const reserved = [
+    ...sources.flatMap((source) => source.reserved ?? []),
+    ...all.flatMap((one) =>
+      isSelected(one)
+        ? []
+        : { app: one.app, settings: [], hostnames: one.hostnames.map(({ id }) => id) },
+    ),
+  ];
+  isComplete &&= Buffer.byteLength(JSON.stringify(reserved)) <= bytesLeft;
+  return { apps, reserved: isComplete ? reserved : null, is_partial: isPartial };
 }
 
 /** Earlier definitions win, so a new container's labels replace those of the one that it succeeds. */

@@ -3,6 +3,7 @@ import { z } from "zod";
 import type { ApiDescription } from "../../../../../replica/api/api-description.ts";
 
 const field = z.string().optional();
+const names = z.array(z.string());
 const AppRequest = z.object({
   app: z.string(),
   set: z.record(z.string(), z.unknown()).describe("Values by path, which are not validated."),
@@ -17,6 +18,10 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     query: { app: z.string().optional().describe("Selects one app and its auth app.") },
     response: z.object({
       apps: z.array(AppRequest),
+      reserved: z
+        .array(z.object({ app: z.string(), settings: names, hostnames: names }))
+        .nullable()
+        .describe("All other names that the host uses, or null if it could not list them."),
       is_partial: z.boolean(),
       problems: z.array(z.string()).describe("The problems that the host reports for its sources."),
       pool: z.string().nullable(),

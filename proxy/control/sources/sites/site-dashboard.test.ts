@@ -20,7 +20,13 @@ test("a host whose API has no token publishes nothing of a dashboard site, but i
     { hostnames: "shop.test", backends: 3000 },
   );
   const all = objects.map(({ declaration, site }) => ({ ...declaration, site }));
-  const state = { units: null, declarations: new Map([["a.json", all]]), addresses: new Map() };
+  const state = {
+    units: null,
+    declarations: new Map([["a.json", all]]),
+    addresses: new Map(),
+    hasGaps: false,
+    apps: [],
+  };
   const admission = await createFilesPolicy(undefined).admit?.(state);
   const sites = admission?.admitted.get("a.json")?.map(({ site }) => site);
   expect(sites).toEqual(["shop.test", "shop.test", "shop.test"]);

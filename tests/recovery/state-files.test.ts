@@ -24,6 +24,7 @@ import { VersionsFile } from "../../proxy/control/apps/purges/versions-file.ts";
 import { ContainerRecords } from "../../proxy/control/sources/docker/container-records.ts";
 import { ApiTokens } from "../../proxy/control/apps/tokens/api-tokens.ts";
 import { MemberDirectory } from "../../proxy/control/hosts/uplink/agent/member-directory.ts";
+import { retentionNowMs } from "../../proxy/control/retention-clock.ts";
 import { HistoryFile } from "../../proxy/table-builder/history/history-file.ts";
 import { HistoryLog } from "../../proxy/table-builder/history/history-log.ts";
 import { readQuarantine } from "../../proxy/table-builder/quarantine/quarantine-file.ts";
@@ -89,6 +90,7 @@ const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
   ["former-addresses.json", readFormerIps, { value: [] }],
   ["app-versions.json", (at) => new VersionsFile(at).read(), { value: new Map() }],
   ["startup.json", (at) => claimStateFolder(at) ?? readStartup(at), { value: null }],
+  ["clock.json", retentionNowMs, { value: expect.any(Number) }],
   ["upgrade.json", readUpgradeReport, { value: null }],
   [
     "supervisor.json",

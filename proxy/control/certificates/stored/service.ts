@@ -5,6 +5,7 @@ import { lazyImport } from "#base/lazy-import.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { every } from "#base/periodic-task.ts";
 import { CertificateService } from "../../../certificates/certificate-service.ts";
+import { retentionNowMs } from "../../retention-clock.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { CERTIFICATE_ROUTES, type CertificateState } from "./certificate-routes.ts";
 
@@ -14,7 +15,7 @@ export const CERTIFICATES_SERVICE: ControlService<CertificateService & Certifica
   needsMembership: true,
   describe: () => import("./operations.ts"),
   async start(context) {
-    const { config, mode, cluster, replica, synced, log } = context;
+    const { config, mode, cluster, replica, synced, stateFolder, log } = context;
     const certificates = new CertificateService({ config, mode, cluster, replica, log });
     await certificates.start(synced);
     const reportFailureTo = (action: string) => (error: unknown) => {
@@ -23,14 +24,16 @@ export const CERTIFICATES_SERVICE: ControlService<CertificateService & Certifica
     };
     const days = config.certificates.expired_upload_days;
     if (days > 0 && certificates.isHome) {
-      const expire = () => removeExpiredUploads(certificates, days);
+      const expire = async () =>
+        removeExpiredUploads(certificates, (await retentionNowMs(stateFolder)) - days * DAY_MS);
       const report = reportFailureTo("remove expired uploaded certificates");
       void synced.then(() => every(EXPIRE_EVERY_MS, expire, report));
     }
     if (mode === "edge") {
       // A replica that lacks changes could delete a record that another host has written again.
       const isCurrent = (): boolean => replica.completeness.isComplete && !replica.isIsolated;
-      const forget = () => forgetRemovals(certificates, isCurrent);
+      const forget = async () =>
+        forgetRemovals(certificates, isCurrent, await retentionNowMs(stateFolder));
       const report = reportFailureTo("delete the rows of removed certificates");
       // The jitter keeps edges that have started together from writing the same deletes.
       void synced.then(() => every(EXPIRE_EVERY_MS * (1 - Math.random() / 2), forget, report));
@@ -62,18 +65,21 @@ async function openViews(
   });
 }
 
-async function removeExpiredUploads({ store }: CertificateService, days: number): Promise<void> {
+async function removeExpiredUploads(
+  { store }: CertificateService,
+  beforeMs: number,
+): Promise<void> {
   let after: string | null = "";
-  while (after !== null)
-    after = await store.removeExpiredUploads(after, Date.now() - days * DAY_MS);
+  while (after !== null) after = await store.removeExpiredUploads(after, beforeMs);
 }
 
 async function forgetRemovals(
   { store }: CertificateService,
   isCurrent: () => boolean,
+  nowMs: number,
 ): Promise<void> {
   for (let after: string | null = ""; after !== null && isCurrent();) {
-    after = await store.forgetRemovals(after, Date.now());
+    after = await store.forgetRemovals(after, nowMs);
     await sleep(PAGE_PAUSE_MS, undefined, { ref: false });
   }
 }

@@ -28,7 +28,8 @@ export class Sweeper {
       if (isOver) await this.#forget(id, tokenById.get(id) ?? null);
     }
     if (census === null) return;
-    this.#keptUntilMs = new Map([...this.#keptUntilMs].filter(([, untilMs]) => untilMs > nowMs));
+    const monotonicMs = performance.now();
+    this.#keptUntilMs = new Map([...this.#keptUntilMs].filter(([, ms]) => ms > monotonicMs));
     const withRemoval = removedNames(list);
     const hasExpired = ({ id, name, region, expireAfterMs = Infinity }: HostRecord): boolean =>
       (census.downForMs(name) ?? -1) >= expireAfterMs &&
@@ -41,7 +42,7 @@ export class Sweeper {
     if (expired.length === 0) return;
     const owners = await census.ownersAmong(expired.map(({ name }) => name));
     for (const { id, name, tokenId, expireAfterMs = 0 } of expired.filter(hasExpired)) {
-      if (owners.has(name)) this.#keptUntilMs.set(id, nowMs + expireAfterMs);
+      if (owners.has(name)) this.#keptUntilMs.set(id, monotonicMs + expireAfterMs);
       else await this.#forget(id, tokenId);
     }
   }

@@ -16,6 +16,7 @@ import { OwnRemoval, REMOVED_TEXT } from "../../../removals/own-removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import { isAboutHost, isTakeover, type Removal } from "../../../removals/removal.ts";
 import { certificatesIn } from "../../../tls/pem-files.ts";
+import { retentionNowMs } from "../../retention-clock.ts";
 import type { ControlContext } from "../../service.ts";
 import type { MemberReport, Survey } from "./member-report.ts";
 import { forgetExpired } from "./removal-expiry.ts";
@@ -142,12 +143,12 @@ export class RemovalEnforcer {
   }
 
   async #maintain(): Promise<void> {
-    const { cluster, replica } = this.#context;
+    const { cluster, replica, stateFolder } = this.#context;
     this.#gossip.update(this.#store.all);
     await this.#store.checkFiles();
     await this.#save();
     if (cluster === "global" || !this.#hasSynced) return;
-    await forgetExpired(this.#store, replica, Date.now());
+    await forgetExpired(this.#store, replica, await retentionNowMs(stateFolder));
   }
 
   /** Responds to each removal from `patina hosts remove` with an empty frame, or the reason for failure. */

@@ -10,6 +10,7 @@ import { decodeMessages } from "../../../../../routing/autostart/autostart-messa
 import type { UplinkConfig } from "../../../../config/uplink-section.ts";
 import { RemovalStore } from "../../../../removals/removal-store.ts";
 import { certificatesIn } from "../../../../tls/pem-files.ts";
+import { retentionNowMs } from "../../../retention-clock.ts";
 import { readFormerIps, REPUBLISH_MS, saveFormerIps } from "../../addresses/former-addresses.ts";
 import { signerList } from "../../enrollment/protocol.ts";
 import { claimedIdentityOf } from "../../../../tls/restricted-claim.ts";
@@ -252,6 +253,7 @@ export class Uplink {
     const { formerIps } = this.#sender;
     for (const ip of await readFormerIps(stateFolder)) formerIps.add(ip);
     const forget = async (): Promise<void> => {
+      if (performance.now() < REPUBLISH_MS) return;
       if (this.#link === null || !this.#sender.forgetUnusedIps()) return;
       await saveFormerIps(stateFolder, [...formerIps]);
     };
@@ -264,8 +266,9 @@ export class Uplink {
     await this.directory.saveRemovals();
     // Only a host with a relay keeps receiving the removals of all hosts, which would otherwise accumulate.
     if (this.#context.config.relay.mode === "off") return;
+    const nowMs = await retentionNowMs(this.#context.stateFolder);
     for (const removal of this.#removals.all) {
-      if (removal.expiresAtMs > Date.now()) continue;
+      if (removal.expiresAtMs > nowMs) continue;
       await this.#removals.forget(removal.name, (one) => one === removal);
     }
   }

@@ -13,25 +13,28 @@ export interface DeletedAppsOptions {
   readonly retentionMs: number;
   /** Returns those of the apps that no row refers to, or null if that is not known at present. */
   readonly absentOf: (apps: readonly string[]) => Promise<readonly string[] | null>;
-  /** Monotonic milliseconds. */
+  /** Returns the monotonic time since the usage service started. */
   readonly nowMs: () => number;
 }
 
 export class DeletedApps {
   readonly #path: string;
   readonly #options: DeletedAppsOptions;
-  #checkedMs: number | null = null;
+  #checkedMs = 0;
 
   constructor(directory: string, options: DeletedAppsOptions) {
     this.#path = join(directory, "deleted.json");
     this.#options = options;
   }
 
-  /** Whether `expiredOf` should be called again. It reads every app, so it runs at most hourly. */
+  /**
+   * Whether `expiredOf` should be called again. It reads every app, so its period doubles up to an hour. It
+   * starts short, because a restart loses the time since the last call.
+   */
   get isDue(): boolean {
     const { nowMs, retentionMs } = this.#options;
-    const periodMs = Math.min(retentionMs, CHECK_MS);
-    return this.#checkedMs === null || nowMs() - this.#checkedMs >= periodMs;
+    const periodMs = Math.min(retentionMs, CHECK_MS, this.#checkedMs);
+    return nowMs() - this.#checkedMs >= periodMs;
   }
 
   /** Returns those of the apps that have been absent at every check during the retention period. */
@@ -39,7 +42,7 @@ export class DeletedApps {
     const { absentOf, nowMs, retentionMs } = this.#options;
     const before = await this.#read();
     const startMs = nowMs();
-    const elapsedMs = Math.floor(startMs - (this.#checkedMs ?? startMs));
+    const elapsedMs = Math.floor(startMs - this.#checkedMs);
     const absentMsByApp = new Map<string, number>();
     for (let at = 0; at < apps.length; at += APPS_PER_QUERY) {
       const absent = await absentOf(apps.slice(at, at + APPS_PER_QUERY));

@@ -58,14 +58,30 @@ test("the totals of an app expire once it has been absent for the whole retentio
     await edge.ledger.expire(deleted);
     return Object.keys(await edge.requests());
   };
-  expect(await check(5_000, ["deleted", "counted"])).toHaveLength(4);
-  expect(await check(5_100, null)).toHaveLength(4);
-  expect(await check(5_100, ["deleted", "returning", "counted"])).toEqual([
+  expect(await check(50, ["deleted", "counted"])).toHaveLength(4);
+  expect(await check(100, null)).toHaveLength(4);
+  expect(await check(100, ["deleted", "returning", "counted"])).toEqual([
     "counted",
     "live",
     "returning",
   ]);
   expect(await edge.requests()).toEqual({ counted: 2, live: 1, returning: 1 });
+});
+
+test("the totals of a deleted app expire on an edge that restarts every five minutes", async () => {
+  await startProcess().serveAndSave("deleted");
+  const options = {
+    retentionMs: 3_600_000,
+    nowMs: () => 120_000,
+    absentOf: async () => ["deleted"],
+  };
+  const edge = startProcess();
+  await edge.ledger.compact();
+  for (let run = 0; run <= 30; run++) {
+    expect(await edge.requests()).toEqual({ deleted: 1 });
+    await edge.ledger.expire(new DeletedApps(directory, options));
+  }
+  expect(await edge.requests()).toEqual({});
 });
 
 test("HTTP/3 and cache totals add up across restarts, and expire with their app", async () => {

@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { every } from "./periodic-task.ts";
+import { HOUR_MS } from "./text/duration.ts";
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -30,7 +31,19 @@ test("a stopped periodic task neither runs again nor logs the failure of its las
   expect([runs.length, failures]).toEqual([1, []]);
 });
 
-function start() {
+test("a task with a period of hours runs once within minutes of its start, unless it is stopped", async () => {
+  const [running, stopped] = [start(6 * HOUR_MS), start(6 * HOUR_MS)];
+  await vi.advanceTimersByTimeAsync(59_000);
+  expect(running.runs).toHaveLength(0);
+  stopped.task.stop();
+  await vi.advanceTimersByTimeAsync(121_000);
+  expect([running.runs.length, stopped.runs.length]).toEqual([1, 0]);
+  running.runs[0]?.resolve();
+  await vi.advanceTimersByTimeAsync(6 * HOUR_MS);
+  expect(running.runs).toHaveLength(2);
+});
+
+function start(periodMs = 10) {
   const runs: PromiseWithResolvers<void>[] = [];
   const failures: unknown[] = [];
   const run = (): Promise<void> => {
@@ -38,5 +51,5 @@ function start() {
     runs.push(result);
     return result.promise;
   };
-  return { runs, failures, task: every(10, run, (error) => void failures.push(error)) };
+  return { runs, failures, task: every(periodMs, run, (error) => void failures.push(error)) };
 }

@@ -8,6 +8,9 @@ export interface PeriodicTask {
 /**
  * Runs `task` every `periodMs`, unless its previous run is still in progress. `logFailure` receives each
  * failure until the task is stopped. The timer does not keep the thread alive.
+ *
+ * A task with a period of more than three minutes also runs one to three minutes after this call. Otherwise a
+ * host that is reloaded more often than the period would never run it.
  */
 export function every(
   periodMs: number,
@@ -28,10 +31,18 @@ export function every(
     }
   };
   const timer = setInterval(() => void run(), periodMs).unref();
+  // The jitter keeps hosts that have started together from doing the same work.
+  const firstMs = FIRST_MS.least + Math.random() * (FIRST_MS.most - FIRST_MS.least);
+  const first =
+    periodMs > FIRST_MS.most ? setTimeout(() => void run(), firstMs).unref() : undefined;
   return {
     stop() {
       isStopped = true;
       clearInterval(timer);
+      clearTimeout(first);
     },
   };
 }
+
+/** The lower bound lets startup finish, and lets the process that an upgrade has replaced drain. */
+const FIRST_MS = { least: 60_000, most: 180_000 };

@@ -179,7 +179,7 @@ export class Collection implements SyncGate {
     this.bootstrap.set({ addresses: bootstrap, hasUnresolved });
     this.#uptimeOffsetMs = this.#view.uptimeMs - nowMs;
     this.#nowMs = nowMs;
-    this.#planCheck();
+    this.#planCheck(FIRST_CHECK_MS);
     if (this.#options.isStandalone !== true) this.#audits.start(nowMs);
   }
 
@@ -557,10 +557,10 @@ export class Collection implements SyncGate {
   }
 
   /** A replica on which collection is off does not wake up for it. */
-  #planCheck(): void {
+  #planCheck(delayMs = CHECK_MS): void {
     const { epoch, mode } = this.#view;
     const isWaiting = epoch === 0 && mode === "requested";
-    const periodMs = Math.min(this.#epochMs, isWaiting ? REQUESTED_CHECK_MS : CHECK_MS);
+    const periodMs = Math.min(this.#epochMs, isWaiting ? REQUESTED_CHECK_MS : delayMs);
     const isActive = this.#epochMs > 0 && (epoch > 0 || this.#isWanted());
     this.#checkMs = isActive ? this.#nowMs + periodMs + 1 : Number.POSITIVE_INFINITY;
   }
@@ -601,6 +601,8 @@ export class Collection implements SyncGate {
 
 /** Longest interval at which the uptime is saved and the epoch is checked. */
 const CHECK_MS = 600_000;
+/** Delay of the first check, without which a replica that restarts often would never save its uptime. */
+const FIRST_CHECK_MS = 180_000;
 /** Interval of those checks while the operator waits for collection to start. */
 const REQUESTED_CHECK_MS = 10_000;
 /** Time for which a new cluster waits for Corrosion nodes and older hosts before collection starts. */

@@ -1,5 +1,6 @@
 /** Merges an edge's saved usage totals, and serves the routes that report them. */
 import { existsSync } from "node:fs";
+import { every } from "#base/periodic-task.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { USAGE_ROUTES, type UsageState } from "./usage-routes.ts";
@@ -25,11 +26,12 @@ export const USAGE_SERVICE: ControlService<UsageState> = {
 function deletedAppsOf(context: ControlContext): DeletedAppsOptions | undefined {
   const { config, replica, synced, queryEdge } = context;
   if (config.usage.deleted_app_days === 0) return undefined;
+  const startedMs = performance.now();
   let isSynced = false;
   void synced.then(() => (isSynced = true));
   return {
     retentionMs: config.usage.deleted_app_days * DAY_MS,
-    nowMs: () => performance.now(),
+    nowMs: () => performance.now() - startedMs,
     async absentOf(apps) {
       const unrouted = isSynced ? await queryEdge({ kind: "absentApps", apps }) : null;
       if (!Array.isArray(unrouted)) return null;
@@ -50,19 +52,14 @@ function openUsage(options: UsageServiceOptions, log: Logger): () => Promise<Usa
       (module) => new module.UsageService(options),
     ));
   const compact = async (): Promise<void> => {
-    try {
-      if (existsSync(options.plan.directory)) await (await load()).compact();
-    } catch (error) {
-      log.error("usage-not-merged", `cannot merge the saved usage totals: ${errorText(error)}`);
-    }
-    setTimeout(() => void compact(), COMPACT_EVERY_MS).unref();
+    if (existsSync(options.plan.directory)) await (await load()).compact();
   };
-  setTimeout(() => void compact(), FIRST_COMPACT_MS).unref();
+  every(COMPACT_EVERY_MS, compact, (error) => {
+    log.error("usage-not-merged", `cannot merge the saved usage totals: ${errorText(error)}`);
+  });
   return load;
 }
 
-/** Long enough for startup to finish, and for the process that an upgrade has replaced to drain. */
-const FIRST_COMPACT_MS = 60_000;
 const WITHOUT_ROW =
   "SELECT value FROM json_each(?) WHERE value NOT IN (SELECT id FROM patina_apps)";
 const COMPACT_EVERY_MS = 600_000;

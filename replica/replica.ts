@@ -176,7 +176,6 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
 class RunningReplica implements Replica {
   readonly #options: ReplicaOptions;
   readonly #store: StoreClient;
-  readonly #wallOffsetMs = Date.now() - performance.now();
   readonly #metrics: ReplicaMetrics;
   readonly #storeWatch: StoreWatch;
   readonly #transactionListeners: (() => void)[] = [];
@@ -520,7 +519,7 @@ class RunningReplica implements Replica {
   async #saveMembers(): Promise<void> {
     const core = this.#core;
     if (core === null || !this.#hasJoined) return;
-    const nowMs = performance.now() + this.#wallOffsetMs;
+    const nowMs = Date.now();
     await this.#store.saveMembers(
       core.swim.records.map((member) => toRecord(member, core.rings, nowMs)),
     );

@@ -21,13 +21,18 @@ export function conditionWriter(isGlobal: boolean): ConditionWriter | undefined 
   if (table === undefined) return undefined;
   return writerByCluster.getOrInsertComputed(
     isGlobal,
-    () => new ConditionWriter({ table, threadId, isGlobal, nowMs: () => Date.now() }),
+    () => new ConditionWriter({ table, threadId, isGlobal, nowMs, wallMs: () => Date.now() }),
   );
 }
 
 /** Returns the current conditions of all threads, the most severe first. */
 export function processConditions(): RaisedCondition[] {
-  return sharedTable()?.list(Date.now()) ?? [];
+  return sharedTable()?.list(nowMs()) ?? [];
+}
+
+/** Returns a monotonic time that is the same on all threads. */
+function nowMs(): number {
+  return Number(process.hrtime.bigint() / 1_000_000n);
 }
 
 function sharedTable(): ConditionTable | undefined {

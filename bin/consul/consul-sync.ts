@@ -98,7 +98,7 @@ export class ConsulSync {
   async #sync(): Promise<{ upserted: number; deleted: number }> {
     const { fetchRows, replica, node, nowMs } = this.#options;
     const answers = await Promise.all(CONSUL_TABLES.map(fetchRows));
-    const isFull = this.#known === null || nowMs() >= this.#nextFullMs;
+    const isFull = this.#known === null || performance.now() >= this.#nextFullMs;
     const known = isFull ? await this.#read() : (this.#known ?? new Map());
     const statements: ConsulStatement[] = [];
     const next = new Map<ConsulTable, Known>();
@@ -126,7 +126,7 @@ export class ConsulSync {
       await replica.write(statements);
     }
     this.#known = next;
-    if (isFull) this.#nextFullMs = nowMs() + FULL_PERIOD_MS;
+    if (isFull) this.#nextFullMs = performance.now() + FULL_PERIOD_MS;
     return { upserted, deleted };
   }
 

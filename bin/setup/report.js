@@ -34,14 +34,14 @@ export class SetupError extends Error {
  * @returns {Promise<T>}
  */
 export async function runStep(label, work) {
-  const startedMs = Date.now();
+  const startedMs = performance.now();
   const isLive = process.stderr.isTTY === true;
   if (isLive) process.stderr.write(`${PREFIX}${label} ... `);
   const printNote = (/** @type {string} */ ending) =>
     process.stderr.write(isLive ? `${ending}\n` : `${PREFIX}${label} ... ${ending}\n`);
   try {
     const result = await work();
-    printNote(`${((Date.now() - startedMs) / 1000).toFixed(1)} s`);
+    printNote(`${((performance.now() - startedMs) / 1000).toFixed(1)} s`);
     return result;
   } catch (error) {
     printNote("failed");

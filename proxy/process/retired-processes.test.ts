@@ -1,4 +1,4 @@
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import fs from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { tmpdir } from "node:os";
@@ -18,6 +18,28 @@ test("a process does not wait for its own mark, but keeps it for its successor",
   writeFileSync(join(stateFolder, "retired", String(process.ppid)), "");
   expect(await hasRetiredProcess()).toBe(true);
 });
+
+test.each([-1, 1])(
+  "a step of the wall clock by %i day neither ends nor prolongs the wait for a replaced process",
+  async (days) => {
+    const stateFolder = mkdtempSync(join(tmpdir(), "patina-retired-"));
+    onTestFinished(() => {
+      vi.useRealTimers();
+      vi.restoreAllMocks();
+      rmSync(stateFolder, { recursive: true });
+    });
+    const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
+    await markRetired(stateFolder, log);
+    const fileOf = (pid: number) => join(stateFolder, "retired", String(pid));
+    renameSync(fileOf(process.pid), fileOf(process.ppid));
+    const hasRetiredProcess = createRetiredCheck(stateFolder, 60_000);
+    vi.setSystemTime(Date.now() + days * 86_400_000);
+    expect(await hasRetiredProcess()).toBe(true);
+    const laterMs = performance.now() + 3_600_000;
+    vi.spyOn(performance, "now").mockReturnValue(laterMs);
+    expect(await hasRetiredProcess()).toBe(false);
+  },
+);
 
 test("machines count as busy while a standby serves, although none served at the first check", async () => {
   let [isServing, nowMs] = [false, 0];

@@ -5,15 +5,16 @@
  * requests) nor reports its requests. The active process therefore confirms no machine's drain until
  * it has exited.
  *
- * Each process has an empty file in the state directory, named after its PID. The reader removes
- * the files of processes that have exited, and ignores its own, which remains after a rollback or a
- * standby's promotion.
+ * Each process has a file in the state directory, which is named after its PID and contains the
+ * monotonic time of the mark. The reader removes the files of processes that have exited, and ignores
+ * its own, which remains after a rollback or a standby's promotion.
  */
-import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
+import { sharedNowMs } from "../threads/shared-clock.ts";
 
 /**
  * Marks this process as serving without a replica, or renews the mark. A failure is logged, because it
@@ -23,7 +24,7 @@ export async function markRetired(stateFolder: string, log: Logger): Promise<voi
   const directory = join(stateFolder, DIRECTORY);
   try {
     await mkdir(directory, { recursive: true });
-    await writeFile(join(directory, String(process.pid)), "");
+    await writeFile(join(directory, String(process.pid)), String(Math.round(sharedNowMs())));
     // The files of earlier processes would pile up on an edge that no drain polls.
     await removeStale(directory, Infinity);
   } catch (error) {
@@ -78,16 +79,21 @@ async function removeStale(directory: string, ageMsMax: number): Promise<number>
   for (const name of await readdir(directory)) {
     if (Number(name) === process.pid) continue;
     const file = join(directory, name);
-    const writtenMs = await stat(file).then(
-      ({ mtimeMs }) => mtimeMs,
-      (error: NodeJS.ErrnoException) => (error.code === "ENOENT" ? 0 : Promise.reject(error)),
+    const ageMs = await ageOf(file).catch((error: NodeJS.ErrnoException) =>
+      error.code === "ENOENT" ? Infinity : Promise.reject(error),
     );
-    // An old file's PID may belong to an unrelated process.
-    const isRecent = Date.now() - writtenMs < ageMsMax;
+    // An old file's PID may belong to an unrelated process. The age can be negative after a reboot.
+    const isRecent = Math.abs(ageMs) < ageMsMax;
     if (isRecent && isRunning(Number(name))) remaining += 1;
     else await rm(file, { force: true });
   }
   return remaining;
+}
+
+/** A process of 0.7 or earlier leaves its file empty, so only the wall clock shows its age. */
+async function ageOf(file: string): Promise<number> {
+  const text = await readFile(file, "utf8");
+  return text === "" ? Date.now() - (await stat(file)).mtimeMs : sharedNowMs() - Number(text);
 }
 
 function isRunning(pid: number): boolean {

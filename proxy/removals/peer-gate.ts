@@ -69,13 +69,13 @@ export class PeerGate {
     const known = this.#known.obtain(Buffer.from(der).toString("latin1"), () => ({
       der: Uint8Array.from(der),
       identified: identifyHost(new X509Certificate(der), this.#policy, this.#authorities),
-      reportedAtMs: 0,
+      reportedAtMs: -Infinity,
     }));
     if (!known.identified.ok) return null;
     const host = known.identified.value;
-    const nowMs = Date.now();
-    if (!checkHost(host, this.#policy, this.#revocations, nowMs).ok) return null;
-    if (Math.abs(nowMs - known.reportedAtMs) > REPORT_MS) {
+    if (!checkHost(host, this.#policy, this.#revocations, Date.now()).ok) return null;
+    const nowMs = performance.now();
+    if (nowMs - known.reportedAtMs > REPORT_MS) {
       known.reportedAtMs = nowMs;
       this.#bus.publish(PEER_SEEN, der);
     }

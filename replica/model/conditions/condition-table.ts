@@ -10,8 +10,9 @@ import type { ConditionInstance } from "#base/condition-sink.ts";
 import { CONDITION_CODES, type ConditionCode, CONDITIONS, SEVERITIES } from "./declarations.ts";
 
 export interface TimedInstance extends ConditionInstance {
-  /** The times at which the instance was first and last raised, in Unix milliseconds. */
+  /** Unix time at which the instance was first raised. */
   readonly sinceMs: number;
+  /** Time at which the instance was last raised, on a monotonic clock that all threads share. */
   readonly raisedMs: number;
 }
 

@@ -9,8 +9,9 @@ interface ConditionWriterOptions {
   readonly threadId: number;
   /** Whether the conditions concern the global cluster's replica. */
   readonly isGlobal: boolean;
-  /** Returns the wall-clock time. */
+  /** Returns the time of the monotonic clock that readers pass to `ConditionTable.list`. */
   readonly nowMs: () => number;
+  readonly wallMs: () => number;
 }
 
 interface Raised {
@@ -43,7 +44,7 @@ export class ConditionWriter implements ConditionSink<ConditionCode> {
       subject: visibleText(subject).slice(0, SUBJECT_LENGTH_MAX),
       message: visibleText(message).slice(0, MESSAGE_LENGTH_MAX),
       count,
-      sinceMs: isNew ? nowMs : before.sinceMs,
+      sinceMs: isNew ? this.#options.wallMs() : before.sinceMs,
       raisedMs: nowMs,
     });
     this.#publish(code, raised);

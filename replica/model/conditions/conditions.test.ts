@@ -46,6 +46,19 @@ test("a condition with a declared duration expires unless it is raised again", (
   expect(host.messages()).toEqual([":2"]);
 });
 
+test.each([-1, 1])(
+  "a condition lasts for its duration if the wall clock is off by %i hour",
+  (hours) => {
+    const host = new ConditionsFixture();
+    host.offsetMs = hours * 3_600_000;
+    raiseCondition(host.log, "port-conflict", ":1", { port: ":1" });
+    expect(host.table.list(RECENT_MS - 1)).toMatchObject([
+      { instances: [{ sinceMs: host.offsetMs }] },
+    ]);
+    expect(host.table.list(RECENT_MS)).toEqual([]);
+  },
+);
+
 test("instances that exceed their slot are counted instead of listed", () => {
   const host = new ConditionsFixture();
   for (const file of "abc")

@@ -36,6 +36,18 @@ test("an app that exceeds its rate is rejected until it has waited, and others a
   expect(await writer.write("shop", [WHOLE_APP])).toMatchObject({ seq: 3 });
 });
 
+test.each([-1, 1])(
+  "a step of the wall clock by %i hour does not change an app's rate",
+  async (hours) => {
+    const { writer, clock } = setUp(1);
+    await writer.write("shop", [WHOLE_APP]);
+    clock.offsetMs += hours * 3_600_000;
+    await expect(writer.write("shop", [WHOLE_APP])).rejects.toMatchObject({ code: "PURGE_RATE" });
+    clock.nowMs += 60_000;
+    expect(await writer.write("shop", [WHOLE_APP])).toMatchObject({ seq: 2 });
+  },
+);
+
 test("a large purge is charged by its size", async () => {
   const { writer } = setUp(4);
   await writer.write("shop", [["url", "a".repeat(4_000)]]);
@@ -45,7 +57,7 @@ test("a large purge is charged by its size", async () => {
 test.each([7, -1])("a writer uses a new ID when its clock has moved by %i days", async (days) => {
   const { writer, clock } = setUp(10);
   const first = await writer.write("shop", [WHOLE_APP]);
-  clock.nowMs += days * 86_400_000;
+  clock.offsetMs += days * 86_400_000;
   const second = await writer.write("shop", [WHOLE_APP]);
   expect(second.writer).not.toBe(first.writer);
   expect(second.seq).toBe(1);
@@ -53,7 +65,7 @@ test.each([7, -1])("a writer uses a new ID when its clock has moved by %i days",
 
 test("a purge is rejected while the replica cannot write", async () => {
   const publish = () => Promise.resolve(false);
-  const writer = new PurgeWriter({ purgesPerMinute: 1, publish, nowMs: () => 0 });
+  const writer = new PurgeWriter({ purgesPerMinute: 1, publish, nowMs: () => 0, wallMs: () => 0 });
   await expect(writer.write("shop", [WHOLE_APP])).rejects.toMatchObject({ code: "STORE_BUSY" });
 });
 
@@ -62,10 +74,11 @@ function setUp(purgesPerMinute: number) {
   onTestFinished(() => void database.close());
   const schema = new URL("../../../../replica/schema/patina_cache_purges.sql", import.meta.url);
   database.exec(readFileSync(schema, "utf8"));
-  const clock = { nowMs: Date.UTC(2026, 0, 1) };
+  const clock = { nowMs: 0, offsetMs: Date.UTC(2026, 0, 1, 12) };
   const writer = new PurgeWriter({
     purgesPerMinute,
     nowMs: () => clock.nowMs,
+    wallMs: () => clock.nowMs + clock.offsetMs,
     publish(statements) {
       for (const { sql, params } of statements) database.prepare(sql).run(params as SqlValue[]);
       return Promise.resolve(true);

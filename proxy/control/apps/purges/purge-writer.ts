@@ -21,8 +21,10 @@ interface PurgeWriterOptions {
   readonly purgesPerMinute: number;
   /** See `Replica.publish`. Transactions must commit in the order of the calls. */
   readonly publish: (statements: readonly Statement[]) => Promise<boolean>;
-  /** Returns the wall-clock time. */
+  /** Returns monotonic time. */
   readonly nowMs: () => number;
+  /** Returns the Unix time, which dates the writer's IDs. */
+  readonly wallMs: () => number;
 }
 
 interface Ring {
@@ -47,7 +49,7 @@ export class PurgeWriter {
 
   constructor(options: PurgeWriterOptions) {
     this.#options = options;
-    this.#writer = createWriterId(options.nowMs());
+    this.#writer = createWriterId(options.wallMs());
   }
 
   /**
@@ -55,10 +57,10 @@ export class PurgeWriter {
    * the numbers, which can make edges purge the whole app once.
    */
   async write(app: string, targets: readonly PurgeTarget[]): Promise<PurgeId> {
-    const { publish, purgesPerMinute } = this.#options;
+    const { publish, purgesPerMinute, wallMs } = this.#options;
     const nowMs = this.#options.nowMs();
-    if (!isWriterCurrent(this.#writer, nowMs) || this.#stateByApp.size >= APPS_MAX) {
-      this.#writer = createWriterId(nowMs);
+    if (!isWriterCurrent(this.#writer, wallMs()) || this.#stateByApp.size >= APPS_MAX) {
+      this.#writer = createWriterId(wallMs());
       this.#stateByApp.clear();
     }
     const initial = { rings: [], allowance: purgesPerMinute, chargedAtMs: nowMs };
@@ -81,7 +83,7 @@ export class PurgeWriter {
     if (free !== undefined) return free;
     if (rings.length === RINGS_MAX)
       return rings.reduce((oldest, ring) => (ageOf(ring) > ageOf(oldest) ? ring : oldest));
-    const writer = rings.length === 0 ? this.#writer : createWriterId(nowMs);
+    const writer = rings.length === 0 ? this.#writer : createWriterId(this.#options.wallMs());
     const added = { writer, seq: 0, writtenAtMs: [] };
     rings.push(added);
     return added;
@@ -89,7 +91,7 @@ export class PurgeWriter {
 
   #charge(state: AppState, cost: number, nowMs: number): void {
     const { purgesPerMinute } = this.#options;
-    const regained = (Math.max(nowMs - state.chargedAtMs, 0) * purgesPerMinute) / MINUTE_MS;
+    const regained = ((nowMs - state.chargedAtMs) * purgesPerMinute) / MINUTE_MS;
     state.allowance = Math.min(state.allowance + regained, purgesPerMinute);
     state.chargedAtMs = nowMs;
     if (state.allowance < 1) {

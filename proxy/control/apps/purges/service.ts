@@ -25,7 +25,8 @@ export const PURGES_SERVICE: ControlService<PurgeState> = {
     const writer = new PurgeWriter({
       purgesPerMinute: config.cache.purges_per_minute,
       publish: (statements) => replica.publish(statements),
-      nowMs: Date.now,
+      nowMs: () => performance.now(),
+      wallMs: () => Date.now(),
     });
     const edge = mode === "edge" ? await startEdgePurges({ ...context, writer }, listEdges) : null;
     const pollEdges =

@@ -1,7 +1,7 @@
 /** These tests run the real queries on a database in memory, and simulate which hosts respond. */
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
-import { expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { Statement } from "../../../../replica/types.ts";
 import { recordOf } from "../enrollment/record-fixture.ts";
 import { LeaseBook } from "../uplink/core/leases.ts";
@@ -10,6 +10,10 @@ import { AddressOwners, type Absence } from "./address-owners.ts";
 import { AddressStore, LOOKUPS_MAX, PAGE_ROWS } from "./address-store.ts";
 
 const [X, Y] = ["192.0.2.7", "192.0.2.8"];
+
+// Unix times equal monotonic times, unless a test sets the clock.
+beforeEach(() => void vi.useFakeTimers({ now: 0, toFake: ["Date", "performance"] }));
+afterEach(() => void vi.useRealTimers());
 const NEW = { name: "new", ip: X, gossipPort: 8787 };
 
 test.each(["member", "restricted"] as const)(
@@ -148,6 +152,27 @@ test.each([
   await cluster.owners.claimServices([host], new Map([["old", { seenAtMs: 100, downAtMs: 300 }]]));
   expect(await cluster.lost()).toEqual(isLost ? { old: ["10.0.0.5:80"] } : {});
 });
+
+test.each([1, 24])(
+  "after the clock is set to hour %i, an absent host loses only the ports that were published since",
+  async (hours) => {
+    const offsetMs = hours * 3_600_000;
+    vi.setSystemTime(offsetMs);
+    const cluster = new Cluster().host("old", X);
+    for (const [port, atMs] of [
+      [80, 50],
+      [81, 200],
+    ] as const) {
+      cluster.machine("old", "bank", `10.0.0.5:${port}`, offsetMs);
+      cluster.machine("self", "blog", `10.0.0.5:${port}`, offsetMs + atMs);
+    }
+    await cluster.owners.claimServices(
+      ["self"],
+      new Map([["old", { seenAtMs: 100, downAtMs: 300 }]]),
+    );
+    expect(await cluster.lost()).toEqual({ old: ["10.0.0.5:81"] });
+  },
+);
 
 test("the former name of a renamed host does not regain a port by responding", async () => {
   const cluster = new Cluster().host("self", X).machine("old", "bank", `${X}:80`);

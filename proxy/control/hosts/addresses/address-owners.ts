@@ -34,7 +34,7 @@ export interface AddressOwnersOptions {
   readonly log: Logger;
 }
 
-/** Unix times in milliseconds for a host that is down. */
+/** Monotonic times for a host that is down. They are 0 if it has not been up since this thread started. */
 export interface Absence {
   /** When it was declared down. */
   readonly downAtMs: number;
@@ -115,18 +115,22 @@ export class AddressOwners {
     if (absent.length === 0) return;
     const published = await store.servicesOf(publishers);
     const byAddress = Map.groupBy(published, ({ address }) => address);
+    // Rows have Unix times. The offset is read each time, because the clock may have been set.
+    const offsetMs = Date.now() - performance.now();
     // After a restart or in a partition, the absent hosts can own most machines of the cluster.
     const earliestMs = absent
       .map((host) => absences.get(host) as Absence)
       .reduce((ms, { downAtMs, seenAtMs }) => Math.min(ms, downAtMs, seenAtMs), Infinity);
-    const recent = published.filter((one) => one.isStarted && one.updatedAtMs > earliestMs);
+    const recent = published.filter(
+      (one) => one.isStarted && one.updatedAtMs > earliestMs + offsetMs,
+    );
     for (const old of await store.servicesAt(new Set(recent.map(({ ip }) => ip)), absent)) {
       const current = byAddress.get(old.address) ?? [];
       if (current.some(({ appId }) => appId === old.appId)) continue;
       const { downAtMs, seenAtMs } = absences.get(old.host) as Absence;
       for (const one of current) {
         // Hosts on one computer often share a server, so the earlier one must have been down for certain.
-        const sinceMs = isLoopbackHost(old.ip) ? downAtMs : seenAtMs;
+        const sinceMs = (isLoopbackHost(old.ip) ? downAtMs : seenAtMs) + offsetMs;
         // Several Services can select one pod, and the source takes over all of their machines itself.
         const arePods = [one, old].every(({ appId }) => isFromKubernetes({ id: appId }));
         if (!one.isStarted || one.updatedAtMs <= sinceMs || arePods) continue;

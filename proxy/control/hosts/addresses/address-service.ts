@@ -47,7 +47,7 @@ export class AddressService {
   /** Counts the changes to displacements. `#readChanges` is its value at the last read. */
   #changes = 1;
   #readChanges = 0;
-  /** Unix time at which each host was last up. */
+  /** Monotonic time at which each host was last up. */
   #upAtMs = new Map<string, number>();
   /** The inputs of the last claims, which are repeated only if these change. */
   readonly #claimed = { rivals: "", services: "", former: "" };
@@ -152,7 +152,7 @@ export class AddressService {
     this.#readChanges = changes;
     // A host that has regained its addresses is running, even if it is unreachable from here.
     for (const host of before.keys())
-      if (!this.#displacements.has(host)) this.#upAtMs.set(host, Date.now());
+      if (!this.#displacements.has(host)) this.#upAtMs.set(host, performance.now());
     const problems = [...this.#displacements].flatMap(([subject, all]) =>
       [...all].slice(0, SHOWN_MAX).map(([address, one]) => {
         const message =
@@ -169,19 +169,19 @@ export class AddressService {
     const { replica, config } = this.#context;
     const { members, hosts, book } = this.#view;
     const [absences, upAtMs] = [new Map<string, Absence>(), new Map<string, number>()];
-    const [nowMs, monotonicMs] = [Date.now(), performance.now()];
+    const nowMs = performance.now();
     for (const host of [...members.keys(), ...hosts]) {
       const [actorId, lease] = [members.get(host)?.actorId, book.holders.get(host)];
       const isUp =
         actorId === undefined
           ? lease?.isUp === true && live.has(lease.member)
           : live.has(actorId) && (actorId !== replica.actorId || host === config.replica.node);
-      const downAtMs = isUp ? nowMs : (this.#upAtMs.get(host) ?? performance.timeOrigin);
+      const downAtMs = isUp ? nowMs : (this.#upAtMs.get(host) ?? 0);
       upAtMs.set(host, downAtMs);
       if (isUp) continue;
-      const receivedAtMs = nowMs - monotonicMs + replica.pings.receivedMs(actorId ?? "");
+      const receivedAtMs = replica.pings.receivedMs(actorId ?? "");
       const delayMs = actorId === undefined ? LEASE_DETECTION_MS : DETECTION_MS;
-      const seenAtMs = Math.max(receivedAtMs, downAtMs - delayMs, performance.timeOrigin);
+      const seenAtMs = Math.max(receivedAtMs, downAtMs - delayMs, 0);
       absences.set(host, { downAtMs, seenAtMs });
     }
     this.#upAtMs = upAtMs;

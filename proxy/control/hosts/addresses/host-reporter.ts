@@ -28,7 +28,8 @@ export class HostReporter {
 
   /** Reports any change immediately, and resolves when the probes that were due have finished. */
   async update(absences: ReadonlyMap<string, Absence>): Promise<void> {
-    const [down, vanished] = [[...absences.keys()], this.#vanished.list(absences, Date.now())];
+    const nowMs = performance.now();
+    const [down, vanished] = [[...absences.keys()], this.#vanished.list(absences, nowMs)];
     const state = JSON.stringify([down, vanished]);
     if (state !== this.#reported) {
       const members = this.#view.members.values().flatMap(({ name, address }) => {
@@ -40,8 +41,8 @@ export class HostReporter {
     }
     // Every host is absent at startup, until it has been contacted.
     const isKnown = ([, { downAtMs }]: [string, Absence]): boolean =>
-      downAtMs > performance.timeOrigin || performance.now() > STARTUP_MS;
-    await this.#vanished.probe(new Map(absences.entries().filter(isKnown)), Date.now());
+      downAtMs > 0 || nowMs > STARTUP_MS;
+    await this.#vanished.probe(new Map(absences.entries().filter(isKnown)), nowMs);
   }
 
   async #targetsOf(host: string): Promise<Place[]> {

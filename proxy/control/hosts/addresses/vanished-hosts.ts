@@ -31,7 +31,7 @@ export class VanishedHosts {
     this.#options = options;
   }
 
-  /** Returns the hosts that are gone and have failed a probe. Times are Unix times. */
+  /** Returns the hosts that are gone and have failed a probe. Times are monotonic. */
   list(absences: ReadonlyMap<string, Absence>, nowMs: number): HostAddress[] {
     return [...absences].flatMap(([name, { downAtMs }]) => {
       const ip = this.#watches.get(name)?.failedIp;

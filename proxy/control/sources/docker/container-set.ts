@@ -51,7 +51,7 @@ interface ContainerSetOptions {
   /** The IDs of the containers whose objects an earlier process has published. */
   readonly published: readonly string[];
   readonly machines: readonly PublishedMachine[];
-  /** Returns the Unix time in milliseconds. */
+  /** Returns the monotonic time since the boot, which stays valid when Patina restarts. */
   readonly nowMs: () => number;
   /** The result of `readBootId`. */
   readonly boot: string;
@@ -319,7 +319,8 @@ export class ContainerSet {
   /** `docker stop --time` can outlast the container's own timeout, so it must also still be listening. */
   async #hasSurvived({ container, imageLabels, owner }: Inspected, atMs: number): Promise<boolean> {
     const { context, nowMs } = this.#options;
-    if (nowMs() < atMs + stopTimeoutMsOf(container) || !owner.ok) return false;
+    // A record of 0.7 or earlier has a Unix time, which is far ahead of this clock.
+    if (Math.abs(nowMs() - atMs) < stopTimeoutMsOf(container) || !owner.ok) return false;
     const address = addressIn(
       declareContainer(container, imageLabels, { ...context(), owner: owner.value }),
     );

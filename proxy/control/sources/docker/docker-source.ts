@@ -8,6 +8,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
+import { sharedNowMs } from "../../../threads/shared-clock.ts";
 import type { AppContainer } from "../../apps/tokens/address-guard.ts";
 import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
@@ -32,7 +33,7 @@ export interface DockerSourceOptions extends ContainerContext {
   readonly reportContainers?: (containers: readonly AppContainer[]) => void;
   /** Time between full scans. Defaults to 15 seconds. */
   readonly rescanMs?: number;
-  /** Defaults to `Date.now`. */
+  /** Defaults to `sharedNowMs`. */
   readonly nowMs?: () => number;
   /** Defaults to `probePort`. */
   readonly probe?: PortProbe;
@@ -59,7 +60,7 @@ export class DockerSource {
   #saveProblem: string | null = null;
 
   constructor(options: DockerSourceOptions) {
-    const { socket, published, machines = [], recordsPath, nowMs = Date.now } = options;
+    const { socket, published, machines = [], recordsPath, nowMs = sharedNowMs } = options;
     const { probe, boot = readBootId(), ownId = findOwnContainerId() } = options;
     this.#options = options;
     this.#context = options;

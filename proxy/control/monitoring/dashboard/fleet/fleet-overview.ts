@@ -96,7 +96,7 @@ interface Edge extends Pick<FleetEdge, "node" | "region" | "state"> {
 }
 
 function edgeOf(edge: ReportedEdge, steps: readonly number[], nowMs: number): Edge {
-  const isRecent = nowMs - (edge.report?.receivedMs ?? -Infinity) < REPORT_AGE_MAX_MS;
+  const isRecent = Math.abs(nowMs - (edge.report?.receivedMs ?? -Infinity)) < REPORT_AGE_MAX_MS;
   const report = edge.isUp && isRecent ? edge.report : null;
   const byStep = new Map(edge.report?.points.map((point) => [point.step, point]));
   // The latest point stands in for those not yet received, or a lost message would look like a drop.

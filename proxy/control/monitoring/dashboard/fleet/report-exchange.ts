@@ -29,6 +29,7 @@ interface ReportExchangeOptions {
 
 /** The latest report of an edge, with the points of its earlier ones, all on this edge's clock. */
 export interface ReceivedReport extends EdgeReport {
+  /** Unix time of the arrival. */
   readonly receivedMs: number;
 }
 
@@ -74,7 +75,7 @@ export class ReportExchange {
     await this.#waitForResponses();
     const listed = new Set(targets.map(({ remote }) => remote));
     for (const [key, remote] of this.#remotes) {
-      const ageMs = Date.now() - (remote.report?.receivedMs ?? 0);
+      const ageMs = Math.abs(Date.now() - (remote.report?.receivedMs ?? 0));
       if (!listed.has(remote) && ageMs > STEPS * STEP_MS) this.#remotes.delete(key);
     }
   }
@@ -88,9 +89,9 @@ export class ReportExchange {
     const message = decodeMessage(payload);
     if (message === null) return;
     if (message.kind === "part") return this.#receivePart(peer, message);
-    const sinceMs = Date.now() - (this.#respondedMs.get(keyOf(peer)) ?? 0);
-    if (Math.abs(sinceMs) < RESPONSE_GAP_MS) return;
-    this.#respondedMs.set(keyOf(peer), Date.now());
+    const nowMs = performance.now();
+    if (nowMs - (this.#respondedMs.get(keyOf(peer)) ?? -Infinity) < RESPONSE_GAP_MS) return;
+    this.#respondedMs.set(keyOf(peer), nowMs);
     const report = await this.#options.ownReport();
     const points = report.points.slice(Math.max(report.points.length - message.points, 0));
     for (const part of encodeReport(message.round, { ...report, points, timeMs: Date.now() })) {

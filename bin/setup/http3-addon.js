@@ -88,7 +88,7 @@ export async function buildHttp3Addon({ nodePath, output, variant }) {
 async function withRetryDelay(work) {
   const record = `${http3LibrariesFolder()}.failed`;
   const failedAtMs = statSync(record, { throwIfNoEntry: false })?.mtimeMs ?? 0;
-  if (Date.now() - failedAtMs < RETRY_DELAY_MS) {
+  if (Math.abs(Date.now() - failedAtMs) < RETRY_DELAY_MS) {
     throw new SetupError(`${readText(record)} Delete ${record} to retry now.`);
   }
   try {

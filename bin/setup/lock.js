@@ -113,7 +113,7 @@ function isStale(path, owner) {
     return startTime === null || startTime !== owner.startTime;
   }
   try {
-    return Date.now() - statSync(path).mtimeMs > STALE_AFTER_MS;
+    return Math.abs(Date.now() - statSync(path).mtimeMs) > STALE_AFTER_MS;
   } catch {
     return false;
   }

@@ -27,8 +27,8 @@ export async function publishLastRestart(options: LastRestartOptions): Promise<v
       params: [node],
     },
     {
-      sql: "UPDATE patina_edge_stalls SET bounced_at = ?, updated_at = ? WHERE node_id = ? AND bounced_at < ?",
-      params: [at, now, node, at],
+      sql: "UPDATE patina_edge_stalls SET bounced_at = ?, updated_at = ? WHERE node_id = ? AND bounced_at NOT BETWEEN ? AND ?",
+      params: [at, now, node, at, now],
     },
   ]);
 }
@@ -38,7 +38,8 @@ function lastRestartMs(stateFolder: string): number | null {
     const evidence = readStall(stateFolder, id);
     if (!evidence.ok || evidence.value.action !== "bounce") continue;
     const bouncedMs = Date.parse(evidence.value.time);
-    if (!Number.isNaN(bouncedMs)) return bouncedMs;
+    // A time in the future predates a correction of the clock, and would hide later restarts.
+    if (bouncedMs <= Date.now()) return bouncedMs;
   }
   return null;
 }

@@ -34,6 +34,17 @@ test("a change that caused a stall is quarantined for the configured time, and i
   expect(quarantine.drain()).toEqual([ended]);
 });
 
+test("a quarantine from before the clock was set back lasts for the configured time, and does not count against its writer", () => {
+  const quarantine = create();
+  quarantine.blame({ stallId: "1", stalledMs: 9_000 * HOUR, suspect: row(FIRST) });
+  quarantine.expire(0);
+  expect(quarantine.deadlineMs).toBe(HOUR);
+  quarantine.expire(HOUR);
+  expect(quarantine.state.holds).toEqual([]);
+  quarantine.blame({ stallId: "2", stalledMs: HOUR, suspect: row({ ...FIRST, version: 8 }) });
+  expect(quarantine.state.origins).toEqual([]);
+});
+
 test("each stall report is processed only once, even if it is submitted again", () => {
   const quarantine = create();
   quarantine.blame({ stallId: "2", stalledMs: 1000, suspect: row(FIRST) });

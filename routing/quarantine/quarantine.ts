@@ -250,8 +250,20 @@ export class Quarantine {
     });
   }
 
-  /** Ends the quarantines that have expired. */
+  /**
+   * Ends the quarantines that have expired. One that starts in the future predates a correction of the
+   * clock, so it starts again at `nowMs`.
+   */
   expire(nowMs: number): void {
+    const restart = <One extends Hold | OriginHold | BlamedChangeset>(one: One): One =>
+      one.heldMs > nowMs && one.expiresMs !== null
+        ? { ...one, heldMs: nowMs, expiresMs: nowMs + one.expiresMs - one.heldMs }
+        : one;
+    this.#set({
+      holds: this.#state.holds.map(restart),
+      origins: this.#state.origins.map(restart),
+      changesets: this.#state.changesets.map(restart),
+    });
     const over = this.#all.filter(({ expiresMs }) => expiresMs !== null && expiresMs <= nowMs);
     for (const { id } of over) this.#end(id, "expired");
   }
@@ -327,7 +339,7 @@ export class Quarantine {
       (one) =>
         one.change.actorId === actorId &&
         !isSameChange(one.change, change) &&
-        one.atMs > atMs - this.#holdMs,
+        Math.abs(atMs - one.atMs) < this.#holdMs,
     );
     if (!isOther) return;
     const expiresMs = atMs + this.#holdMs;

@@ -250,6 +250,15 @@ test("the guard of a deleted app expires only after its retention period and its
   expect(guardsOf(store)).toEqual(["b/deleted//ip_allow"]);
 });
 
+test("a sweep removes the guard of a deletion that is dated far in the future", () => {
+  const store = open("one");
+  for (const step of [protect, removeApp]) step(store, "a");
+  write(store, "UPDATE apps SET updated_at = updated_at + ?", BigInt(2 * DELETED_RETENTION_MS));
+  expect(guardsOf(store)).toHaveLength(1);
+  sweep(store);
+  expect(guardsOf(store)).toEqual([]);
+});
+
 test("a sweep reports whether any guard exists, so that a host without guards can stop sweeping", () => {
   const store = open("one");
   const hasGuards = (): boolean => store.actOnObject({ kind: "sweepGuards" }, TS).existed;

@@ -15,7 +15,8 @@ export class RecentStalls {
   add(ids: readonly string[]): void {
     for (const id of ids) {
       const leftMs = Date.parse(id.replace(ID_FORM, "$1-$2-$3T$4:$5:$6Z")) + RECENT_MS - Date.now();
-      if (!(leftMs > 0)) continue;
+      // A report that is dated far in the future was written before the clock was set back.
+      if (!(leftMs > 0 && leftMs < 2 * RECENT_MS)) continue;
       this.#ids.add(id);
       const expire = (): void => {
         this.#ids.delete(id);

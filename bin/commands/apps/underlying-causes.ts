@@ -36,7 +36,7 @@ export function recentReplacement(databasePath: string, nowMs: number): Date | n
   const path = replacedPath(databasePath);
   if (!existsSync(path)) return null;
   const { ctime } = statSync(path);
-  return nowMs - ctime.getTime() < DAY_MS ? ctime : null;
+  return Math.abs(nowMs - ctime.getTime()) < DAY_MS ? ctime : null;
 }
 
 /** Describes why this edge may lack an object that was published. */

@@ -19,8 +19,9 @@ export function unappliedConfig(stateFolder: string): UnappliedConfig | null {
   try {
     const active = readEffectiveConfig(effectiveConfigFile(stateFolder));
     // Defaults depend on the release and on the process's limits, so an unedited file can differ too.
-    if (statSync(active.file).mtimeMs <= statSync(effectiveConfigFile(stateFolder)).mtimeMs)
-      return null;
+    // A time in the future predates a correction of the clock, and would hide every edit.
+    const appliedMs = statSync(effectiveConfigFile(stateFolder)).mtimeMs;
+    if (statSync(active.file).mtimeMs <= appliedMs && appliedMs <= Date.now()) return null;
     const { applied, needsRestart } = planReload(active);
     const keys = [...applied, ...needsRestart].map(({ key }) => key);
     if (keys.length === 0) return null;

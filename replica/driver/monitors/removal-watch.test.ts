@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 
@@ -10,6 +10,16 @@ test("a repair raises one alert when it ends, and removals from before the start
   for (const ms of [1_100, 1_200]) watch.update(removedAt(ms), { ...ON, state: "repairing" });
   expect(events).toEqual([]);
   for (const ms of [1_200, 1_200]) watch.update(removedAt(ms), ON);
+  expect(events).toEqual(["rows-removed"]);
+});
+
+test("after the clock is set back, only a new removal raises an alert", () => {
+  const { watch, events } = createWatch();
+  vi.setSystemTime(100);
+  watch.update(removedAt(900), ON);
+  expect(events).toEqual([]);
+  vi.setSystemTime(300);
+  watch.update(removedAt(200), ON);
   expect(events).toEqual(["rows-removed"]);
 });
 
@@ -26,7 +36,11 @@ function createWatch() {
   const events: string[] = [];
   const write = (line: string) => void events.push((JSON.parse(line) as { event: string }).event);
   const log = createLogger({ level: "info", nowMs: () => 0, write });
-  return { watch: new RemovalWatch(log, 1_000), events };
+  onTestFinished(() => void vi.useRealTimers());
+  vi.setSystemTime(1_000);
+  const watch = new RemovalWatch(log);
+  vi.setSystemTime(2_000);
+  return { watch, events };
 }
 
 function removedAt(lastAtMs: number) {

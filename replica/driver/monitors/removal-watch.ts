@@ -8,12 +8,11 @@ export class RemovalWatch {
   readonly #log: Logger;
   #removed: RemovedSummary = { rows: 0, lastAtMs: 0, isRecent: false, isTruncated: false };
   /** Removals up to this time have been reported, by this process or an earlier one. */
-  #reportedMs: number;
+  #reportedMs = Date.now();
   #unresolved = "";
 
-  constructor(log: Logger, startedMs: number) {
+  constructor(log: Logger) {
     this.#log = log;
-    this.#reportedMs = startedMs;
   }
 
   get removed(): RemovedSummary {
@@ -26,7 +25,11 @@ export class RemovalWatch {
     collection: Pick<CollectionStatus, "state" | "unresolved" | "unresolvedRows">,
   ): void {
     this.#removed = removed;
-    if (removed.lastAtMs > this.#reportedMs && collection.state !== "repairing") {
+    // Both stored times are in the future after the clock was set back.
+    const nowMs = Date.now();
+    this.#reportedMs = Math.min(this.#reportedMs, nowMs);
+    const isNew = removed.lastAtMs > this.#reportedMs && removed.lastAtMs <= nowMs;
+    if (isNew && collection.state !== "repairing") {
       this.#reportedMs = removed.lastAtMs;
       this.#log.error(
         "rows-removed",

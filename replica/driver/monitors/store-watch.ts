@@ -13,7 +13,7 @@ export class StoreWatch {
   constructor(options: StoreFaultOptions) {
     this.#fault = new StoreFaultWatch(options);
     this.#unfit = new UnfitLog(options.log);
-    this.removals = new RemovalWatch(options.log, Date.now());
+    this.removals = new RemovalWatch(options.log);
   }
 
   /** The reason why the store cannot write, or null if it can. */

@@ -19,6 +19,12 @@ test("ExpiryLog logs daily from 30 days before expiry, every six hours in the la
   expect(reported(-1)).toEqual(Array(23).fill(expired));
 });
 
+test("ExpiryLog keeps warning after a clock that was far ahead is corrected", () => {
+  const { log, lines } = open();
+  for (const day of [365, 0]) log.check({ file: "a.pem", expiresAtMs: 5 * DAY_MS }, day * DAY_MS);
+  expect(lines.map(({ event }) => event)).toEqual(["certificate-expired", "certificate-expires"]);
+});
+
 test("after reset(), ExpiryLog logs the renewed certificate's expiry immediately", () => {
   const { log, lines } = open();
   log.check({ file: "a.pem", expiresAtMs: 5 * DAY_MS }, 0);

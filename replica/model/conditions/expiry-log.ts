@@ -50,7 +50,8 @@ export class ExpiryLog {
   check(expiring: Expiring, nowMs: number): void {
     if (nowMs < warnFromMs(expiring)) return this.#unlist();
     this.#list(expiring, nowMs);
-    if (nowMs < this.#nextMs) return;
+    // No period exceeds a day, so a longer wait means that the clock was set back.
+    if (nowMs < this.#nextMs && this.#nextMs - nowMs <= DAY_MS) return;
     const { file, expiresAtMs } = expiring;
     const leftMs = expiresAtMs - nowMs;
     const alertAtMs = renewByMs(expiring);

@@ -125,6 +125,16 @@ test("the saved rows stay within the size limit, and are a problem for one day",
   expect(removed.summary(86_401_000).isRecent).toBe(false);
 });
 
+test("a removal from before the clock was set back is not recent, and hides no later one", () => {
+  const database = new Database(":memory:");
+  onTestFinished(() => void database.close());
+  const removed = new RemovedRows(database);
+  removed.save({ ...ROW, key: ["early"], removedAtMs: 365 * 86_400_000 });
+  expect(removed.summary(1_000).isRecent).toBe(false);
+  removed.save({ ...ROW, key: ["late"], removedAtMs: 2_000 });
+  expect(removed.summary(3_000)).toMatchObject({ lastAtMs: 2_000, isRecent: true });
+});
+
 test("an imported row is not reported as a removal on the importing host", () => {
   removedOf(host).import({ ...ROW, removedAtMs: Date.now() });
   expect(host.stats(0).removed).toMatchObject({ rows: 1, lastAtMs: 0, isRecent: false });

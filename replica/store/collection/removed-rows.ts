@@ -61,7 +61,7 @@ export class RemovedRows {
   summary(nowMs: number): RemovedSummary {
     this.#totals ??= this.#sql.totals.get() ?? { rows: 0, lastAtMs: 0, end: 0 };
     const { rows, lastAtMs, end } = this.#totals;
-    const isRecent = rows > 0 && nowMs - lastAtMs < RECENT_MS;
+    const isRecent = rows > 0 && Math.abs(nowMs - lastAtMs) < RECENT_MS;
     return { rows, lastAtMs, isRecent, isTruncated: end > this.#bytesMax };
   }
 }
@@ -117,8 +117,9 @@ function prepareStatements(database: Database.Database) {
     between: prepare<Columns>(`SELECT * ${from} WHERE id > ? AND id <= ? ORDER BY id`).raw(),
     of: prepare<Columns>(`SELECT * ${from} WHERE subject = ? AND "table" = ?`).raw(),
     totals: prepare<{ rows: number; lastAtMs: number; end: number }>(
-      "SELECT count(*) AS rows, coalesce(max(removed_at)" +
-        " FILTER (WHERE record ->> 'isImported' IS NULL), 0) AS lastAtMs," +
+      // The last row has the highest ID, but not the highest time if the clock was set back.
+      `SELECT count(*) AS rows, coalesce((SELECT removed_at ${from}` +
+        " WHERE record ->> 'isImported' IS NULL ORDER BY id DESC LIMIT 1), 0) AS lastAtMs," +
         ` coalesce(max(id), 0) AS end ${from}`,
     ),
   };

@@ -140,7 +140,8 @@ export class GuardRows<Writer extends WriterIdentity> {
         row.settings,
         () => app !== undefined && missingRules(rules, app.settings).length > 0,
       );
-      const isOld = writer.nowMs - Number(row.updated_at) >= DELETED_RETENTION_MS;
+      // A guard that is dated far in the future was written before a clock was set back.
+      const isOld = Math.abs(writer.nowMs - Number(row.updated_at)) >= DELETED_RETENTION_MS;
       const isUnused =
         guard.kind === "deleted"
           ? isOld && (app !== undefined || this.#countRoutes(guard.appId) === 0)

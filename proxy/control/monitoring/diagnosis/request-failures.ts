@@ -4,14 +4,13 @@ import type { DiagnosedEdge } from "./steps.ts";
 
 /** Returns an app's recent failures and rejections, the newest first. */
 export function recentFailures(edge: DiagnosedEdge, wanted: string): RecordedRequest[] {
-  const oldest = new Date(Date.now() - FAILURES_AGE_MS).toISOString();
   return edge
     .recentRequests()
     .filter(
       ({ app, kind, time, error, attempts }) =>
         app === wanted &&
         kind === "failed" &&
-        time >= oldest &&
+        Math.abs(Date.now() - Date.parse(time)) <= FAILURES_AGE_MS &&
         (error !== null || attempts.length > 0),
     );
 }

@@ -21,6 +21,7 @@ export interface Entry {
   /** The rule's position in `routes`. */
   readonly index: number;
   readonly rule: Rule;
+  readonly match: RuleMatch;
   /** The matched path or prefix in normal form. A prefix has no trailing slash. */
   readonly path: string;
   /** Number of segments in the prefix, if the rule replaces it. */
@@ -69,6 +70,8 @@ interface Entries {
 }
 
 export class RuleIndex {
+  /** All entries, in the order of the rules. */
+  readonly entries: Entry[] = [];
   readonly paths: PathTree<Entries>;
   readonly conditions = new ValueConditions();
   /** The entries with `path_regex`. The best is first, so that a request rarely evaluates the others. */
@@ -79,14 +82,13 @@ export class RuleIndex {
   constructor(rules: readonly Rule[], regexes: AppRegexes) {
     this.#regexes = regexes;
     const byDirectory = new Map<string, Entries>();
-    let hasBlockingRule = false;
     for (const [index, rule] of rules.entries()) {
       const hostnames = rule.hostnames === undefined ? null : new Set(rule.hostnames);
       const owner = { index, rule, hostnames, domains: domainsOf(rule) };
       for (const match of rule.match ?? [{}]) {
         const key = keyOfMatch(match);
         const entry = this.#entryOf(owner, match, key);
-        hasBlockingRule ||= entry.isBlocking;
+        this.entries.push(entry);
         if (entry.pathRegex !== null) {
           this.regexEntries.push(entry);
           continue;
@@ -98,7 +100,7 @@ export class RuleIndex {
     }
     this.regexEntries.sort((one, other) => other.score - one.score);
     this.paths = new PathTree(byDirectory);
-    this.hasBlockingRule = hasBlockingRule;
+    this.hasBlockingRule = this.entries.some(({ isBlocking }) => isBlocking);
   }
 
   #entryOf(
@@ -127,6 +129,7 @@ export class RuleIndex {
     return {
       index,
       rule,
+      match,
       path,
       segments: replacement === undefined ? 0 : key.split("/").length - 1,
       isBlocking,
@@ -327,7 +330,12 @@ export class RuleSearch {
 function wouldUnblock(entry: Entry, hostKind: number, byPrefix: Found): boolean {
   if (!entry.outranksPrefixes || entry.isBlocking || !byPrefix.entry.isBlocking) return false;
   if (hostKind > Math.floor(byPrefix.score / SCORES)) return false;
-  return !isWithin(entry.pathRegex?.outline.prefix ?? "", keyOf(byPrefix.entry.path));
+  return !namesPrefix(entry, byPrefix.entry);
+}
+
+/** Returns whether the `path_regex` of an entry starts with the path or prefix of another. */
+export function namesPrefix({ pathRegex }: Entry, { path }: Entry): boolean {
+  return isWithin(pathRegex?.outline.prefix ?? "", keyOf(path));
 }
 
 function countOf(values: object | undefined): number {

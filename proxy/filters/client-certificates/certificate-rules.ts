@@ -99,6 +99,22 @@ export class Requirements {
       for (const pattern of patternsCovering(name)) found ??= this.#named.get(pattern);
     return found ?? this.#other;
   }
+
+  /** Returns whether these rules may admit a client that `other` rejects. */
+  admitsMoreThan(other: Requirements): boolean {
+    const isWithin = (own: Requirement | null, limit: Requirement | null): boolean =>
+      limit === null ||
+      (own !== null &&
+        (limit.isOptional || !own.isOptional) &&
+        own.bundle.certificates.isSubsetOf(limit.bundle.certificates));
+    const names = [ANY_HOSTNAME, ...this.#named.keys(), ...other.#named.keys()];
+    if (!names.every((name) => isWithin(this.of(name), other.of(name)))) return true;
+    // A request for another app's hostname can satisfy any of the mandatory rules.
+    const limits = other.mandatory;
+    return (
+      limits.length > 0 && !this.mandatory.every((own) => limits.some((one) => isWithin(own, one)))
+    );
+  }
 }
 
 function rulesIn(written: unknown): readonly unknown[] {

@@ -17,11 +17,9 @@ export class NetworkSet {
     const ipv4: [number, number][] = [];
     const ipv6: [bigint, bigint][] = [];
     for (const entry of entries) {
-      const network = typeof entry === "string" ? parse(entry) : entry;
-      assert(network !== null, "a set is built from valid networks");
-      const first = valueOf(network.bytes);
-      if (typeof first === "number") ipv4.push([first, first + 2 ** (32 - network.prefix) - 1]);
-      else ipv6.push([first, first + (1n << BigInt(128 - network.prefix)) - 1n]);
+      const range = rangeOf(entry);
+      if (isIpv4(range)) ipv4.push(range);
+      else ipv6.push(range);
     }
     this.#ipv4 = new Ranges(ipv4);
     this.#ipv6 = new Ranges(ipv6);
@@ -37,6 +35,12 @@ export class NetworkSet {
   has(address: string): boolean {
     const value = addressValue(address);
     return value !== null && this.hasValue(value);
+  }
+
+  /** Returns whether one of the set's networks contains all of a valid network. */
+  covers(network: string): boolean {
+    const range = rangeOf(network);
+    return isIpv4(range) ? this.#ipv4.has(...range) : this.#ipv6.has(...range);
   }
 
   /** Looks up the result of `addressValue`. */
@@ -77,15 +81,29 @@ class Ranges<Value extends number | bigint> {
     }
   }
 
-  has(value: Value): boolean {
+  has(value: Value, last = value): boolean {
     let [low, high] = [0, this.#firsts.length];
     while (low < high) {
       const middle = (low + high) >>> 1;
       if ((this.#firsts[middle] as Value) <= value) low = middle + 1;
       else high = middle;
     }
-    return low > 0 && value <= (this.#lasts[low - 1] as Value);
+    return low > 0 && last <= (this.#lasts[low - 1] as Value);
   }
+}
+
+/** Returns the first and the last address of a network. */
+function rangeOf(entry: string | Network): [number, number] | [bigint, bigint] {
+  const network = typeof entry === "string" ? parse(entry) : entry;
+  assert(network !== null, "the network has been validated");
+  const first = valueOf(network.bytes);
+  return typeof first === "number"
+    ? [first, first + 2 ** (32 - network.prefix) - 1]
+    : [first, first + (1n << BigInt(128 - network.prefix)) - 1n];
+}
+
+function isIpv4(range: [number, number] | [bigint, bigint]): range is [number, number] {
+  return typeof range[0] === "number";
 }
 
 function parse(text: string): Network | null {

@@ -8,6 +8,7 @@ import { connect } from "node:tls";
 import { expect, test } from "vitest";
 import { http3AddonPath } from "../../bin/setup/paths.js";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { DAY_MS } from "#base/text/duration.ts";
 import { CaDirectory } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
 import { HostRegistry } from "../../proxy/control/hosts/enrollment/host-registry.ts";
 import { RemovalIssuer } from "../../proxy/control/hosts/enrollment/removal-issuer.ts";
@@ -248,6 +249,32 @@ test("a host reports a damaged removal file, and restores it from another member
   await until("w has repaired the file", async () => !(await isReported()));
   expect(fleet.removalsOf("w")).toContainEqual(removal);
   expect(await fleet.probe("w", fleet.certificatesOf("gone"))).toContain(HOST_REMOVED);
+});
+
+test("a signer that starts with its clock 500 days ahead forgets only the removals that had expired before", async () => {
+  await using fleet = await Fleet.create();
+  const { platform } = fleet;
+  for (const host of ["old", "recent"]) await platform.addOnFreePorts(host);
+  await platform.stopSigner("first");
+  // Moving the stored times back has the same effect as moving the clock forward.
+  const lastRunMs = Date.now() - 500 * DAY_MS;
+  const markRemoved = (host: string, atMs: number): string => {
+    const id = pinOf(platform.certificate(host, "tls/client.pem").publicKey);
+    const file = platform.path("first", `ca/hosts/${id}.removed`);
+    fs.writeFileSync(file, "");
+    fs.utimesSync(file, new Date(atMs), new Date(atMs));
+    return file;
+  };
+  const old = markRemoved("old", lastRunMs - 500 * DAY_MS);
+  const recent = markRemoved("recent", lastRunMs);
+  const readings = JSON.stringify({ previousMs: lastRunMs, latestMs: lastRunMs });
+  fs.mkdirSync(platform.path("first", "state"), { recursive: true });
+  fs.writeFileSync(platform.path("first", "state/clock.json"), readings);
+
+  await fleet.start("first", "run");
+  await until("the signer has swept", () => !fs.existsSync(old));
+  await fleet.stop("first");
+  expect(fs.existsSync(recent)).toBe(true);
 });
 
 /** The fixture's signer gives this ID to the hosts that join. */

@@ -21,6 +21,7 @@ import type { GossipSettings } from "./protocol.ts";
 import { isKeyOf } from "./renewal.ts";
 import { exchangeHosts } from "./signer-peers.ts";
 import { SignerServer } from "./signer-server.ts";
+import { retentionNowMs } from "../../retention-clock.ts";
 import { Sweeper } from "./signer-sweep.ts";
 import { advertisedAddressOf, Signer, type SignerOptions } from "./signer.ts";
 import { UNCONFIRMED_TEXT, unconfirmedTimes } from "./token-revocations.ts";
@@ -104,7 +105,7 @@ export class SignerHost {
         await (round === 0 ? census.ready() : census.refresh());
         if (round === 0) this.meet(census.reportedSigners);
         if (!signal.aborted) await census.notifyMembers();
-        if (!signal.aborted) await sweeper.sweep(Date.now());
+        if (!signal.aborted) await sweeper.sweep(await retentionNowMs(this.#options.stateFolder));
         this.#surveyFailure = "";
       } catch (error) {
         const text = `the signer cannot survey the cluster, and retries: ${errorText(error)}`;

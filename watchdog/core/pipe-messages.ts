@@ -15,11 +15,12 @@
  * | `t`      | A startup limit has expired, so the next process needs longer limits  |
  * | `w {}`   | The current work of a loop that is late, or null once it has resumed  |
  * | `g {}`   | The progress of a process that has not been ready yet                 |
+ * | `o text` | The reason why the process is out of service, or nothing if it is not |
  *
  * The edge may die in the middle of a line or write garbage. An unknown line only shows that the
  * process is alive, and at most 16 KiB of an incomplete line is buffered.
  */
-import type { Alert, LoopPhase } from "../types.ts";
+import type { Alert, LoopPhase, ReadyState } from "../types.ts";
 import { readAlert } from "./alert-outbox.ts";
 import { PHASES } from "./shared-layout.ts";
 import type { StartupReport } from "./startup-progress.ts";
@@ -38,6 +39,7 @@ export type PipeMessage =
     }
   | { readonly kind: "stall"; readonly id: string }
   | { readonly kind: "alert"; readonly alert: Alert }
+  | { readonly kind: "outage"; readonly text: string }
   | { readonly kind: "startup"; readonly report: StartupReport }
   | { readonly kind: "work"; readonly work: LateWork };
 
@@ -61,6 +63,14 @@ export function workLine(work: LateWork): string {
 /** Encodes a startup's progress, without the trailing newline. */
 export function startupLine({ text, isLoading }: StartupReport): string {
   return `g ${JSON.stringify({ text, isLoading })}`;
+}
+
+/** Encodes the reason for which `/readyz` fails and its hint, without the trailing newline. */
+export function outageLine({ isReady, isOutOfService, reason, details }: ReadyState): string {
+  if (isReady && isOutOfService !== true) return "o ";
+  const hint = details?.["hint"];
+  const text = typeof hint === "string" ? `${reason}; ${hint}` : reason;
+  return `o ${text.replaceAll(/\s+/g, " ").slice(0, OUTAGE_CHARACTERS_MAX)}`;
 }
 
 /**
@@ -91,6 +101,7 @@ function parseLine(line: string): PipeMessage {
   if (line.startsWith("a ")) return parseAlert(line.slice(2));
   if (line.startsWith("w ")) return parseWork(line.slice(2));
   if (line.startsWith("g ")) return parseStartup(line.slice(2));
+  if (line.startsWith("o ")) return { kind: "outage", text: line.slice(2) };
   const id = STALL.exec(line)?.[1];
   return id === undefined ? { kind: "unknown" } : { kind: "stall", id };
 }
@@ -136,9 +147,11 @@ function plainNumber(_key: string, value: unknown): unknown {
   return typeof value === "bigint" ? value.toString() : value;
 }
 
+/** `systemctl status` shows the text on one line. */
+const OUTAGE_CHARACTERS_MAX = 300;
 const KIND_BY_LETTER: ReadonlyMap<
   string,
-  Exclude<PipeMessage["kind"], "stall" | "alert" | "work" | "startup">
+  Exclude<PipeMessage["kind"], "stall" | "alert" | "work" | "startup" | "outage">
 > = new Map([
   ["b", "beat"],
   ["r", "ready"],

@@ -14,7 +14,7 @@ import type { Logger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { createAlertingLog } from "../alerting-log.ts";
 import { Liveness } from "../core/liveness.ts";
-import { startupLine, workLine } from "../core/pipe-messages.ts";
+import { outageLine, startupLine, workLine } from "../core/pipe-messages.ts";
 import { CELL, type LoopRegion, VITAL, loopRegion, readLoop } from "../core/shared-layout.ts";
 import {
   type LoopReading,
@@ -183,6 +183,8 @@ class WatchdogThread implements HealthSource {
         return this.#detector.handle(message, performance.now());
       case "ready": {
         const wasReady = this.#ready.isReady;
+        const outage = outageLine(message.state);
+        if (outage !== outageLine(this.#ready)) this.#sendToSupervisor(outage);
         this.#ready = message.state;
         if (message.state.isReady) this.#startup = null;
         if (wasReady !== message.state.isReady) this.#sendToSupervisor(wasReady ? "d" : "r");

@@ -365,6 +365,12 @@ class Supervisor {
         return;
       case "startup":
         return this.#onStartup(run, line.report);
+      case "outage":
+        run.outage = line.text;
+        // The ready message that follows reports a new process as serving.
+        if (run === this.#run && (run.isReady || line.text !== ""))
+          this.#parts.notifier.update(serviceStatusOf(run));
+        return;
       case "startupTimedOut":
         return this.#lengthenStartupLimits(run.startupScale);
       case "loaded":
@@ -410,7 +416,7 @@ class Supervisor {
       bootMs,
     });
     this.#alerts.resolve("crash-loop", "");
-    this.#parts.notifier.notify("READY=1", `STATUS=edge process ${run.process.pid} is serving`);
+    this.#parts.notifier.notify("READY=1", serviceStatusOf(run));
     if (run === this.#run) this.#policyLoop.run({ kind: "ready" });
     else this.#upgrades.onMessage(run, "ready");
   }
@@ -543,6 +549,10 @@ class Supervisor {
 
 function silenceBudgets(bootMs: number, steadyMs: number) {
   return { boot: bootMs, load: bootMs, apply: steadyMs, steady: steadyMs, drain: steadyMs };
+}
+
+function serviceStatusOf({ process: { pid }, outage }: EdgeRun): string {
+  return `STATUS=process ${pid} is ${outage ? `not ready: ${outage}` : "serving"}`;
 }
 
 const STANDS_BY = "started a standby edge process";

@@ -33,7 +33,7 @@ test("the service manager is notified of start, reload, upgrade and stop, and re
   const edge = open({ socket: "http", env: { ...env, WATCHDOG_USEC: "400000" } });
   const { pid } = await edge.info();
   await wait((all) => withoutKeepAlives(all).length > 0);
-  const status = `STATUS=edge process ${pid} is serving`;
+  const status = `STATUS=process ${pid} is serving`;
   expect(withoutKeepAlives(notices())[0]).toBe(`/run/notify READY=1 ${status}`);
   await wait((all) => all.includes("/run/notify WATCHDOG=1"));
 

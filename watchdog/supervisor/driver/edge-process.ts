@@ -55,6 +55,8 @@ export interface EdgeRun {
   isReady: boolean;
   /** The current work of a late loop, if any. */
   work: LateWork | null;
+  /** The reason why the process is out of service. It is empty or absent if there is none. */
+  outage?: string;
   /** Set after an unexpected exit. The alert is raised once the rest of the pipe has been read. */
   bounce: Extract<RestartOutput, { kind: "bounced" }> | null;
 }

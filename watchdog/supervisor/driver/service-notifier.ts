@@ -51,6 +51,11 @@ export class ServiceNotifier {
     if (this.#isEnabled) void this.#queue(assignments);
   }
 
+  /** Sends a `STATUS=` assignment, unless the service is stopping, which explains itself. */
+  update(status: string): void {
+    if (this.#phase !== "stopping") this.notify(status);
+  }
+
   /** Reports that a reload is in progress, until the next `READY=1`. */
   notifyReloading(): void {
     // systemd requires the start time on the monotonic clock, which is also the clock of

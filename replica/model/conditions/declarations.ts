@@ -236,7 +236,7 @@ const DECLARATIONS = {
     kind: "certificate",
     meaning: "Stored certificates are overdue for renewal",
     remedy:
-      "Run `patina explain https://HOSTNAME/` for the state of the order, or upload a new certificate",
+      "Run `patina explain https://HOSTNAME/` for the state of the order, or upload a new certificate with `patina certs add`",
   },
   "certificate-due": {
     severity: "warning",
@@ -282,7 +282,8 @@ const DECLARATIONS = {
     label: "RENEWAL",
     kind: "certificate",
     meaning: "The host's certificates are due, and no signer renews them",
-    remedy: "Start a signer or make it reachable, and run `patina tls renew`",
+    remedy:
+      "Start a signer or make it reachable, and run `patina tls renew`. If the signer rejects this host, run `patina join` with a new token for its name and role",
   },
   "signer-failed": {
     severity: "error",
@@ -301,7 +302,7 @@ const DECLARATIONS = {
     subject: "host",
     isShared: true,
     remedy:
-      "Start Patina there. Allow UDP to a member's gossip address, or run `patina status` on a restricted host. If the host will not return, run `patina hosts remove` with `--objects`",
+      "Start Patina there. Allow UDP to a member's gossip address, or run `patina status` on a restricted host. If the host will not return, run `patina hosts remove` with `--objects` on a signer",
   },
   "idle-host-down": {
     severity: "warning",
@@ -311,7 +312,7 @@ const DECLARATIONS = {
     subject: "host",
     isShared: true,
     remedy:
-      "Start Patina there, or run `patina hosts remove` with `--objects` for a host that will not return",
+      "Start Patina there, or run `patina hosts remove` with `--objects` on a signer if it will not return",
   },
   "replica-isolated": {
     severity: "error",
@@ -332,7 +333,7 @@ const DECLARATIONS = {
     label: "REMOVED",
     kind: "edge-fault",
     meaning: "This host has been removed from the cluster",
-    remedy: "Run `patina join` with a new token, or stop the host",
+    remedy: "Run `patina join` with a new single-use token for its name and role, or stop the host",
   },
   "removal-unreadable": {
     severity: "problem",
@@ -385,14 +386,16 @@ const DECLARATIONS = {
     label: "BRAKED",
     kind: "writer-throttled",
     meaning: "This host exceeds the write rate limit",
-    remedy: "Stop the program that writes in a loop. `patina history` shows what it changes",
+    remedy:
+      "Stop the program that writes in a loop. `patina history` on an edge shows what it changes",
   },
   "writer-throttled": {
     severity: "warning",
     label: "BRAKED",
     kind: "writer-throttled",
     meaning: "Another host exceeds the write rate limit",
-    remedy: "Stop the program that writes in a loop. `patina history` shows what it changes",
+    remedy:
+      "Stop the program that writes in a loop. `patina history` on an edge shows what it changes",
     subject: "origin",
     isShared: true,
   },

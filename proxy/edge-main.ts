@@ -23,6 +23,7 @@ import { shareAddonPath } from "./process/shared-addon.ts";
 import { prioritizeRequests } from "./process/thread-priority.ts";
 import { createThreadLog } from "./process/threads/thread-log.ts";
 import { followCommands, type CommandHandlers } from "./process/supervisor-commands.ts";
+import { shareQuicheLoads } from "../replica/driver/quic/backends/quiche-binding.ts";
 import { BoundListeners } from "../watchdog/bound-listeners.ts";
 import { startProcessLog } from "../watchdog/log/process-log.ts";
 import { writeText } from "../watchdog/write-line.ts";
@@ -46,6 +47,7 @@ async function main(configPath: string): Promise<void> {
   shareAddonPath(effective.addonPath);
   BoundListeners.share();
   shareConditions();
+  shareQuicheLoads();
   const startsMachines = effective.config.autostart.start_command !== undefined;
   const { promise: caughtUp, resolve: onCaughtUp } = Promise.withResolvers<void>();
   if (effective.mode === "edge") prioritizeRequests({ startsMachines, caughtUp });

@@ -8,6 +8,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { TestClient } from "../../proxy/testing/test-client.ts";
+import { HAS_QUICHE } from "../../replica/driver/quic/transport-fixture.ts";
 import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
 import { until } from "../support/request-fixture.ts";
 import type { Cluster, TestHost, TestMachine } from "../support/cluster-fixture.ts";
@@ -113,6 +114,8 @@ test("if the new process cannot open its replica, the upgrade and its database r
   await worker.publish("undone.test", machine);
   await everyConnectionGets("undone.test");
   await edge.ready();
+  // The new replica thread would leak every packet with the old thread's instance of quiche.
+  expect(readFileSync(`/proc/${pid}/maps`, "utf8").includes("patina-quiche-")).toBe(HAS_QUICHE);
   // After a restart, the edge must use the last good config and its original database.
   const { actor } = await edge.status();
   process.kill(pid, "SIGKILL");

@@ -529,6 +529,7 @@ const PUBLIC_FILES = [
   "replica/driver/certificates/removal-delivery.ts",
   "replica/driver/certificates/transport-certificates.ts",
   "replica/driver/quic/backends/backend-choice.ts",
+  "replica/driver/quic/backends/quiche-binding.ts",
   "replica/driver/quic/options.ts",
   "replica/driver/quic/udp-socket.ts",
   "replica/store/collection/removed-row.ts",

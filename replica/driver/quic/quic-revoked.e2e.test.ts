@@ -1,5 +1,6 @@
 import { randomBytes, X509Certificate } from "node:crypto";
 import type { Connection } from "@matrixai/quic/native/index.js";
+import { loadTlsBackend } from "./backends/backend-choice.ts";
 import { expect, test, vi } from "vitest";
 import type { PatinaError } from "#base/errors.ts";
 import { http3AddonPath } from "../../../bin/setup/paths.js";
@@ -73,11 +74,11 @@ test.each(TLS_BACKENDS)(
 test.runIf(HAS_QUICHE)(
   "a removed host is rejected although it resumes a TLS session from before its removal",
   async () => {
-    const { createQuicheEngine } = await import("./backends/quiche-engine.ts");
+    const createEngine = await loadTlsBackend({ backend: "quiche" });
     let revoked: string[] = [];
     const isRevoked = (key: string): boolean => revoked.includes(key);
     const settings = resolveSettings({ local: "", certificates: good, isRevoked });
-    const [own, bad] = [createQuicheEngine(good, settings), createQuicheEngine(removed, settings)];
+    const [own, bad] = [createEngine(good, settings), createEngine(removed, settings)];
     const connect = (session: Uint8Array | null) => {
       const [here, there] = [1, 2].map((port) => ({ host: "127.0.0.1", port })) as [Place, Place];
       const ids = { issued: () => undefined, retired: () => undefined };

@@ -1,7 +1,4 @@
-/**
- * Selects and loads a QUIC backend. This is the only module that imports quiche's binding, which does
- * not exist on every platform, and it does so only if quiche may be used.
- */
+/** Selects and loads a QUIC backend. quiche's binding does not exist on every platform. */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { TransportCertificates } from "../../certificates/certificate-check.ts";
 import { isAlpnMismatch } from "../connection-error.ts";
@@ -10,6 +7,8 @@ import { TRANSPORT_BACKEND } from "../errors.ts";
 import { loadNgtcp2Binding, type Ngtcp2Binding } from "../ngtcp2-binding.ts";
 import { createNgtcp2Engine } from "./ngtcp2-engine.ts";
 import type { BackendOptions, TransportSettings } from "../options.ts";
+import { loadQuiche } from "./quiche-binding.ts";
+import { createQuicheEngine } from "./quiche-engine.ts";
 
 /** Creates a backend for a set of certificates. Throws `TRANSPORT_TLS` if they are unusable. */
 export type TlsBackend = (
@@ -23,8 +22,10 @@ export async function loadTlsBackend(options: BackendOptions): Promise<TlsBacken
   const faults: string[] = [];
   if (backend !== "ngtcp2") {
     try {
-      const { createQuicheEngine } = await import("./quiche-engine.ts");
-      return backend === "quiche" ? createQuicheEngine : withFallback(createQuicheEngine, options);
+      const quiche = await loadQuiche(backend === "auto" && addonPath !== undefined, log);
+      const primary: TlsBackend = (certificates, settings) =>
+        createQuicheEngine(quiche, certificates, settings);
+      return backend === "quiche" ? primary : withFallback(primary, options);
     } catch (thrown) {
       const [cause] = errorText(thrown).split("\n");
       const platform = `${process.platform}-${process.arch}`;

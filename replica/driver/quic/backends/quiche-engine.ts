@@ -1,12 +1,10 @@
-/**
- * The default TLS backend. quiche's native binding implements the connection interface in `engine.ts`.
- * Importing this module fails on a platform without that binding, so only `backend-choice.ts` may do so.
- */
-import { quiche, type Config } from "@matrixai/quic/native/index.js";
+/** The default TLS backend. quiche's native binding implements the connection interface in `engine.ts`. */
+import type { Config } from "@matrixai/quic/native/index.js";
 import { pemError, type TransportCertificates } from "../../certificates/certificate-check.ts";
 import { MAX_ACK_DELAY_MS } from "../delayed-ack.ts";
 import type { Engine } from "./engine.ts";
 import type { TransportSettings } from "../options.ts";
+import type { Quiche } from "./quiche-binding.ts";
 import { resetToken, tokenNumber } from "../stateless.ts";
 import {
   CONNECTION_WINDOW,
@@ -19,12 +17,14 @@ import {
 
 /** Creates a backend that uses these certificates. Throws `TRANSPORT_TLS` if they are unusable. */
 export function createQuicheEngine(
+  quiche: Quiche,
   certificates: TransportCertificates,
   settings: TransportSettings,
 ): Engine {
   const { verifyPeer, resetSecret, ...roles } = tlsParametersOf(certificates, settings);
-  const server = createConfig(roles.server, certificates.authoritiesPem, settings);
-  const client = createConfig(roles.client, certificates.authoritiesPem, settings);
+  const shared = { authoritiesPem: certificates.authoritiesPem, settings };
+  const server = createConfig(quiche, roles.server, shared);
+  const client = createConfig(quiche, roles.client, shared);
   return {
     name: "quiche",
     resetSecret,
@@ -40,9 +40,9 @@ export function createQuicheEngine(
 }
 
 function createConfig(
+  quiche: Quiche,
   { pems, checksPeer, protocols, streamsBidi, streamsUni }: TlsRole,
-  authoritiesPem: string | null,
-  settings: TransportSettings,
+  { authoritiesPem, settings }: { authoritiesPem: string | null; settings: TransportSettings },
 ): Config {
   try {
     const config = quiche.Config.withBoringSslCtx(

@@ -25,3 +25,20 @@ test("eight polling clients of one app get a fifth of the time, and another app'
   await clients;
   expect(busyMs / (performance.now() - startMs)).toBeCloseTo(0.22, 1);
 });
+
+test("the pacer forgets an app once it has earned its reads, but not during a later read", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const pacer = new ReadPacer();
+  const read = async (): Promise<void> => void vi.advanceTimersByTime(10);
+  for (const app of ["shop", "blog"]) await pacer.run(app, read);
+  expect(pacer.size).toBe(2);
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const slow = pacer.run("shop", () => promise);
+  await vi.runAllTimersAsync();
+  expect(pacer.size).toBe(1);
+  resolve();
+  await slow;
+  await vi.runAllTimersAsync();
+  expect(pacer.size).toBe(0);
+});

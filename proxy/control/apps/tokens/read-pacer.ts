@@ -13,6 +13,11 @@ interface AppReads {
 export class ReadPacer {
   readonly #byApp = new Map<string, AppReads>();
 
+  /** Number of apps that have a read in progress, or have not yet earned their last one. */
+  get size(): number {
+    return this.#byApp.size;
+  }
+
   /** Runs an app's reads one at a time, with pauses once they have used more than its share. */
   async run<Value>(app: string, read: () => Promise<Value>): Promise<Value> {
     const reads = this.#byApp.getOrInsert(app, { last: Promise.resolve(), earnedAtMs: 0 });
@@ -30,6 +35,9 @@ export class ReadPacer {
       const pauseMs = reads.earnedAtMs - nowMs - BURST_MS / SHARE;
       if (pauseMs > 0) setTimeout(resolve, pauseMs);
       else resolve();
+      // An app that has earned all its reads is in the same state as one without an entry.
+      const forget = (): void => void (reads.last === promise && this.#byApp.delete(app));
+      setTimeout(forget, Math.max(reads.earnedAtMs - nowMs, 0)).unref();
     }
   }
 }

@@ -10,9 +10,11 @@ import {
 import type { Host } from "../support/local-cluster.ts";
 import { type SoakMachine, startSoakMachine } from "./machine.ts";
 
+type ChurnHost = Pick<Host, "name" | "api" | "put" | "stop">;
+
 export interface ChurnOptions {
-  /** The edge that publishes apps, hostnames and certificates. Its name is also its region's. */
-  readonly edge: Host;
+  /** The host that publishes apps, hostnames and certificates. Its name starts each app's name. */
+  readonly edge: ChurnHost;
   readonly issuer: CustomCertificate;
   /** Starts a host for the next machines. Without it, the edge publishes the machines. */
   readonly startWorker?: () => Promise<Host>;
@@ -20,7 +22,7 @@ export interface ChurnOptions {
 
 interface Deployment {
   readonly app: string;
-  readonly host: Host;
+  readonly host: ChurnHost;
   readonly machine: SoakMachine;
 }
 
@@ -33,7 +35,7 @@ export class Churn {
   readonly #region: string;
   /** Live apps, oldest first. */
   readonly #live: Deployment[] = [];
-  #host: Host;
+  #host: ChurnHost;
 
   constructor(options: ChurnOptions) {
     this.#options = options;
@@ -103,7 +105,8 @@ export class Churn {
   }
 }
 
-async function remove({ api }: Host, path: string): Promise<void> {
+/** Deletes an object, unless it does not exist. */
+export async function remove({ api }: Pick<Host, "api">, path: string): Promise<void> {
   const { statusCode, body } = await api.request({ method: "DELETE", path: `/v1/${path}` });
   const text = await body.text();
   if (statusCode >= 300 && statusCode !== 404) throw new Error(`DELETE ${path} failed: ${text}`);

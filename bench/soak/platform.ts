@@ -9,6 +9,12 @@ import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
 import { type Host, LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
 
+export interface Pace {
+  readonly minutes: number;
+  /** Multiplies the rates of traffic and churn. */
+  readonly speed: number;
+}
+
 export interface SoakPlatform {
   /** The edge in `near`, which is measured. */
   readonly edge: Host;
@@ -34,8 +40,7 @@ export async function startPlatform(context: BenchContext): Promise<SoakPlatform
     const config = {
       ...hostConfig(region),
       certificates: { edge_key_file: file("edge.key") },
-      // The cache must fill during the warm-up, or it would appear as growth.
-      cache: { bytes_max: 4 * 2 ** 20 },
+      cache: SMALL_CACHE,
       proxy: { ...TOLERANT_PROXY, ...proxy },
       global: {
         db: { path: "./global.db" },
@@ -75,7 +80,7 @@ export async function startPlatform(context: BenchContext): Promise<SoakPlatform
 }
 
 /** Shortens the tombstone retention, so that the databases reach their steady size during the warm-up. */
-function hostConfig(region: string) {
+export function hostConfig(region: string) {
   return { replica: { region, tombstone_retention_secs: 600 }, watchdog: TOLERANT_WATCHDOG };
 }
 
@@ -88,6 +93,8 @@ async function enableCollection({ folder }: Host): Promise<void> {
   }
 }
 
+/** The cache must fill during the warm-up, or it would appear as growth. */
+export const SMALL_CACHE = { bytes_max: 4 * 2 ** 20 };
 /** The benchmark may share its computer with other work, and a restart would hide a leak. */
 const TOLERANT_WATCHDOG = {
   steady_ms: 30_000,
@@ -95,7 +102,7 @@ const TOLERANT_WATCHDOG = {
   boot_ms: 60_000,
   silence_ms: 120_000,
 };
-const TOLERANT_PROXY = {
+export const TOLERANT_PROXY = {
   connect_timeout_ms: 30_000,
   connect_total_timeout_ms: 60_000,
   overload: { loop_delay_ms: 0 },

@@ -121,3 +121,17 @@ test("a name with several loopback addresses follows the one on which the app li
   await host.publisher.followNames();
   expect(host.writes).toBe(writes);
 });
+
+test("a source that takes a hostname from another app logs one warning", async () => {
+  await using host = await PublishingFixture.start();
+  await host.api.json("PUT", "/v1/hostnames/taken.test", { app: "saas" });
+  const claim = { source: "files", unit: "shop.yaml", digest: "" };
+  for (const id of ["free.test", "taken.test", "taken.test"])
+    await host.publisher.putClaimed("hostnames", { id, appId: "shop" }, claim);
+  expect(host.logged).toMatchObject([
+    {
+      event: "hostname-reassigned",
+      msg: "shop.yaml has moved taken.test from the app saas to the app shop",
+    },
+  ]);
+});

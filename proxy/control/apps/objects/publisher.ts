@@ -142,7 +142,13 @@ export class Publisher {
       this.#options.log.info?.("object-inherited", text, { object: key, node: owner });
     });
     const before = "settings" in document ? await backend.get("apps", document.id) : null;
+    const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
     await this.#put(kind, document, claim, (ready) => backend.put(kind, ready));
+    if (route !== null && "appId" in document && route.appId !== document.appId) {
+      const fields = { hostname: document.id, app: document.appId, previousApp: route.appId };
+      const text = `${claim.unit} has moved ${document.id} from the app ${route.appId} to the app ${document.appId}`;
+      this.#options.log.warn?.("hostname-reassigned", text, fields);
+    }
     const rules = lostRulesOf(before?.settings, "settings" in document ? document.settings : null);
     const loss = { app: document.id, rules, node: this.nodeId, detail: claim.unit };
     logRuleLoss(this.#options.log, loss);

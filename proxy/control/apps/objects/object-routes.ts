@@ -131,7 +131,8 @@ async function writeDocument(
   const ofRules = appId === false ? [] : await unusedRuleWarnings(request.backend, appId);
   const headers = { [VERSION_HEADER]: versionHeader(request, version) };
   const all = [warnings, written.warnings ?? [], ofServices, ofRules, kubernetesWarnings(document)];
-  sendJson(request.response, 200, { version, warnings: all.flat() }, headers);
+  const normalized = kind === "hostnames" && { id: document.id };
+  sendJson(request.response, 200, { ...normalized, version, warnings: all.flat() }, headers);
 }
 
 async function withSettings(

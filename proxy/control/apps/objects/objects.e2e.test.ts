@@ -215,12 +215,12 @@ test("a hostname's service no longer applies after the hostname moves to another
 });
 
 test("repeating a PUT that omits the service fields creates no new version", async () => {
-  for (const [path, body] of [
-    ["/v1/hostnames/same.test", { app: "same" }],
-    ["/v1/apps/same", { name: "Same" }],
+  for (const [path, body, id] of [
+    ["/v1/hostnames/same.test", { app: "same" }, "same.test"],
+    ["/v1/apps/same", { name: "Same" }, undefined],
   ] as const) {
     await api.json("PUT", path, body);
-    expect((await api.json("PUT", path, body)).body).toEqual({ version: null, warnings: [] });
+    expect((await api.json("PUT", path, body)).body).toEqual({ id, version: null, warnings: [] });
   }
 });
 

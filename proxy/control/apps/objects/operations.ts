@@ -71,6 +71,7 @@ const WriteResult = z.object({
     .describe("Set if a restricted host has not published the change yet."),
 });
 const PutResult = z.object({
+  id: z.string().optional().describe("The normalized name, if the object is a hostname."),
   version,
   warnings: z.array(z.string()).describe("Unknown fields and likely mistakes."),
 });

@@ -3,6 +3,7 @@
  * that is added to the API is reserved for the operator until it is listed here. Each setting's
  * definition names its writers.
  */
+import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
@@ -48,21 +49,33 @@ export interface Reservations {
   readonly tokens: readonly AppGrant[];
 }
 
-/** Throws `TOKEN_SCOPE` unless a token may write a hostname. `isNew` is false if its app already has it. */
+/**
+ * Throws `TOKEN_SCOPE` unless a token may write a hostname, or `HOSTNAME_INVALID`.
+ * `isNew` is false if the token's app already has the hostname.
+ */
 export function assertHostnameGranted(
   grant: AppGrant,
   hostname: string,
   { domains, tokens, isNew }: Reservations & { readonly isNew: boolean },
 ): void {
   if (listsHostname(grant, hostname)) return;
-  const denial = `the token does not grant the hostname ${hostname}`;
   if (grant.custom_domains !== true)
-    throw scopeError(`${denial}; it has ${listed(grant.hostnames)}`);
-  if (!EXACT_NAME.test(hostname) || !isPublicName(hostname))
-    throw scopeError(`${denial}; a custom domain must be a public DNS name without a wildcard`);
+    throw scopeError(
+      `the token does not grant the hostname ${hostname}; it has ${listed(grant.hostnames)}`,
+    );
+  // A SaaS shows these messages to its customers, who do not know about tokens.
+  if (hostname.includes("*"))
+    throw scopeError(`${hostname} is a wildcard, which cannot be a custom domain`);
+  if (!EXACT_NAME.test(hostname))
+    throw new PatinaError(
+      "HOSTNAME_INVALID",
+      `${hostname} is invalid; each part between its dots must have 1 to 63 letters, digits or hyphens,` +
+        " and cannot start or end with a hyphen",
+    );
+  if (!isPublicName(hostname)) throw scopeError(`${hostname} is not a public domain name`);
   const isOthers = (other: AppGrant) => other.app !== grant.app && listsHostname(other, hostname);
   if (domains.some((domain) => isWithin(hostname, domain)) || (isNew && tokens.some(isOthers)))
-    throw scopeError(`${denial}, because the platform has reserved it`);
+    throw scopeError(`${hostname} is reserved by the platform`);
 }
 
 /**

@@ -3,6 +3,12 @@ import type { ServiceDeclarations } from "../../service-declarations.ts";
 
 export const TOKENS_DECLARATIONS: ServiceDeclarations = {
   errors: {
+    HOSTNAME_INVALID: {
+      meaning: "a custom domain is not a valid DNS name",
+      effect: "none",
+      retryable: false,
+      httpStatus: 422,
+    },
     TOKEN_QUOTA: {
       meaning: "the app has as many machines, hostnames or settings as the token's quota allows",
       effect: "none",
@@ -11,7 +17,7 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
     },
     TOKEN_RATE: {
       meaning:
-        "the token has used its quota of writes per minute, or its app that of early renewals",
+        "the token has used its quota of writes per minute, or the hostname its limit of renewals",
       effect: "none",
       retryable: true,
       httpStatus: 429,

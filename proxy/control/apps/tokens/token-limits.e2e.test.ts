@@ -128,10 +128,14 @@ test.each<[string, string | number]>([
   [encodeURIComponent("bücher.de"), 200],
   ["not-saas.com", 200],
   ["one.sites.saas.com", 200],
-  ...["saas.com", "a.b.SaaS.com.", "bank.com", "bank.com..", "my.cards.com", "new.granted.com"]
-    .concat("*.customer.com", "**.customer.com", "*", "a..customer.com", "_a.customer.com")
-    .concat("nas.lan", "shop.test", "localhost", "com", "192.0.2.1", "[2001:db8::1]")
+  ...["saas.com", "a.b.SaaS.com.", "bank.com", "my.cards.com", "new.granted.com"]
+    .concat("*.customer.com", "**.customer.com", "*")
+    .concat("nas.lan", "shop.test", "localhost", "com", "192.0.2.1")
     .map((name): [string, string] => [name, "TOKEN_SCOPE"]),
+  ...["a..customer.com", "_a.customer.com", "[2001:db8::1]"].map((name): [string, string] => [
+    name,
+    "HOSTNAME_INVALID",
+  ]),
 ])(
   "a token for custom domains publishes and removes %s with the result %s",
   async (name, result) => {
@@ -141,6 +145,22 @@ test.each<[string, string | number]>([
       expect(await call(saas, `DELETE /v1/hostnames/${name}`)).toBe(result);
   },
 );
+
+test.each([
+  ["a..b.com", { error: expect.stringMatching(/^a\.\.b\.com is invalid; /) }],
+  ["-a.b.com", { error: expect.stringMatching(/^-a\.b\.com is invalid; /) }],
+  ["*.b.com", { error: "*.b.com is a wildcard, which cannot be a custom domain" }],
+  ["bank.com..", { error: "bank.com belongs to another app" }],
+  ["nas.lan", { error: "nas.lan is not a public domain name" }],
+  ["A.saas.com", { error: "a.saas.com is reserved by the platform" }],
+  ["Möbel.DE.", { id: "xn--mbel-5qa.de" }],
+])("the response to adding the custom domain %s can be shown to a customer", async (name, body) => {
+  const path = `/v1/hostnames/${encodeURIComponent(name)}`;
+  const headers = { authorization: `Bearer ${saas}`, "content-type": "application/json" };
+  const { text } = await api.call({ method: "PUT", path, headers, body: { app: "saas" } });
+  expect(JSON.parse(text)).toMatchObject(body);
+  await call(saas, `DELETE ${path}`);
+});
 
 test("of two apps that claim a custom domain concurrently, exactly one gets it", async () => {
   const rival = await create("rival --app rival --custom-domains");

@@ -47,7 +47,9 @@ function viewOf(records: HostnameRecords): HostnameView {
       since: status.at,
     },
     dns: { subdomain: [], apex: [], problems },
-    renewal_requested_at: renewalRequestedAtMs,
+    // A request that precedes the certificate remains if its edge stopped before clearing it.
+    renewal_requested_at:
+      (renewalRequestedAtMs ?? 0) > (records.acme?.at ?? 0) ? renewalRequestedAtMs : null,
   };
 }
 

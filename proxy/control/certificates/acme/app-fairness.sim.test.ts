@@ -134,3 +134,28 @@ test("the schedule counts failing hostnames by the origin of their failure", () 
   fleet.run(10 * MINUTE);
   expect(counts()).toEqual({ platform: 0, hostname: 0, app_limit: 0 });
 });
+
+test.each(["renewed", "published"])(
+  "a failing hostname that is %s again every 20 seconds leaves the budget to its app's others",
+  (action) => {
+    const fleet = fleetOf(3);
+    const [failing = ""] = publish(fleet, 1, "shop", "failing");
+    fleet.respond = (order) => (order.hostname === failing ? failure(order) : { kind: "issued" });
+    for (let round = 0; round < 90; round += 1) {
+      fleet.run(15_000);
+      if (action === "renewed") fleet.set(failing, "renewalRequestedAtMs", fleet.nowMs);
+      else fleet.set(failing, "isManaged", false);
+      fleet.run(5_000);
+      fleet.set(failing, "isManaged", true);
+    }
+    // The backoff alone would place four orders in this time.
+    expect(fleet.orders.length).toBeGreaterThanOrEqual(5);
+    expect(fleet.orders.length).toBeLessThanOrEqual(8);
+    const others = publish(fleet, 90);
+    fleet.run(2 * MINUTE);
+    expect(others.filter((one) => fleet.factsOf(one).certificate === null)).toEqual([]);
+    fleet.respond = () => ({ kind: "issued" });
+    fleet.run(HOUR);
+    expect(fleet.factsOf(failing).status?.state).toBe("active");
+  },
+);

@@ -138,3 +138,24 @@ test("without the DNS check, orders for names without DNS leave their app's slot
   fleet.run(6_000);
   expect(fleet.factsOf(SHOP).status?.state).toBe("active");
 });
+
+test("unresponsive names of many apps occupy fewer than 900 of a resolver's clients", () => {
+  const fleet = new Fleet({ edges: 1 });
+  const startsMs: number[] = [];
+  fleet.tickMs = 250;
+  fleet.appOf = (hostname) => hostname.split(".")[1] ?? "";
+  fleet.findingsOf = () => [LOOKUP];
+  fleet.dnsMs = () => {
+    startsMs.push(fleet.nowMs, fleet.nowMs + 2_000);
+    return 4_000;
+  };
+  let clientsMax = 0;
+  for (let second = 0; second < 60; second += 1) {
+    for (let at = 0; at < 100; at += 1) fleet.set(`${second}.app-${at}.test`, "isManaged", true);
+    fleet.run(1_000);
+    const open = startsMs.filter((atMs) => atMs <= fleet.nowMs && fleet.nowMs < atMs + 10_000);
+    clientsMax = Math.max(clientsMax, open.length);
+  }
+  expect(clientsMax).toBeGreaterThan(300);
+  expect(clientsMax).toBeLessThan(900);
+});

@@ -99,10 +99,3 @@ test.each([
   const view = await viewsWith({ ...SETTINGS, ...changes }).get("active.com");
   expect(view?.dns).toMatchObject({ subdomain: records, apex: records });
 });
-
-test("an app's early renewals are limited, without affecting another app", () => {
-  const views = viewsWith(SETTINGS);
-  for (let count = 0; count < 20; count += 1) views.countRenewal("saas", 0);
-  expect(() => views.countRenewal("saas", 0)).toThrow("retry in about 540 s");
-  expect(() => views.countRenewal("bank", 0)).not.toThrow();
-});

@@ -2,15 +2,14 @@
  * Describes hostnames to their owners. To the stored records it adds the DNS records to create, and the
  * state `pending`, which is not stored because it applies before any edge knows the hostname.
  */
-import { PatinaError } from "#base/errors.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { CertificateBackend, HostnameView } from "../../../certificates/certificate-types.ts";
 import type { HostnamePage } from "../../../certificates/hostname-list.ts";
 import { LETS_ENCRYPT } from "../../../config/acme-section.ts";
 import { ReadPacer } from "../../apps/tokens/read-pacer.ts";
-import { AppBudgets } from "../acme/core/app-budgets.ts";
 import { readFacts } from "../acme/hostname-facts.ts";
 import type { PlatformSettings } from "./platform-settings.ts";
+import { RenewalLimits } from "./renewal-limits.ts";
 
 interface HostnameViewsOptions {
   readonly backend: Pick<CertificateBackend, "get" | "list">;
@@ -20,9 +19,9 @@ interface HostnameViewsOptions {
 
 /** In each method, `owner` is the app of an app token, which sees only that app's hostnames. */
 export class HostnameViews {
+  readonly renewals = new RenewalLimits();
   readonly #options: HostnameViewsOptions;
   readonly #pacer = new ReadPacer();
-  readonly #renewals = new AppBudgets(RENEWALS_MAX);
 
   constructor(options: HostnameViewsOptions) {
     this.#options = options;
@@ -59,15 +58,6 @@ export class HostnameViews {
       );
       return { certificates, next };
     });
-  }
-
-  /** Counts an early renewal, which `acme.app_orders_max` exempts, or throws `TOKEN_RATE`. */
-  countRenewal(owner: string, nowMs: number): void {
-    this.#renewals.prune(nowMs);
-    const seconds = Math.ceil(this.#renewals.withdraw(owner, 1, nowMs) / 1_000);
-    if (seconds === 0) return;
-    const text = `an app's tokens can renew ${RENEWALS_MAX} certificates in three hours; retry in about ${seconds} s`;
-    throw new PatinaError("TOKEN_RATE", text, { details: { retryAfterSeconds: seconds } });
   }
 
   #pace<Value>(owner: string | undefined, read: () => Promise<Value>): Promise<Value> {
@@ -128,5 +118,3 @@ function recordsFor(
 
 const PUBLISHED = `SELECT hostname, updated_at FROM patina_hostnames
   WHERE hostname IN (SELECT value FROM json_each(?))`;
-/** Leaves most of the 300 orders that Let's Encrypt allows an account in three hours to other apps. */
-const RENEWALS_MAX = 20;

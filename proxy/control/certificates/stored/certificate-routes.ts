@@ -15,7 +15,6 @@
 import { isObject } from "#model/settings/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../../apps/objects/documents/hostname.ts";
-import { countWrite } from "../../apps/tokens/write-quota.ts";
 import {
   pathParameter,
   sendJson,
@@ -150,16 +149,15 @@ async function renew(request: ServiceRequest, state: CertificateState): Promise<
   const hostname = hostnameOf(request);
   const views = await state.views();
   const view = await views.get(hostname, ownerOf(request));
-  const isIssued = view?.certificates.some(({ source }) => source === "acme") === true;
-  if (!view?.status && !isIssued) {
+  if (
+    view === null ||
+    (!view.status && view.certificates.every(({ source }) => source !== "acme"))
+  ) {
     const error = `ACME does not manage ${hostname}; to renew an uploaded certificate, add its successor`;
     return sendJson(request.response, 404, { error });
   }
-  if (token?.scope === "app") {
-    countWrite(token, performance.now());
-    if (isIssued) views.countRenewal(token.app, Date.now());
-  }
-  await (await state.backend()).renew(hostname);
+  if (token?.scope !== "app" || views.renewals.admit(token, view, performance.now()))
+    await (await state.backend()).renew(hostname);
   sendJson(request.response, 200, {});
 }
 

@@ -4,12 +4,13 @@
  * Each app has a token bucket on one edge, its keeper, which rendezvous hashing chooses. Other edges
  * request one order at a time from the keeper, so the limit does not grow with the number of edges.
  * A granted order is a credit, which any hostname of the app can spend on that edge. Buckets are in
- * memory, so they start full when the keeper restarts or changes.
+ * memory, so they start full when the keeper restarts or changes. Limits per hostname use only the buckets.
  */
 
 export class AppBudgets {
   /** Time in which a bucket regains one order, or 0 if there is no limit. */
   readonly #refillMs: number;
+  readonly #periodMs: number;
   /** For each app that this edge keeps, the time at which its bucket is full again. */
   readonly #fullAtMs = new Map<string, number>();
   /** The waits that recent requests received, because a repeated datagram must not count twice. */
@@ -17,9 +18,10 @@ export class AppBudgets {
   readonly #shares = new Map<string, Share>();
   #pruneAtMs = 0;
 
-  /** `ordersMax` is the number of orders per app in three hours, or 0 for no limit. */
-  constructor(ordersMax: number) {
-    this.#refillMs = ordersMax === 0 ? 0 : Math.floor(PERIOD_MS / ordersMax);
+  /** `ordersMax` is the number of orders per app in a period, or 0 for no limit. */
+  constructor(ordersMax: number, periodMs = PERIOD_MS) {
+    this.#refillMs = ordersMax === 0 ? 0 : Math.floor(periodMs / ordersMax);
+    this.#periodMs = periodMs;
   }
 
   /** Returns whether an app must wait for its bucket to refill. */
@@ -63,11 +65,15 @@ export class AppBudgets {
 
   /** Removes orders from an app's bucket and returns 0, or returns the time until it has enough. */
   withdraw(app: string, orders: number, nowMs: number): number {
-    const costMs = Math.min(orders * this.#refillMs, PERIOD_MS);
-    const fullAtMs = Math.max(this.#fullAtMs.get(app) ?? 0, nowMs) + costMs;
-    if (fullAtMs > nowMs + PERIOD_MS) return Math.ceil(fullAtMs - nowMs - PERIOD_MS);
-    this.#fullAtMs.set(app, fullAtMs);
-    return 0;
+    const fullAtMs = this.#fullAfter(app, orders, nowMs);
+    const waitMs = this.waitMs(app, orders, nowMs);
+    if (waitMs === 0) this.#fullAtMs.set(app, fullAtMs);
+    return waitMs;
+  }
+
+  /** Returns the result that `withdraw` would have, and leaves the bucket unchanged. */
+  waitMs(app: string, orders: number, nowMs: number): number {
+    return Math.max(Math.round(this.#fullAfter(app, orders, nowMs) - nowMs - this.#periodMs), 0);
   }
 
   /** Deletes the state of apps that have stopped ordering. */
@@ -78,6 +84,11 @@ export class AppBudgets {
     for (const [app, { usedAtMs }] of this.#shares) {
       if (usedAtMs + PERIOD_MS < nowMs) this.#shares.delete(app);
     }
+  }
+
+  #fullAfter(app: string, orders: number, nowMs: number): number {
+    const costMs = Math.min(orders * this.#refillMs, this.#periodMs);
+    return Math.max(this.#fullAtMs.get(app) ?? 0, nowMs) + costMs;
   }
 
   #shareOf(app: string, nowMs: number): Share {

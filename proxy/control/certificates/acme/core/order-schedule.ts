@@ -31,6 +31,7 @@ import {
   createEntry,
   endBackoff,
   type Entry,
+  hasFailed,
   hasUsableCertificate,
   isNewOrder,
   isRenewalRequested,
@@ -40,6 +41,7 @@ import {
   RESUME_RETRIES_MAX,
   type RunningStep,
 } from "./schedule-entry.ts";
+import { createSlots } from "./step-slots.ts";
 import type {
   DnsProblem,
   DnsRecords,
@@ -72,10 +74,17 @@ export class OrderSchedule {
   readonly #cas: readonly CaBlocks[];
   readonly #slots: Readonly<Record<RunningStep, FairSlots>>;
   readonly #budgets: AppBudgets;
+  /**
+   * Limits how often a failing hostname's backoff is skipped, by a request or by publishing the hostname
+   * again. Each of those orders uses the budget that it shares with its app's other hostnames.
+   */
+  readonly #restarts = new AppBudgets(RESTARTS_MAX);
   readonly #dnsWatch = new DnsWatch();
   readonly #findings: DnsFindings;
   /** Number of hostnames whose DNS records are being checked repeatedly. */
   #waitingCount = 0;
+  /** The last hostname that each app has added since the previous poll. */
+  readonly #newest = new Map<string, Entry>();
   #edgeCount = 1;
   #rendezvous: Rendezvous;
   #tasks: Task[] = [];
@@ -86,19 +95,7 @@ export class OrderSchedule {
     this.#cas = Array.from({ length: options.caCount }, () => new CaBlocks(options.retryMs));
     this.#budgets = new AppBudgets(options.appOrdersMax);
     this.#findings = new DnsFindings(options.retryMs);
-    this.#slots = {
-      asking: new FairSlots(128),
-      // A new hostname whose DNS never responds occupies one of these for its first check.
-      checking: new FairSlots(2_048),
-      "checking-slowly": new FairSlots(256),
-      // A resolver keeps working on these queries long after our timeout, and drops all others once it
-      // has too many. Unbound and BIND allow about 1,000.
-      rechecking: new FairSlots(16),
-      watching: new FairSlots(128),
-      ordering: new FairSlots(options.ordersMax),
-      retrying: new FairSlots(options.ordersMax),
-      fetching: new FairSlots(8),
-    };
+    this.#slots = createSlots(options.ordersMax);
   }
 
   /** Sets the other live edges. The caller must then pass every hostname to `update` again. */
@@ -142,6 +139,7 @@ export class OrderSchedule {
     const isRelevant = rank >= 0 && (isManaged || certificate !== null || status !== null);
     if (!isRelevant && !isRunning(known)) return void this.#entries.delete(hostname);
     const entry = known ?? createEntry(facts, this.#options, nowMs);
+    if (known === undefined) this.#newest.set(facts.app, entry);
     const before = entry.facts;
     this.#entries.set(hostname, entry);
     entry.facts = facts;
@@ -154,6 +152,8 @@ export class OrderSchedule {
       isRenewalRequested(facts) &&
       facts.renewalRequestedAtMs !== before.renewalRequestedAtMs
     ) {
+      const isFree = entry.isPrompted || !hasFailed(entry);
+      if (!isFree && this.#restarts.withdraw(hostname, 1, nowMs) > 0) return;
       entry.isPrompted = true;
       endBackoff(entry);
     }
@@ -162,16 +162,25 @@ export class OrderSchedule {
   /** Returns the work that can start. O(tracked hostnames). */
   poll(nowMs: number): Task[] {
     this.#budgets.prune(nowMs);
+    this.#restarts.prune(nowMs);
     const share = new FairSlots(TASKS_PER_POLL_MAX);
     this.#waitingCount = 0;
-    for (const entry of this.#entries.values()) {
+    const advance = (entry: Entry): void => {
       const { app } = entry.facts;
-      if ((entry.waitingSinceMs ?? entry.failingSinceMs) !== null) this.#waitingCount += 1;
-      if (isRunning(entry) || !share.isAvailable(app)) continue;
+      if (isRunning(entry) || !share.isAvailable(app)) return;
       const before = this.#tasks.length;
       this.#advance(entry, nowMs);
       if (this.#tasks.length > before) share.acquire(app);
+    };
+    const unchecked: Entry[] = [];
+    for (const entry of this.#entries.values()) {
+      if ((entry.waitingSinceMs ?? entry.failingSinceMs) !== null) this.#waitingCount += 1;
+      if (entry.facts.status === null && entry.step !== "ready") unchecked.push(entry);
+      else advance(entry);
     }
+    // The newest come first, so that an import of unresponsive domains does not delay later hostnames.
+    for (const entry of unchecked.toReversed()) advance(entry);
+    this.#newest.clear();
     return this.#tasks.splice(0);
   }
 
@@ -308,7 +317,7 @@ export class OrderSchedule {
   }
 
   #lookUp(entry: Entry, purpose: DnsTask["purpose"], nowMs: number): void {
-    const { hostname } = entry.facts;
+    const { hostname, app, status } = entry.facts;
     const task: Task = {
       kind: "check-dns",
       hostname,
@@ -316,7 +325,9 @@ export class OrderSchedule {
       needsCaa: entry.lastCause === "caa",
       hasCertificate: hasUsableCertificate(entry, nowMs),
     };
-    const usual = purpose === "watch" || purpose === "inspect" ? "watching" : "checking";
+    const isImported = status === null && this.#newest.get(app) !== entry;
+    const check = isImported ? "importing" : "checking";
+    const usual = purpose === "watch" || purpose === "inspect" ? "watching" : check;
     const step = entry.nextLookupStep ?? usual;
     if (this.#start(entry, step, task)) entry.lookup = { purpose, step, atMs: nowMs };
   }
@@ -379,6 +390,14 @@ export class OrderSchedule {
   /** Returns whether a new order may be placed although others have failed, and otherwise postpones it. */
   #admit(entry: Entry, nowMs: number): boolean {
     const isRetry = entry.failingSinceMs !== null;
+    const waitMs = hasFailed(entry) ? 0 : this.#restarts.waitMs(entry.facts.hostname, 1, nowMs);
+    if (waitMs > 0) {
+      entry.step = "idle";
+      entry.retryAtMs = nowMs + waitMs;
+      const reason = "several orders for this hostname have failed, so the next one is delayed";
+      this.#report(entry, { state: "rate-limited", reason, isTransient: true }, "restarts");
+      return false;
+    }
     if (this.#dnsWatch.admit(entry, isRetry, this.#edgeCount, nowMs)) return true;
     entry.step = "idle";
     // After a failure, the status keeps the CA's reason, and the watch continues.
@@ -411,11 +430,10 @@ export class OrderSchedule {
   }
 
   #order(entry: Entry, ca: number, nowMs: number): void {
-    const { facts, failedValidations, mayReplace, failingSinceMs, outageSinceMs } = entry;
+    const { facts, failedValidations, mayReplace } = entry;
     const { hostname, app, certificate, status } = facts;
     // Retries and hostnames whose lookup has failed have their own slots, so they delay no first order.
-    const isFresh =
-      (failingSinceMs ?? outageSinceMs) === null && entry.records?.fingerprint !== null;
+    const isFresh = !hasFailed(entry) && entry.records?.fingerprint !== null;
     const step = isFresh ? "ordering" : "retrying";
     if (!this.#slots[step].isAvailable(app)) return;
     entry.isCharged = needsBudget(entry, ca, nowMs);
@@ -434,6 +452,8 @@ export class OrderSchedule {
     entry.failureOrigin = originOf(failure);
     // A renewal that the limit on new orders has rejected is not exempt, so it must wait by itself.
     if (scope === "ca" || (scope === "new-orders" && isNewOrder(entry, ca))) return;
+    if (failure.order === "spent" && !hasFailed(entry))
+      this.#restarts.withdraw(entry.facts.hostname, 1, nowMs);
     const backoffMs = this.#backoffMs(entry, failure, nowMs);
     const untilMs = nowMs + Math.max(requestedWaitMs(failure), backoffMs);
     // ZeroSSL keeps validating a hostname that it cannot reach, so a timeout also changes the type.
@@ -520,6 +540,8 @@ function originOf({ scope, cause, isOutage }: OrderFailure): FailureOrigin {
 
 /** Spreads out the status writes when many hostnames are affected at the same time. One app has half. */
 const TASKS_PER_POLL_MAX = 200;
+/** Restarts of one hostname's backoff in three hours. Let's Encrypt also allows a burst of five failures. */
+const RESTARTS_MAX = 5;
 /** The timeout of one DNS query. */
 const SLOW_LOOKUP_MS = 2_000;
 /** Minimum age of a certificate before it is renewed, in multiples of `retryMs`. */

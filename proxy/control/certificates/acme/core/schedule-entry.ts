@@ -8,7 +8,7 @@ import { StatusReporter } from "./status-reporter.ts";
 import type { DnsTask, FailureOrigin, HostnameFacts } from "./types.ts";
 
 /** The steps that query DNS. The last two follow a slow lookup and a failed lookup. */
-export type LookupStep = "checking" | "watching" | "checking-slowly" | "rechecking";
+export type LookupStep = "checking" | "importing" | "watching" | "checking-slowly" | "rechecking";
 export type RunningStep = LookupStep | "asking" | "ordering" | "retrying" | "fetching";
 
 export interface Entry extends CertificateState, WatchState, FindingsState {
@@ -140,6 +140,11 @@ export function needsBudget(entry: Entry, ca: number, nowMs: number): boolean {
 
 export function hasUsableCertificate({ facts: { certificate } }: Entry, nowMs: number): boolean {
   return certificate !== null && certificate.notAfterMs > nowMs && certificate.isStaging !== true;
+}
+
+/** Returns whether an order has failed since the hostname's last certificate. */
+export function hasFailed({ failingSinceMs, outageSinceMs }: Entry): boolean {
+  return (failingSinceMs ?? outageSinceMs) !== null;
 }
 
 export function isRunning(entry: Entry | undefined): boolean {

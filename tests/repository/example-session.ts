@@ -1,6 +1,6 @@
 /**
- * Runs the steps of manual pages as a reader would, in a temporary directory. Ports, addresses and `/tmp`
- * paths are rewritten, so that examples reach only the processes that the session itself has started.
+ * Runs the steps of manual pages as a reader would, in a temporary directory. Ports, addresses, and `/tmp`
+ * and `/mnt` paths are rewritten, so that examples reach only the processes that the session itself has started.
  */
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -36,13 +36,19 @@ export class ExampleSession implements AsyncDisposable {
     fs.writeFileSync(this.#prepare(".curlrc"), CURL_OPTIONS);
   }
 
-  /** Runs every step of the page at `path`, which is relative to the repository's root. */
-  async runPage(path: string): Promise<void> {
-    const launcher = this.#launchers ? "#!/bin/sh\n" : await this.#localize(LAUNCHER);
-    fs.writeFileSync(this.#prepare("bin/patina.new"), launcher + EXEC_CLI, { mode: 0o755 });
-    fs.renameSync(this.#prepare("bin/patina.new"), this.#prepare("bin/patina"));
+  /**
+   * Runs every step of the page at `path`, which is relative to the repository's root. Each of `events`
+   * happens when the reader reaches its heading.
+   */
+  async runPage(path: string, events: Record<string, () => Promise<void>> = {}): Promise<void> {
+    await this.#installLauncher();
     const page = await this.#localize(fs.readFileSync(join(ROOT, path), "utf8"));
+    const pending = new Map(Object.entries(events));
     for (const step of parseSteps(page)) {
+      for (const line of page.split("\n", step.line)) {
+        await pending.get(line)?.();
+        pending.delete(line);
+      }
       try {
         await this.#run(step);
       } catch (cause) {
@@ -51,24 +57,53 @@ export class ExampleSession implements AsyncDisposable {
         throw new Error([message, ...logs].join("\n"), { cause });
       }
     }
+    if (pending.size > 0)
+      throw new Error(`${path} has no step under ${[...pending.keys()].join()}`);
   }
 
   /** Runs a further command on one of the page's computers, and returns its output. */
   async runOn(host: string, script: string): Promise<string> {
-    const { child, exited, printed } = this.#start(script, host);
+    await this.#installLauncher();
+    const { child, exited, printed } = this.#start(
+      await this.#localize(script),
+      await this.#localize(host),
+    );
     await exited;
     if (child.exitCode !== 0) throw new Error(`${script} failed:\n${printed()}`);
     return printed();
   }
 
+  /** Sets an environment variable for every later `patina` command on one computer. */
+  async setVariable(host: string, name: string, value: string): Promise<void> {
+    const file = this.#prepare(`${await this.#localize(host)}.env`);
+    fs.appendFileSync(file, `export ${name}='${value}'\n`);
+  }
+
+  /** Kills every process, and deletes the directories of these computers. */
+  async loseDisks(...hosts: string[]): Promise<void> {
+    await this.#killProcesses();
+    for (const host of hosts)
+      fs.rmSync(join(this.#directory, await this.#localize(host)), { recursive: true });
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
+    await this.#killProcesses();
+    fs.rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  async #killProcesses(): Promise<void> {
     // Autostart hooks run in process groups of their own, but inherit the session's unique TMPDIR.
     await until("the session's processes have exited", () => {
       const pids = findProcesses(`TMPDIR=${this.#directory}`);
       for (const pid of pids) killIfAlive(pid);
       return pids.length === 0;
     });
-    fs.rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  async #installLauncher(): Promise<void> {
+    const launcher = this.#launchers ? "#!/bin/sh\n" : await this.#localize(LAUNCHER);
+    fs.writeFileSync(this.#prepare("bin/patina.new"), launcher + EXEC_CLI, { mode: 0o755 });
+    fs.renameSync(this.#prepare("bin/patina.new"), this.#prepare("bin/patina"));
   }
 
   async #run(step: Step): Promise<void> {
@@ -145,7 +180,7 @@ export class ExampleSession implements AsyncDisposable {
       .replaceAll(PORT, (port) => String(this.#ports.get(port)))
       .replaceAll(/\b192\.0\.2\.(\d)\b/g, "127.0.0.10$1")
       .replaceAll("0.0.0.0:", "127.0.0.1:")
-      .replaceAll("/tmp/", `${this.#directory}/`);
+      .replaceAll(/\/(?:tmp|mnt)\//g, `${this.#directory}/`);
   }
 }
 
@@ -191,6 +226,7 @@ function killIfAlive(pid: number): void {
 /** Spells out the ports that commands choose by default, so that they are rewritten too. */
 const LAUNCHER = `#!/bin/sh
 ip=\${HOST_IP:-127.0.0.1}
+if [ -f "$TMPDIR/$ip.env" ]; then . "$TMPDIR/$ip.env"; fi
 case "$1" in
   init | join)
     command=$1

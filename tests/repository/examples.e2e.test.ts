@@ -32,7 +32,6 @@ const PAGES = [
     .filter((name) => name !== "relay.md")
     .map((name) => `docs/guides/${name}`)
     .filter((page) => !STANDALONE_PAGES.includes(page)),
-  "docs/operations/backup.md",
   "docs/operations/certificates.md",
   "docs/operations/upgrades.md",
   "docs/reference/api.md",
@@ -74,3 +73,31 @@ for (const page of PAGES) {
     },
   );
 }
+
+test.runIf(hasTools)(
+  "the steps in docs/operations/backup.md recover a cluster that has lost every disk (needs curl and openssl)",
+  { timeout: 6 * LIMIT_MS },
+  async () => {
+    const [edge, worker, other] = ["192.0.2.1", "192.0.2.2", "192.0.2.3"];
+    await using session = new ExampleSession();
+    await session.runPage("docs/getting-started/three-hosts.md");
+    // No site file has this hostname, so it can only come back from the checkpoint.
+    await session.runOn(edge, "patina hostnames add stored.test --app hello.test");
+    await session.runOn(edge, "patina hosts remove edge-2");
+    const tokenOf = (host: string) => session.runOn(host, "grep bearer-token patina.toml");
+    const tokens = [await tokenOf(edge), await tokenOf(worker)];
+    await session.runPage("docs/operations/backup.md", {
+      "## Recover from the loss of every disk": async () => {
+        await session.loseDisks(edge, worker, other);
+        await session.runOn(worker, "patina respond hello --listen 127.0.0.1:3000 &");
+        // As written, the page waits twice for two minutes.
+        if (!IS_FULL) await session.setVariable(edge, "PATINA__SIGNER__NAME_GRACE_MS", "1s");
+      },
+    });
+    const request = `curl -H 'Host: stored.test' http://${edge}:8080/`;
+    expect(await session.runOn(edge, request)).toContain("hello");
+    expect(await session.runOn(edge, "patina hosts list")).toMatch(/^edge-2 .* removed$/m);
+    expect([await tokenOf(edge), await tokenOf(worker)]).toEqual(tokens);
+    await session.runOn(worker, "patina tls renew");
+  },
+);

@@ -1,5 +1,6 @@
 /** `patina status`: prints a human-readable summary of a replica's state. */
 import { PatinaError } from "#base/errors.ts";
+import { CONDITIONS } from "#model/conditions/declarations.ts";
 import { callApi, requireSuccess } from "../client/api-client.ts";
 import { isNotRunning } from "../../../replica/admin/admin-client.ts";
 import { STANDALONE_ADDRESS } from "../../../replica/types.ts";
@@ -56,7 +57,9 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   // `patina tls renew` can learn of the removal before the running process does.
   const isRemovalListed =
     value.conditions?.some(({ code }) => code === "own-host-removed") === true;
-  if (removed === true && !isRemovalListed) print(`REMOVED  ${REMOVED_TEXT}`);
+  const { label, remedy } = CONDITIONS["own-host-removed"];
+  if (removed === true && !isRemovalListed)
+    print(conditionLines([{ label, message: REMOVED_TEXT, remedy }]));
   if (startup !== undefined) print(`STARTING ${startupText(startup)}`);
   const installation = installationFor(configFileOf(options));
   print([

@@ -13,7 +13,7 @@ import {
 
 const time = z.string().optional().describe("Unix milliseconds, or ISO 8601 with a time zone.");
 
-export const SCHEMAS = { ...bodies };
+export const SCHEMAS = { ...bodies, ...views };
 
 export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/whoami": {

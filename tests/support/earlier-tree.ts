@@ -24,10 +24,11 @@ export const RELEASES = {
   "0.4": "cf2d7d9",
   "0.5": "94e994a",
   "0.6": "11b0ece",
+  "0.7": "e7958bc",
 } as const;
 
 /** The only release whose hosts must work in one cluster with those of this version. */
-export const PREVIOUS_RELEASE = RELEASES["0.6"];
+export const PREVIOUS_RELEASE = RELEASES["0.7"];
 
 /**
  * Extracts `commit` and returns the directory, which the caller must remove. Fails with a reason if

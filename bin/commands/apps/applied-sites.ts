@@ -3,7 +3,6 @@
  * their handover in the same order as for a watched directory.
  */
 import { PatinaError } from "#base/errors.ts";
-import { findWeakened } from "../../../proxy/control/sources/access-changes.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import type { FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import type { AppHandover } from "../../../proxy/control/sources/handover-route.ts";
@@ -14,6 +13,7 @@ import {
   isSiteMachine,
   withMachineId,
 } from "../../../proxy/control/sources/sites/site-machines.ts";
+import { compareProtection } from "../../../proxy/filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
@@ -113,8 +113,9 @@ async function chooseOrder(
   const [before, after] = [stored, printDeclaration(declared.declaration, APP_SETTINGS)].map(
     (one) => JSON.stringify((one as { settings?: unknown }).settings),
   );
-  const isWeakened = findWeakened(before, after).length > 0;
-  if (findWeakened(after, before).length > 0) return isWeakened ? "evict" : "normal";
+  const { tightened, weakened } = compareProtection(before, after, { appId: app });
+  const isWeakened = weakened.length > 0;
+  if (tightened.length > 0) return isWeakened ? "evict" : "normal";
   return isWeakened || changesOnlyHosts(before, after) ? "delay" : "normal";
 }
 

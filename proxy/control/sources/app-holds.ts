@@ -6,10 +6,13 @@
  * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
  * machine, or that admits only some clients, can still be deployed while its file is invalid.
  */
-import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
-import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
-import { isRestricted } from "./access-changes.ts";
+import type {
+  AppDocument,
+  HostnameDocument,
+  MachineDocument,
+} from "../../../replica/store/write/objects.ts";
 import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";
 
 type Reader = Pick<ObjectBackend, "get" | "list">;
@@ -77,6 +80,11 @@ export class AppHolds {
       return kind === "machines" ? null : unread;
     return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
   }
+}
+
+/** Returns whether an app admits only some clients. */
+export function isRestricted(app: Pick<AppDocument, "id" | "settings"> | null): boolean {
+  return guardedRulesOf(app?.settings).some((name) => !DENY_LISTS.includes(name));
 }
 
 /** Returns whether an app of this host has access rules, and a hostname or machine that needs them. */

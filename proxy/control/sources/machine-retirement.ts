@@ -14,7 +14,6 @@ import type {
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
-import { findWeakened } from "./access-changes.ts";
 import { type Handovers, MachineHandover } from "./machine-handover.ts";
 import { isSiteMachine } from "./sites/site-machines.ts";
 import type { DeclarationsByUnit } from "./source-policy.ts";
@@ -107,9 +106,10 @@ export class MachineRetirement {
       const { id, settings } = document as AppDocument;
       const stored = await backend.get("apps", id);
       if (stored?.nodeId !== nodeId) continue;
-      if (findWeakened(stored.settings, settings).length > 0) weakened.add(id);
+      const change = this.#options.publisher.compareProtection(id, stored.settings, settings);
+      if (change.weakened.length > 0) weakened.add(id);
       // A stricter rule cannot wait for a handover, because it must precede the new machines and hostnames.
-      if (findWeakened(settings, stored.settings).length > 0) {
+      if (change.tightened.length > 0) {
         if (weakened.has(id)) exposed.add(id);
         continue;
       }
@@ -180,7 +180,8 @@ export class MachineRetirement {
       apps.map(({ document }) => [document.id, (document as AppDocument).settings]),
     );
     const isWeakened = (id: string): boolean =>
-      findWeakened(before.get(id), this.#unwritten.get(id)).length > 0;
+      this.#options.publisher.compareProtection(id, before.get(id), this.#unwritten.get(id))
+        .weakened.length > 0;
     return new Set(before.keys().filter(isWeakened));
   }
 

@@ -17,6 +17,7 @@ import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
 import { storeError } from "../../../../replica/store/errors.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type {
   DocumentByKind,
   MachineDocument,
@@ -31,6 +32,11 @@ import {
   type Origin,
 } from "../../../../replica/store/write/origins.ts";
 import type { Statement } from "../../../../replica/types.ts";
+import {
+  type AppVersion,
+  compareProtection,
+  type ProtectionChange,
+} from "../../../filters/protection-changes.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
 import { type ExpiredHosts, withSuccession } from "./succession.ts";
 import type { LocalServices, ServiceRecords } from "./local-services.ts";
@@ -44,6 +50,8 @@ interface PublisherOptions {
   readonly resolver: NameResolver;
   readonly local?: LocalServices;
   readonly expiredHosts: ExpiredHosts;
+  /** The value of `proxy.app_defaults`. */
+  readonly appDefaults?: AppSettings;
   readonly log: Logger;
 }
 
@@ -55,6 +63,7 @@ export class Publisher {
   readonly nodeId: string;
   readonly resolver: NameResolver;
   readonly expiredHosts: ExpiredHosts;
+  readonly appDefaults: AppSettings;
   /** Called after the record of a machine's local services has changed. */
   onLocalChange: (id: string) => void = () => undefined;
   /** The app of each recently removed machine of a source, which may still have requests in flight. */
@@ -75,6 +84,7 @@ export class Publisher {
   private constructor(options: PublisherOptions, origins: readonly Origin[]) {
     const { backend } = options;
     this.#options = options;
+    this.appDefaults = options.appDefaults ?? {};
     this.nodeId = options.nodeId;
     this.expiredHosts = options.expiredHosts;
     this.resolver = options.resolver;
@@ -114,6 +124,16 @@ export class Publisher {
   /** The recorded origins, by `objectKey`. */
   get origins(): ReadonlyMap<string, Origin> {
     return this.#origins;
+  }
+
+  /** Compares the protection of two versions of an app, with this host's `proxy.app_defaults`. */
+  compareProtection(
+    appId: string,
+    before: AppVersion,
+    after: AppVersion,
+    edited?: readonly string[],
+  ): ProtectionChange {
+    return compareProtection(before, after, { defaults: this.appDefaults, appId, edited });
   }
 
   /** Returns the keys of the objects from files that the API has written since the last call. */

@@ -80,6 +80,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       backend: uplink === null ? local : restrictToMachines(local, uplink),
       store,
       nodeId: config.replica.node,
+      appDefaults: config.proxy.app_defaults,
       local: new LocalServices(config, targets),
       expiredHosts: {
         hasExpired: (name) => find(EXPIRY_SERVICE)?.hosts.hasExpired(name) === true,

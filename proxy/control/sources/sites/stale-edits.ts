@@ -4,8 +4,8 @@
  */
 import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
-import { accessEntriesOf, findWeakened } from "../access-changes.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "./auth-app.ts";
 import { definitionsIn, type SiteDefinition } from "./coordination/site-states.ts";
@@ -75,8 +75,9 @@ async function findProblem(
   // An owner has no claim after `patina apps take-over`. Version 0.6 did not record the entries.
   if (isOwner && !(publisher.origins.has(objectKey("apps", appId)) && previous?.accessEntries))
     return null;
-  const edited = previous?.accessEntries ?? accessEntriesOf(settings);
-  const names = findWeakened(stored.settings, settings, edited).join(" and ");
+  const edited = previous?.accessEntries ?? protectionDigestsOf(settings, publisher.appDefaults);
+  const { weakened } = publisher.compareProtection(id, stored.settings, settings, edited);
+  const names = weakened.join(" and ");
   if (names === "") return null;
   if (!isOwner) await publisher.forget("apps", appId);
   const command = isOwner ? "patina apply" : `"patina apps take-over ${appId}"`;

@@ -6,9 +6,10 @@
  * The claim on this host's record of a site holds the definition that the host last saw. It is not replicated,
  * and a restore or a rollback clears it, so neither can make an old file look like a change.
  */
+import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
+import { DENY_LISTS } from "#model/rows/route-guards.ts";
 import {
   encodeSiteRecord,
   parseSiteRecordId,
@@ -19,7 +20,8 @@ import type { StoreClient } from "../../../../../replica/store/thread/store-clie
 import type { AppDocument, StoredObject } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
-import { accessEntriesOf, isRestricted } from "../../access-changes.ts";
+import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
+import { isRestricted } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
@@ -75,6 +77,8 @@ interface Site extends SiteState {
 export class SharedSites {
   readonly #options: SharedSitesOptions;
   readonly #publisher: Publisher;
+  /** The digests of each declared app's access rules, which would otherwise be validated in every pass. */
+  readonly #accessEntries = new WeakMap<object, string[]>();
   readonly #needed: NeededMachines;
   readonly #staged: StagedChanges;
   readonly #moved: MovedHostnames;
@@ -266,7 +270,19 @@ export class SharedSites {
     if (seen !== "") return seen !== digest;
     if (!this.#added.has(appId) || records.some(({ former }) => former.includes(digest)))
       return false;
-    return !lacksRule(definition, await this.#publisher.backend.get("apps", appId));
+    return !this.#isWeaker(definition, await this.#publisher.backend.get("apps", appId));
+  }
+
+  /** Returns whether a definition lacks a part of the stored app's protection. Another password replaces it. */
+  #isWeaker({ app }: SiteDefinition, stored: AppDocument | null): boolean {
+    if (stored === null) return false;
+    const { id, settings } = app.document as AppDocument;
+    const { weakened, tightened } = this.#publisher.compareProtection(
+      id,
+      stored.settings,
+      settings,
+    );
+    return weakened.some((name) => DENY_LISTS.includes(name) || !tightened.includes(name));
   }
 
   async #publish(site: Site, definition: SiteDefinition): Promise<void> {
@@ -322,7 +338,7 @@ export class SharedSites {
     const isOutdated =
       digest !== from.published &&
       !isProtecting &&
-      (lacksRule(definition, stored) || from.former.includes(digest));
+      (this.#isWeaker(definition, stored) || from.former.includes(digest));
     await this.#takeApp(site, from);
     if (!isOutdated) return await this.#publish(site, definition);
     const published = from.published ?? "";
@@ -470,15 +486,17 @@ export class SharedSites {
     });
     const claim = { source: SOURCE, unit, digest: definition?.digest ?? "" };
     const before = this.#publisher.origins.get(this.#recordKey(appId))?.claim;
-    const isRecorded =
-      before?.unit === unit && before.digest === claim.digest && before.accessEntries;
+    const app = (definition?.app.document ?? {}) as Partial<AppDocument>;
+    const accessEntries = this.#accessEntries.getOrInsertComputed(app, () =>
+      protectionDigestsOf(app.settings, this.#publisher.appDefaults),
+    );
+    const isRecorded = isDeepStrictEqual(before, { ...before, ...claim, accessEntries });
     if (!isRecorded || own === undefined || encodeSiteRecord(own) !== name) {
       const id = siteRecordId(appId, this.#publisher.nodeId);
       const { backend, nodeId } = this.#publisher;
       // SQL that reassigns all of a host's apps also changes the owner of its records.
       const takeOverFrom = (await backend.get("apps", id))?.nodeId ?? nodeId;
       if (takeOverFrom !== nodeId) await backend.remove("apps", id, { takeOverFrom });
-      const accessEntries = accessEntriesOf((definition?.app.document as AppDocument)?.settings);
       await this.#publisher.putClaimed("apps", { id, name }, { ...claim, accessEntries });
     }
     this.#added.delete(appId);
@@ -515,12 +533,6 @@ export class SharedSites {
 /** Returns the history in the record of a host that does not own the site. */
 function unpublished({ own }: Site): Pick<SiteRecord, "published" | "former"> {
   return { published: null, former: formerOf(null, own ? [own] : []) };
-}
-
-/** Returns whether the stored app has an access rule that a definition does not have. */
-function lacksRule({ app }: SiteDefinition, stored: AppDocument | null): boolean {
-  const { settings } = app.document as AppDocument;
-  return missingRules(guardedRulesOf(stored?.settings), settings).length > 0;
 }
 
 const SOURCE = "files";

@@ -297,8 +297,8 @@ const table = {
     .describe(
       "Minimum interval between snapshots of the routing table, which the edge serves from" +
         " after a restart. Large tables are saved less often, to stay under 4 MB/s (once a" +
-        " minute for a million machines). With a higher value, the edge starts with older" +
-        " routes after a crash. A lower one writes to the disk more.",
+        " minute for a million machines). A new access rule can use one snapshot in advance." +
+        " With a higher value, the edge starts with older routes after a crash. A lower one writes to the disk more.",
     ),
   table_bytes_max: wholeNumber
     .min(TABLE_BYTES_MIN)

@@ -42,7 +42,7 @@ import { TableRouter, type TableRouterOptions } from "../upstream/table-router.t
 import { RequestMeters } from "../usage/request-meter.ts";
 import type { UsageBank } from "../usage/usage-layout.ts";
 import { UsageRecorder } from "../usage/usage-recorder.ts";
-import type { PlaneUpdate } from "./updates.ts";
+import { OUTDATED_ROUTES, type PlaneUpdate } from "./updates.ts";
 import { Tracer, type TracerOptions } from "../tracing/tracer.ts";
 import { RequestRecorder } from "./request-recorder.ts";
 import { engineConfigOf, limitTexts, processMaximaOf } from "./engine-config.ts";
@@ -416,6 +416,7 @@ export class DataPlane {
     const { proxy, fault } = config;
     const log = this.#accessLog;
     const bus = new ThreadBus(config);
+    bus.subscribe(OUTDATED_ROUTES, (routes) => this.#engine.closeOutdated(routes));
     const flows = new RegionFlows((counts) => bus.publish(REGION_FLOWS, counts));
     const observer = new EngineMetrics(metrics, {
       sentTo: (region) => flows.count(region),

@@ -48,6 +48,7 @@ import { endsOfProxyHeader } from "../tcp/core/proxy-header.ts";
 import { readTunnelRequest } from "../tcp/tunnel-request.ts";
 import type { Deadlines } from "../sockets/core/deadlines.ts";
 import type { EngineConfig } from "./engine-config.ts";
+import type { OutdatedRoutes } from "./updates.ts";
 
 export interface EngineOptions extends EngineConfig, RequestSinks {
   readonly router: Router;
@@ -267,7 +268,14 @@ export class Engine implements ListenerEngine {
     const wasKeeping = this.#parts.keepsIdle;
     this.#parts.keepsIdle = keepsIdle;
     if (wasKeeping && !keepsIdle && this.#parts.isClosing)
-      void closeIdleInBatches(this.#parts.deadlines);
+      void closeIdleInBatches(this.#parts.deadlines, (connection) => connection.drain());
+  }
+
+  /** Closes the idle HTTP/1.1 connections whose last request went to an app that is denied now. */
+  closeOutdated({ isAny }: OutdatedRoutes): void {
+    const isDenied = (route: string): boolean =>
+      isAny || this.#parts.policies.of(route).denial !== null;
+    void closeIdleInBatches(this.#parts.deadlines, (one) => one.closeIfUsedFor?.(isDenied));
   }
 
   /**
@@ -347,14 +355,17 @@ const GATEWAY_STREAMS_MIN = 128;
  * Closes idle connections a few per event-loop iteration. Closing thousands in one go takes long enough
  * for requests to arrive unread on connections that still count as idle, and those requests would be lost.
  */
-async function closeIdleInBatches(connections: Deadlines<ConnectionOfEngine>): Promise<void> {
+async function closeIdleInBatches(
+  connections: Deadlines<ConnectionOfEngine>,
+  close: (connection: ConnectionOfEngine) => void,
+): Promise<void> {
   const pending: ConnectionOfEngine[] = [];
   connections.each((connection) => pending.push(connection));
   while (pending.length > 0) {
     await setImmediate();
     for (const connection of pending.splice(-CLOSE_BATCH_SIZE)) {
       const isOpen = connection.slot >= 0;
-      if (isOpen && connection.isIdle === true) connection.drain();
+      if (isOpen && connection.isIdle === true) close(connection);
     }
   }
 }

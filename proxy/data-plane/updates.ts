@@ -4,6 +4,7 @@ import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { HostReport } from "../../routing/table/candidates/host-addresses.ts";
 import type { AppUse } from "../../routing/table/places/distance-survey.ts";
 import type { ListenerBound } from "../listeners/own-listeners.ts";
+import { eventTopic } from "../threads/thread-bus.ts";
 
 /** An update about other hosts' round-trip time, address or reachability. */
 export type HostUpdate =
@@ -90,6 +91,14 @@ interface LastDrainUpdate {
 interface CaughtUpUpdate {
   readonly kind: "caughtUp";
 }
+
+/** Reports that the routing table has marked apps or hostnames as outdated. See `save-follower.ts`. */
+export interface OutdatedRoutes {
+  /** Whether any other app may be outdated too. */
+  readonly isAny: boolean;
+}
+
+export const OUTDATED_ROUTES = eventTopic<OutdatedRoutes>("outdated-routes");
 
 /** An update for every data plane. */
 export type PlaneUpdate =

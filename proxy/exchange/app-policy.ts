@@ -85,6 +85,9 @@ export const ENGINE_SETTINGS = {
   }),
 };
 
+/** The rule with which a process that has no replica closes an app whose current rules it lacks. */
+export const OUTDATED_RULE = "@outdated";
+
 export interface AppPolicy
   extends
     Pick<TimeLimits, "responseHeadMs" | "stalledBodyMs" | "tunnelIdleMs" | "queueMs" | "wakeMs">,
@@ -281,7 +284,7 @@ export class AppPolicies implements FilterThread {
       longRoute: longRow === "" ? "" : appRouteOf(longRow),
       settings,
       ownSettings: own,
-      denial: brokenRules.length > 0 ? PROXY_ERRORS.ACCESS_RULE_INVALID : null,
+      denial: denialOf(brokenRules),
       guardedRules: guardedRulesOf(column),
       filters: chain,
       ...transferLimitsOf(settings, this.#sources),
@@ -304,6 +307,11 @@ export class AppPolicies implements FilterThread {
       original: null,
     };
   }
+}
+
+function denialOf(brokenRules: readonly string[]): ProxyError | null {
+  if (brokenRules.includes(OUTDATED_RULE)) return PROXY_ERRORS.PROXY_SHUTDOWN;
+  return brokenRules.length > 0 ? PROXY_ERRORS.ACCESS_RULE_INVALID : null;
 }
 
 /** The relaxed profile replaces the limits in `[proxy]`, but neither an app's settings nor their defaults. */

@@ -51,6 +51,8 @@ export interface ConnectionOfEngine extends DeadlineEntry {
    * close`.
    */
   drain(): void;
+  /** Closes an idle connection if `matches` accepts the first or the last route of its latest request. */
+  closeIfUsedFor?(matches: (route: string) => boolean): void;
   destroy(): void;
 }
 

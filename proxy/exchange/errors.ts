@@ -203,7 +203,7 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   },
   PROXY_OVERLOAD: unavailable("The edge is overloaded. Try again later."),
   PROXY_SHUTDOWN: unavailable(
-    "The edge is shutting down and could not finish the request in time.",
+    "A draining or standby process lacks the app's current access rules or hostnames.",
   ),
   CLIENT_HEAD_TIMEOUT: refused(408, "The request headers did not arrive in time."),
   CLIENT_BODY_TIMEOUT: {

@@ -55,6 +55,9 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   #startedAtMs = 0;
   /** The `body_timeout_ms` of the last response's app, for the bytes that remain after its exchange. */
   #tailTimeoutMs = 0;
+  /** The routes at which the last request has started and ended. They differ after a routing rule. */
+  #lastHost = "";
+  #lastRoute = "";
   #isParsing = false;
   #requestCount = 0;
   /** The client has marked the current request as its last one on this connection. */
@@ -157,7 +160,10 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.#isHeldBack = false;
     // The connection was aborted in the meantime, and a late response must not revive it.
     if (this.#state === "lingering") return;
-    this.#tailTimeoutMs = this.#exchange?.record.policy.stalledBodyMs ?? 0;
+    const record = this.#exchange?.record;
+    this.#tailTimeoutMs = record?.policy.stalledBodyMs ?? 0;
+    this.#lastHost = record?.hostRoute ?? "";
+    this.#lastRoute = record?.route ?? "";
     const canSkipLinger = !isPersistent && this.#canSkipLinger();
     this.#giveExchange();
     if (canSkipLinger) return this.#close();
@@ -198,6 +204,10 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     else {
       this.deadlineMs = Math.min(this.deadlineMs, this.#parts.deadlines.nowMs + FIRST_REQUEST_MS);
     }
+  }
+
+  closeIfUsedFor(matches: (route: string) => boolean): void {
+    if (this.#requestCount > 0 && [this.#lastHost, this.#lastRoute].some(matches)) this.#linger();
   }
 
   destroy(): void {

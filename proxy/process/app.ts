@@ -59,6 +59,7 @@ export class App {
   /** Resolves when the exit need not wait for connections to the health port. */
   readonly #healthRetired = Promise.withResolvers<void>();
   #firstTable: LoadedTable | null = null;
+  #openingReplicas: Promise<void> = Promise.resolve();
   #detachedReplica: ReplicaThreads | null = null;
   #connectionsCut = 0;
   #handOver: Promise<void> = Promise.resolve();
@@ -209,6 +210,9 @@ export class App {
         return table?.startSaving();
       case "stopSavingTable":
         return table?.stopSaving();
+      case "followSavedTable":
+        // The table thread may still be restoring a large table.
+        return void table?.followSaves();
       case "updateQuarantine":
         return components.quarantine?.applyStallReports();
       case "reopenQuarantine":
@@ -227,6 +231,8 @@ export class App {
         return status.waiting();
       case "awaitClusterData":
         return status.awaitClusterData().then(() => reservePorts(this.#options.fds, false));
+      case "openReplicasAndAwaitSync":
+        return this.#openReplicasAndAwaitSync(components);
       case "listen":
         return plane?.listen({ sinceMs });
       case "listenForHttp3":
@@ -270,6 +276,8 @@ export class App {
         return replica.open();
       case "openGlobalReplica":
         return global?.open();
+      case "awaitReplicasOpen":
+        return this.#openingReplicas;
       case "awaitReplica":
         return replica.threads?.started;
       case "detachReplica":
@@ -352,10 +360,22 @@ export class App {
     const { first, isNew } = mayBeNew
       ? await (await import("./new-edge.ts")).loadAndClassify(config, load)
       : { first: await load(), isNew: false };
+    const { fds } = this.#options;
+    const isReturning = mayBeNew && fds.isReturning;
     // This also clears the reservation of an earlier process that has died while it waited.
-    if (mayBeNew) reservePorts(this.#options.fds, isNew);
+    if (mayBeNew) reservePorts(fds, isNew || isReturning);
     this.#firstTable = first;
-    this.#lifecycle.firstTableLoaded(first, { isNew });
+    this.#lifecycle.firstTableLoaded(first, { isNew, isReturning });
+  }
+
+  /** The wait ends even if the databases have not opened by then. */
+  async #openReplicasAndAwaitSync({ replica, global, status }: Components): Promise<void> {
+    const waiting = status.awaitFirstSync();
+    this.#openingReplicas = replica.open().then(() => {
+      if (!this.#lifecycle.isStopping) global?.open();
+    });
+    await Promise.race([waiting, this.#openingReplicas.then(() => waiting)]);
+    reservePorts(this.#options.fds, false);
   }
 
   /** Binds the health port, unless the old process has passed its socket and keeps serving on it. */
@@ -386,8 +406,9 @@ export class App {
     const hasSuccessor = this.#lifecycle.phase === "handedOver";
     const relayStopped = components.relayThread?.stop(deadlineMs, { hasSuccessor });
     const dnsStopped = components.dns?.stop();
-    // After a handover, the table thread forwards the wake requests of the requests that are draining.
-    const tableStopped = hasSuccessor ? undefined : components.table?.stop();
+    // Next to another process, the table thread follows its saves, and forwards wake requests to it.
+    const isFollowing = hasSuccessor || this.#lifecycle.phase === "covering";
+    const tableStopped = isFollowing ? undefined : components.table?.stop();
     this.#connectionsCut = (await components.plane?.drain(deadlineMs)) ?? 0;
     await dnsStopped;
     await relayStopped;

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { FirstSync } from "./first-sync.ts";
+import { FirstSync, type SyncWaitLimits } from "./first-sync.ts";
 import { reportSyncable } from "./threads/sync-reports.ts";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -23,7 +23,19 @@ test.each<[string, (wait: ReturnType<typeof startWait>) => unknown]>([
   expect([await wait.hasEndedAfter(2_500), await wait.hasEndedAfter(1_000)]).toEqual([false, true]);
 });
 
-function startWait() {
+test.each(["watchdog", "store"])(
+  "FirstSync with hasDiskFault stops waiting when the %s reports a fault",
+  async (source) => {
+    let hasFault = false;
+    const wait = startWait({ hasDiskFault: () => hasFault });
+    expect(await wait.hasEndedAfter(5_000)).toBe(false);
+    if (source === "store") wait.sync.handleEvent({ kind: "storeFault", reason: "full" });
+    else hasFault = true;
+    expect(await wait.hasEndedAfter(250)).toBe(true);
+  },
+);
+
+function startWait(options: Partial<SyncWaitLimits> = {}) {
   const sync = new FirstSync();
   const completeness = { isComplete: false, isStuck: false };
   const replica = { hasReachedPeer: true, completeness, versions: 0 };
@@ -32,7 +44,7 @@ function startWait() {
   );
   let hasEnded = false;
   const limits = { idleMs: 3_000, limitMs: 30_000, progress: () => replica.versions };
-  void sync.wait(limits).then(() => (hasEnded = true));
+  void sync.wait({ ...limits, ...options }).then(() => (hasEnded = true));
   const hasEndedAfter = (ms: number) => vi.advanceTimersByTimeAsync(ms).then(() => hasEnded);
   return { sync, replica, hasEndedAfter };
 }

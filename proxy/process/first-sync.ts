@@ -7,6 +7,8 @@ export interface SyncWaitLimits {
   /** Time after which the wait ends in any case. It starts again whenever `progress` changes. */
   readonly limitMs: number;
   readonly progress?: () => number;
+  /** If given, the wait ends as soon as this returns true or the store reports a fault. */
+  readonly hasDiskFault?: () => boolean;
 }
 
 export class FirstSync {
@@ -31,7 +33,7 @@ export class FirstSync {
   }
 
   /** Resolves when the routing table has caught up, or when one of the limits is reached. */
-  async wait({ idleMs, limitMs, progress }: SyncWaitLimits): Promise<void> {
+  async wait({ idleMs, limitMs, progress, hasDiskFault }: SyncWaitLimits): Promise<void> {
     const expired = Promise.withResolvers<void>();
     let [idleForMs, waitedMs, position] = [0, 0, progress?.()];
     const timer = setInterval(() => {
@@ -39,7 +41,8 @@ export class FirstSync {
       position = progress?.();
       waitedMs = position === before ? waitedMs + POLL_MS : 0;
       idleForMs = this.#canSync && !this.#hasStoreFault ? 0 : idleForMs + POLL_MS;
-      if (idleForMs >= idleMs || waitedMs >= limitMs) expired.resolve();
+      const isFaulty = hasDiskFault !== undefined && (this.#hasStoreFault || hasDiskFault());
+      if (isFaulty || idleForMs >= idleMs || waitedMs >= limitMs) expired.resolve();
     }, POLL_MS).unref();
     await Promise.race([this.#caughtUp.promise, expired.promise]);
     clearInterval(timer);

@@ -28,6 +28,8 @@ export interface InheritedFds {
   readonly spares: { readonly http?: readonly number[]; readonly https?: readonly number[] };
   /** Names of the listeners whose sockets belong to the service manager. Null under a supervisor of 0.6. */
   readonly passed: readonly string[] | null;
+  /** Whether the visitors' sockets refuse connections because the edge has been off for long. */
+  readonly isReturning: boolean;
 }
 
 /** Parses the value of `PATINA_FDS`. */
@@ -43,6 +45,7 @@ export function inheritedFds(text: string | undefined): InheritedFds {
     api: fds.api ?? [],
     spares: fds.spares ?? {},
     passed: fds.passed ?? null,
+    isReturning: fds.isReturning ?? false,
   };
 }
 

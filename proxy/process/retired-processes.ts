@@ -1,8 +1,8 @@
 /**
  * Records the edge processes that serve requests beside the active one: those that an upgrade has
  * replaced, and a standby that has accepted connections during a stall. Such a process has no replica
- * and routes by a frozen table, so it neither learns of a cordon (a machine being closed to new
- * requests) nor reports its requests. The active process therefore confirms no machine's drain until
+ * and at best follows the saved table, so it may miss a cordon (a machine being closed to new
+ * requests), and it does not report its requests. The active process therefore confirms no machine's drain until
  * it has exited.
  *
  * Each process has a file in the state directory, which is named after its PID and contains the

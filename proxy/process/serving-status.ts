@@ -4,12 +4,14 @@
  *
  * A restarted edge serves as soon as it has loaded its last known routing table, which it reports as
  * stale. It passes `/readyz` after a bounded wait for its first sync. A new edge has no such table. It
- * listens and becomes ready when it has caught up with a peer, or has found that there is no peer.
+ * listens and becomes ready when it has caught up with a peer, or has found that there is no peer. A
+ * returning edge (one that has been off for long) listens after a short wait for its first sync.
  */
 import { setCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../replica/store/errors.ts";
+import { DiskState } from "../../watchdog/disk-state.ts";
 import type { Watchdog } from "../../watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { FirstTable } from "../table-builder/saved-table/first-table.ts";
@@ -114,12 +116,27 @@ export class ServingStatus {
     const { global } = this.#subscribers;
     if (global !== null) this.#reportWait(WAITS.global);
     await (this.#globalKnown = global?.known());
+    this.#endWait();
+  }
+
+  /** Reports that a returning edge does not accept visitors, and resolves when it must start to. */
+  async awaitFirstSync(): Promise<void> {
+    this.#reportWait(WAITS.returning);
+    const limits = { ...RETURN_LIMITS, hasDiskFault: () => Boolean(DiskState.ofProcess()?.fault) };
+    await Promise.all([
+      Promise.race([this.#synced.promise, this.#firstSync.wait(limits)]),
+      this.#subscribers.global?.firstSync.wait(limits),
+    ]);
+    this.#endWait();
+  }
+
+  #endWait(): void {
     setCondition(this.#options.log, "edge-waiting", null);
     this.#readiness.starting("starting");
   }
 
   #reportWait({ reason, hint }: (typeof WAITS)[keyof typeof WAITS]): void {
-    const text = `this new edge is ${reason}, and does not accept visitors until then; ${hint}`;
+    const text = `this edge is ${reason}, and does not accept visitors until then; ${hint}`;
     this.#options.log.info?.("edge-waiting", text);
     setCondition(this.#options.log, "edge-waiting", text);
     this.#readiness.starting(reason, { hint });
@@ -250,7 +267,7 @@ export class ServingStatus {
   }
 }
 
-/** The data that a new edge waits for, and the operator's options. */
+/** The data that a new or returning edge waits for, and the operator's options. */
 const WAITS = {
   regional: {
     reason: "waiting for the cluster's data",
@@ -264,7 +281,13 @@ const WAITS = {
     reason: "waiting for the global cluster's data",
     hint: "the wait ends after 10 seconds without a peer that has the data",
   },
+  returning: {
+    reason: "waiting for its first sync after being off for over a minute",
+    hint: "the wait ends after 10 seconds, or after 3 seconds without a peer",
+  },
 } as const;
+/** Visitors have another edge, unless the whole cluster was off. */
+const RETURN_LIMITS = { idleMs: 3_000, limitMs: 10_000 };
 /** A reachable peer responds within a few round trips. Old routes are better than a long outage. */
 const RESTART_LIMITS = { idleMs: 3_000, limitMs: 30_000 };
 /** The source has shorter limits, but it runs only if the replica can be opened. */

@@ -19,7 +19,7 @@ import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
 import { parseAddress } from "../../routing/table/table-rows.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
-import type { RowChange, StreamNumber } from "../../routing/types.ts";
+import type { ImageRow, RowChange, StreamNumber } from "../../routing/types.ts";
 import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { noteBatch, noteRow } from "../threads/breadcrumbs.ts";
 import type { PatinaConfig } from "../config/config.ts";
@@ -68,6 +68,8 @@ export interface RouteBuilderOptions {
    * both have it: see `routing/table/stream-choice.ts`.
    */
   readonly sources?: readonly TableSource[];
+  /** Called before the routing table applies a row from a database. */
+  readonly onRow?: (change: RowChange, previous: ImageRow | null) => void;
 }
 
 interface FollowOptions {
@@ -112,6 +114,8 @@ export class RouteBuilder {
    */
   #frozen: Promise<void> | null = null;
   #isStopped = false;
+  /** True during `applyCopied`, whose rows the active process has already logged. */
+  #isCopying = false;
   /**
    * Whether rows were dropped because the routing table was full. They are not reapplied when space
    * becomes available.
@@ -148,6 +152,8 @@ export class RouteBuilder {
       }),
       onRow: (change, previous, stream) => {
         this.#region?.rowChanged(change, stream);
+        if (this.#isCopying) return;
+        options.onRow?.(change, previous);
         reportLostClaim(log, change, previous);
         lostRules.rowChanged(change, previous);
         noteRow(beat, change, previous, stream);
@@ -245,6 +251,21 @@ export class RouteBuilder {
       throw error;
     }
     return follower.isRefeeding ? null : { ...this.feed.held(), isFull: this.#wasFull };
+  }
+
+  /** Whether the routing table follows a database. */
+  get hasStore(): boolean {
+    return this.#followers.some(({ store }) => store !== null);
+  }
+
+  /** See `TableFeed.applyCopied`. Does nothing once a database, which has newer rows, is being followed. */
+  applyCopied(rows: readonly RowChange[], stream: StreamNumber): void {
+    this.#whenUnfrozen(() => {
+      if (rows.length === 0 || this.hasStore) return;
+      this.#isCopying = true;
+      this.feed.applyCopied(rows, stream);
+      this.#isCopying = false;
+    });
   }
 
   /** Updates the quarantine state. If `isRefeed` is true, all rows are read again. */

@@ -28,7 +28,7 @@ export type TableCall =
   | { readonly name: "caughtUp"; readonly orHeld: boolean; readonly source: SourceName }
   | { readonly name: "ask"; readonly question: TableQuery }
   | { readonly name: "pause"; readonly source: SourceName }
-  | { readonly name: "startSaving" | "saveNow" | "stopSaving" | "stop" };
+  | { readonly name: "startSaving" | "saveNow" | "stopSaving" | "followSaves" | "stop" };
 
 /** A message from the thread that builds the routing table to the main thread. */
 export type TableThreadEvent =

@@ -3,14 +3,20 @@
  * snapshots. It keeps running when a store is closed or handed over, and then follows the next
  * store.
  */
+import type { ImageRow, RowChange } from "../../routing/types.ts";
+import { ServingMarker } from "../../watchdog/serving-marker.ts";
+import { OUTDATED_ROUTES } from "../data-plane/updates.ts";
 import { blockedNamesOf } from "../removals/removal.ts";
 import { RemovalStore } from "../removals/removal-store.ts";
+import { ThreadBus } from "../threads/thread-bus.ts";
 import { loadFirstRows, type FirstTable } from "./saved-table/first-table.ts";
 import { guardsKey } from "./guards.ts";
 import { HistoryFile } from "./history/history-file.ts";
 import { RouteBuilder, type RouteBuilderOptions } from "./route-builder.ts";
-import type { SavedTable } from "./saved-table/table-file.ts";
+import { SaveFollower } from "./saved-table/save-follower.ts";
+import { type SavedTable, tableFileOf } from "./saved-table/table-file.ts";
 import { TableSaver } from "./saved-table/table-saver.ts";
+import { TightenedRows } from "./saved-table/tightened-rows.ts";
 
 /** Specifies how to initialize a routing table. */
 export interface TableInit {
@@ -31,26 +37,38 @@ export class TableWorker {
   #removals: RemovalStore | null = null;
   #saver: TableSaver | null = null;
   #historyFile: HistoryFile | null = null;
+  #marker: ServingMarker | null = null;
+  #follower: SaveFollower | null = null;
+  readonly #tightened: TightenedRows;
   /** See `TableSaver`. */
   #savedPosition = "";
 
   constructor(options: RouteBuilderOptions, { saved, rows }: TableInit) {
     this.#options = options;
-    this.builder = new RouteBuilder(options);
+    let isLoaded = false;
+    this.builder = new RouteBuilder({
+      ...options,
+      onRow: (change, previous) => isLoaded && this.#rowChanged(change, previous),
+    });
+    const { config, log, quarantine } = options;
+    this.#tightened = new TightenedRows({
+      table: this.builder.table,
+      defaults: config.proxy.app_defaults,
+      onTightened: () => this.#saver?.saveSoon(),
+    });
     if (saved !== null) {
       this.builder.feed.resume(saved.watermarks);
       this.#savedPosition = this.builder.feed.position;
       this.#followRemovals();
       this.first = { source: "file", savedMs: saved.savedMs };
-      this.builder.history.start();
-      return;
+    } else {
+      this.#followRemovals();
+      const { cautiousUntil } = quarantine;
+      const source = { databasePath: config.db.path, routing: config.routing, cautiousUntil, log };
+      const isFileOnly = rows === "file";
+      this.first = rows === "none" ? null : loadFirstRows(this.builder, { ...source, isFileOnly });
     }
-    this.#followRemovals();
-    const { config, log, quarantine } = options;
-    const { cautiousUntil } = quarantine;
-    const source = { databasePath: config.db.path, routing: config.routing, cautiousUntil, log };
-    const isFileOnly = rows === "file";
-    this.first = rows === "none" ? null : loadFirstRows(this.builder, { ...source, isFileOnly });
+    isLoaded = true;
     this.builder.history.start();
   }
 
@@ -59,12 +77,12 @@ export class TableWorker {
     return this.builder.table.machineCount > 0;
   }
 
-  /** Starts saving periodic snapshots of the routing table and its history. */
+  /** Starts saving periodic snapshots of the routing table and its history, and the `ServingMarker`. */
   startSaving(): void {
     // A replacement thread can receive this call twice if it was made while the previous thread was
     // exiting.
     if (this.#saver !== null) return;
-    const { config, metrics, log } = this.#options;
+    const { config, metrics, log, stateFolder } = this.#options;
     const savedPosition = this.#savedPosition;
     // Another process may overwrite the snapshot before this one starts saving again.
     this.#savedPosition = "";
@@ -73,10 +91,29 @@ export class TableWorker {
       builder: this.builder,
       databasePath: config.db.path,
       savedPosition,
+      tightened: this.#tightened,
       guards: guardsKey(config.routing),
       periodMs: config.proxy.table_save_ms,
       metrics,
       log,
+    });
+    if (this.#tightened.list() !== undefined) this.#saver.saveSoon();
+    if (stateFolder !== undefined)
+      this.#marker = new ServingMarker(stateFolder, () => this.#hasOtherEdge(), log);
+  }
+
+  /** Follows the snapshots of another process, until the routing table follows a database. */
+  followSaves(): void {
+    const { config, table, beat, log } = this.#options;
+    const bus = new ThreadBus(config);
+    this.#follower?.stop();
+    this.#follower = new SaveFollower({
+      builder: this.builder,
+      path: tableFileOf(config.db.path),
+      table,
+      beat,
+      log,
+      onOutdated: (routes) => bus.publish(OUTDATED_ROUTES, routes),
     });
   }
 
@@ -92,8 +129,9 @@ export class TableWorker {
 
   /** Saves a final snapshot of the routing table and stops saving until the next `startSaving`. */
   async stopSaving(): Promise<void> {
-    const savers = [this.#saver, this.#historyFile];
+    const savers = [this.#saver, this.#historyFile, this.#marker];
     this.#saver = null;
+    this.#marker = null;
     this.#historyFile = null;
     await Promise.all(savers.map(async (saver) => await saver?.stop()));
   }
@@ -103,8 +141,24 @@ export class TableWorker {
    */
   async stop(): Promise<void> {
     this.#removals?.close();
+    this.#follower?.stop();
     await this.builder.stop();
     await this.stopSaving();
+  }
+
+  #rowChanged(change: RowChange, previous: ImageRow | null): void {
+    this.#tightened.rowChanged(change, previous);
+    const isNewEdge =
+      change.table === "nodes" && previous === null && change.row?.["kind"] === "edge";
+    // The routing table has not applied the row yet.
+    if (isNewEdge) queueMicrotask(() => void this.#marker?.update());
+  }
+
+  #hasOtherEdge(): boolean {
+    const { node } = this.#options.config.replica;
+    return this.builder.table.inspector
+      .hosts()
+      .some(({ id, kind, cluster }) => kind === "edge" && cluster === "regional" && id !== node);
   }
 
   #followRemovals(): void {

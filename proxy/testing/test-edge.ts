@@ -17,7 +17,11 @@ import {
   type MachineFacts,
   rowsEvent,
 } from "../../routing/rows-fixture.ts";
-import { allocateSharedTable, planOfReader } from "../../routing/table/shared-table.ts";
+import {
+  allocateSharedTable,
+  planOfReader,
+  type SharedTablePlan,
+} from "../../routing/table/shared-table.ts";
 import type { RowChange } from "../../routing/types.ts";
 import { RateTable } from "../../routing/rates/rate-table.ts";
 import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
@@ -56,6 +60,7 @@ type OtherSections = Pick<
 /** A test edge, in the region `ams` by default. The app `a` has the hostname `a.test`. */
 export class TestEdge {
   readonly table: RoutingTable;
+  readonly shared: SharedTablePlan;
   readonly plane: DataPlane;
   readonly outputs: PlaneOutputs;
   readonly metrics = MetricSlots.allocate(PROXY_METRICS, 1);
@@ -86,7 +91,7 @@ export class TestEdge {
   constructor(stack: TestStack, proxy: z.input<typeof proxySection>, sections: OtherSections = {}) {
     this.#stack = stack;
     const size = { bytesMax: 2 ** 22, servicesMax: 256, hostsMax: 64 };
-    const shared = allocateSharedTable({ ...size, readers: 2, salt: [1, 2] });
+    const shared = (this.shared = allocateSharedTable({ ...size, readers: 2, salt: [1, 2] }));
     this.table = new RoutingTable({
       standpoint: { region: sections.replica?.region ?? "ams" },
       shared,

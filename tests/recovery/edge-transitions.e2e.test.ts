@@ -1,6 +1,6 @@
-/** Tests which connections a real edge accepts while it stops, and while it has none of the cluster's data. */
+/** Tests which connections a real edge accepts while it stops, and while it lacks the cluster's data. */
 import { once } from "node:events";
-import { cpSync, existsSync, readdirSync, rmSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, rmSync, utimesSync } from "node:fs";
 import { createServer } from "node:http";
 import { connect } from "node:net";
 import { join } from "node:path";
@@ -130,6 +130,46 @@ test("the edge that ran init waits for the cluster's data after it is rebuilt fr
   await until("the edge is ready", () => rebuilt.output.stderr.includes("edge-ready"));
   const { headers } = await send(port, "/", { headers: { host: "wiki.test" } });
   expect(headers["patina-error"]).toBe("ROUTE_NO_MACHINE");
+});
+
+test("an edge that was off for over a minute refuses visitors until its first sync, or until it finds no peer", async () => {
+  const config = { watchdog: { state_folder: "state" }, proxy: { threads: 2 } };
+  const cluster = await Cluster.create([
+    { name: "other", kind: "edge", config },
+    { name: "edge", kind: "edge", bootstrap: ["other"], config },
+  ]);
+  onTestFinished(() => cluster.close());
+  const [other, edge] = [cluster.host("other"), cluster.host("edge")];
+  const markerOf = ({ folder }: typeof edge): string => join(folder, "state/last-served");
+  const restart = async ({ offSeconds }: { offSeconds: number }) => {
+    const stoppedAt = Date.now() / 1_000 - offSeconds;
+    utimesSync(markerOf(edge), stoppedAt, stoppedAt);
+    const from = edge.log.length;
+    edge.start();
+    let first = 0;
+    await until(
+      "the edge responds",
+      async () => (first = (await edge.request("shop.test")).status) > 0,
+    );
+    await edge.logged("edge-ready", { from });
+    const hasWaited = edge.log.slice(from).some(({ event }) => event === "edge-waiting");
+    await edge.end();
+    return { first, hasWaited };
+  };
+  await cluster.start("other");
+  await other.publish("shop.test", await cluster.startMachine("shop"));
+  await other.routes("shop.test", "shop");
+  expect(existsSync(markerOf(other))).toBe(false);
+  await cluster.start("edge");
+  await edge.routes("shop.test", "shop");
+  await until("the edges know each other", () => [other, edge].map(markerOf).every(existsSync));
+  await edge.end();
+
+  await other.put("/v1/apps/shop", { name: "shop", settings: { ip_allow: ["192.0.2.0/24"] } });
+  expect(await restart({ offSeconds: 70 })).toEqual({ first: 403, hasWaited: true });
+  await other.end();
+  expect(await restart({ offSeconds: 70 })).toEqual({ first: 403, hasWaited: true });
+  expect(await restart({ offSeconds: 0 })).toEqual({ first: 403, hasWaited: false });
 });
 
 /** Returns `connected`, or the code of the error. */

@@ -21,6 +21,7 @@ import {
   takeServiceEnvironment,
 } from "../core/systemd.ts";
 import { queueProcessLog, startLogThread } from "../log/process-log.ts";
+import { wasOffForLong } from "../serving-marker.ts";
 import { smallHeap } from "../thread-heap.ts";
 import type {
   HolderData,
@@ -60,6 +61,8 @@ export interface Listening {
   /** The sockets that the service manager passed, by name. */
   readonly passed: ReadonlyMap<string, readonly number[]>;
   readonly sockets: Result<readonly HeldSocket[], HoldFailure>;
+  /** Whether the sockets for visitors are deferred because the edge has been off for long. */
+  readonly isReturning?: boolean;
 }
 
 /** Like `startListening`, but also starts the process log. One thread does both jobs, which saves 8 MiB. */
@@ -77,16 +80,30 @@ export async function startListening(
   config: SupervisorConfig,
   holderOptions?: HolderOptions,
 ): Promise<Listening> {
-  const mayBeNew = config.readyFiles?.some((path) => !existsSync(path)) ?? false;
-  const listen = config.listen.map((one) => ({ ...one, isDeferred: mayBeNew && isPublic(one) }));
   const service = takeServiceEnvironment(process.env);
-  const passed = socketsPassed(listen, service);
+  const passed = socketsPassed(config.listen, service);
   if (!passed.ok) {
     const sockets = failure({ message: passed.error, exitCode: EXIT.config });
     return { service, passed: new Map(), sockets };
   }
+  const mayBeNew = config.readyFiles?.some((path) => !existsSync(path)) ?? false;
+  // The service manager's sockets already listen, so a wait would hold visitors instead of refusing them.
+  const canRefuse = !config.listen.some((one) => isPublic(one) && passed.value.has(one.name));
+  const isReturning = canRefuse && wasOffForLong(config.stateFolder);
+  const isDeferred = mayBeNew || isReturning;
+  const listen = config.listen.map((one) => ({ ...one, isDeferred: isDeferred && isPublic(one) }));
   const sockets = await holdSockets(listen, passed.value, holderOptions);
-  return { service, passed: passed.value, sockets };
+  return { service, passed: passed.value, sockets, isReturning };
+}
+
+export function logSockets(sockets: readonly HeldSocket[], log: Logger): void {
+  for (const { name, host, port, isDeferred, isPassed = false } of sockets) {
+    // There can be thousands of TCP ports. The edge process logs their ranges.
+    if (name === "tcp") continue;
+    const own = isDeferred === true ? "reserved the port for" : "listening for";
+    const msg = `${isPassed ? "using the service manager's socket for" : own} ${name}`;
+    log.info?.("listening", msg, isPassed ? { name } : { name, host, port });
+  }
 }
 
 /**

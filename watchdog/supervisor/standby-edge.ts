@@ -8,8 +8,8 @@
  * routing table.
  *
  * Confirming a stall takes 1 to 2 seconds, and a shorter timeout would kill edges that are merely
- * busy. The standby applies no changes meanwhile, because the database may contain the cause of the
- * stall. If the active process recovers, the standby drains and exits, so a false alarm loses no
+ * busy. The standby follows only the saved table meanwhile, because the database may contain the cause of
+ * the stall. If the active process recovers, the standby drains and exits, so a false alarm loses no
  * requests. While both serve, each counts its requests in flight separately.
  */
 import type { EdgeRun } from "./driver/edge-process.ts";

@@ -41,6 +41,7 @@ import {
   type Listening,
   closePublicSockets,
   httpsAddressOf,
+  logSockets,
   startListening,
 } from "./held-sockets.ts";
 import { Http3Sockets } from "./http3-sockets.ts";
@@ -79,7 +80,7 @@ export async function runSupervisor(
 }
 
 async function superviseOn(
-  { service, passed, sockets: held }: Listening,
+  { service, passed, sockets: held, isReturning = false }: Listening,
   parts: Pick<SupervisorParts, "config" | "configPath" | "log" | "logReader">,
 ): Promise<number> {
   const { log } = parts;
@@ -87,14 +88,7 @@ async function superviseOn(
     log.error("listen-failed", held.error.message);
     return held.error.exitCode;
   }
-  for (const { name, host, port, isDeferred } of held.value) {
-    // There can be thousands of TCP ports. The edge process logs their ranges.
-    if (name === "tcp") continue;
-    const isPassed = passed.has(name);
-    const own = isDeferred === true ? "reserved the port for" : "listening for";
-    const msg = `${isPassed ? "using the service manager's socket for" : own} ${name}`;
-    log.info?.("listening", msg, isPassed ? { name } : { name, host, port });
-  }
+  logSockets(held.value, log);
   const notifier = new ServiceNotifier(service, log);
   const { listen } = parts.config;
   const files = new FileQueue(log);
@@ -104,7 +98,8 @@ async function superviseOn(
     passed: passed.get("http3") ?? [],
     record: { file: join(parts.config.stateFolder, "http3-socket"), log, files },
   });
-  return await new Supervisor({ ...parts, sockets: held.value, http3, notifier, files }).run();
+  const sockets = held.value;
+  return await new Supervisor({ ...parts, sockets, isReturning, http3, notifier, files }).run();
 }
 
 /** Creates a logger. If `severity` is given, it overrides the syslog priority of every line. */
@@ -122,6 +117,8 @@ interface SupervisorParts {
   readonly config: SupervisorConfig;
   readonly configPath: string;
   readonly sockets: readonly HeldSocket[];
+  /** See `Listening`. */
+  readonly isReturning: boolean;
   readonly http3: Http3Sockets;
   readonly log: Logger;
   readonly logReader: SupervisorOptions["logReader"];
@@ -142,6 +139,7 @@ class Supervisor {
   readonly #startupScale = new StartupScale();
   /** The count of the edge's keep-alives at the previous poll. */
   #lastBeats = 0;
+  #hasBeenReady = false;
   #run: EdgeRun | null = null;
   /** The previous edge process, from its exit until its alert is raised. */
   #ended: EdgeRun | null = null;
@@ -294,8 +292,9 @@ class Supervisor {
     const http3 =
       from.config.hasHttp3 === true ? this.#parts.http3.lease({ isUpgrade }) : undefined;
     const startupScale = this.#startupScale.factorAt(performance.now());
+    const isReturning = this.#parts.isReturning && !this.#hasBeenReady;
     const edge: EdgeProcess = startEdge(
-      { from, sockets, http3: http3?.grant, awaits, startupScale, logReader },
+      { from, sockets, isReturning, http3: http3?.grant, awaits, startupScale, logReader },
       {
         line: (line) => this.#onLine(run, line),
         forRelay: (body) => this.#relays.forward(edge, body),
@@ -409,6 +408,7 @@ class Supervisor {
   #onReady(run: EdgeRun): void {
     if (run.isReady) return;
     run.isReady = true;
+    this.#hasBeenReady = true;
     void this.#startupFile.clear(run.process.pid);
     const bootMs = Math.round(performance.now() - run.startedMs);
     this.#log.info?.("edge-ready", "the edge process is ready to serve requests", {

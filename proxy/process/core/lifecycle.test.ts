@@ -5,6 +5,7 @@ interface Events {
   /** The result of loading the first routing table. By default no saved table exists. */
   readonly table?: { readonly isOfUse: boolean };
   readonly isNew?: boolean;
+  readonly isReturning?: boolean;
   /** The step during which the process is asked to stop. */
   readonly stopDuring?: LifecycleStep;
 }
@@ -65,6 +66,29 @@ test("a new edge that is stopped while it waits for the cluster's data does not 
   const edge = new Lifecycle("edge");
   const steps = run(edge, edge.start(), { isNew: true, stopDuring: "awaitClusterData" });
   expect(steps).not.toContain("listen");
+});
+
+test("a returning edge listens and saves after its wait, even if its database has not opened", () => {
+  const edge = new Lifecycle("edge");
+  expectOrder(run(edge, edge.start(), { table: USABLE, isReturning: true }), [
+    "prepareDataPlaneThreads",
+    "openReplicasAndAwaitSync",
+    "listen",
+    "startSavingTable",
+    "reportFirstTable",
+    "awaitReplicasOpen",
+    "reportServing",
+  ]);
+  const stopped = new Lifecycle("edge");
+  const events = { isReturning: true, stopDuring: "openReplicasAndAwaitSync" } as const;
+  expect(run(stopped, stopped.start(), events)).not.toContain("listen");
+});
+
+test("a covering standby follows the saved routing table, and so does an edge that has closed its replicas for an upgrade", () => {
+  const [standby, edge] = [new Lifecycle("edge"), startedEdge()];
+  run(standby, standby.load());
+  expect(run(standby, standby.cover(), { table: USABLE })).toContain("followSavedTable");
+  expectOrder(run(edge, edge.handOver()), ["closeReplicasForHandOver", "followSavedTable"]);
 });
 
 test("a standby covers the sockets of all threads only if it has a routing table, and leaves the UDP sockets alone", () => {
@@ -133,7 +157,14 @@ test("a standby serving in place of a stalled edge needs no database, and reuses
   const edge = new Lifecycle("edge");
   run(edge, edge.load());
   const cover = run(edge, edge.cover(), { table: USABLE });
-  expect(cover).toEqual(["createDataPlane", "loadTableFile", "markStale", "listen", "enterSteady"]);
+  expect(cover).toEqual([
+    "createDataPlane",
+    "loadTableFile",
+    "markStale",
+    "listen",
+    "followSavedTable",
+    "enterSteady",
+  ]);
   const steps = [...cover, ...run(edge, edge.start())];
   expect(steps).not.toContain("loadFirstTable");
   expectOrder(steps, ["createDataPlane", "listen", "reportFirstTable", "openReplica"]);

@@ -40,8 +40,10 @@ export type LifecycleStep =
   | "loadFirstTable"
   | "awaitTable"
   | "awaitClusterData"
+  | "openReplicasAndAwaitSync"
   | "startSavingTable"
   | "stopSavingTable"
+  | "followSavedTable"
   | "updateQuarantine"
   | "reopenQuarantine"
   | "closeQuarantine"
@@ -72,6 +74,7 @@ export type LifecycleStep =
   | "preloadReplica"
   | "openReplica"
   | "openGlobalReplica"
+  | "awaitReplicasOpen"
   | "awaitReplica"
   | "detachReplica"
   | "closeReplicasForHandOver"
@@ -114,6 +117,7 @@ export class Lifecycle {
   #phase: LifecyclePhase = "new";
   #firstTable: "none" | "empty" | "usable" = "none";
   #isNew = false;
+  #isReturning = false;
   #isStopping = false;
   #isSubstitute = false;
 
@@ -139,10 +143,15 @@ export class Lifecycle {
 
   /**
    * Records the result of `loadTableFile` or `loadFirstTable`, which is null if there is no routing
-   * table. `isNew` is true for an edge that has never had its cluster's data.
+   * table. `isNew` is true for an edge that has never had its cluster's data, and `isReturning` for one
+   * that knows another edge and has been off for long.
    */
-  firstTableLoaded(table: { readonly isOfUse: boolean } | null, { isNew = false } = {}): void {
+  firstTableLoaded(
+    table: { readonly isOfUse: boolean } | null,
+    { isNew = false, isReturning = false } = {},
+  ): void {
     this.#isNew = isNew;
+    this.#isReturning = isReturning;
     if (table === null) this.#firstTable = "none";
     else this.#firstTable = table.isOfUse ? "usable" : "empty";
   }
@@ -166,7 +175,7 @@ export class Lifecycle {
     if (this.#firstTable === "none") return;
     this.#phase = "covering";
     if (this.#isStopping) return;
-    yield* ["markStale", "listen", "enterSteady"] as const;
+    yield* ["markStale", "listen", "followSavedTable", "enterSteady"] as const;
   }
 
   /**
@@ -213,6 +222,7 @@ export class Lifecycle {
       // The drain has already passed the listeners, so it would miss clients accepted from here on.
       if (this.#isStopping) return;
       if (this.#isNew) return yield* this.#join();
+      if (this.#isReturning) return yield* this.#rejoin();
       if (from !== "covering" && !listensLast) yield "listen";
       // A covering process shares its UDP sockets with the stalled one, so it has not read them yet.
       if (!listensLast) yield this.#isSubstitute ? "reclaimHttp3" : "listenForHttp3";
@@ -223,13 +233,7 @@ export class Lifecycle {
       if (this.#isStopping) return;
       yield "startSavingTable";
     }
-    if (this.#hasDns) {
-      yield "createDns";
-      if (this.#isStopping) return;
-      if (this.#firstTable === "usable") yield "enableDns";
-      yield "startDns";
-    }
-    yield "announceHealthPort";
+    yield* this.#startDnsAndHealth({ hasRoutes: this.#firstTable === "usable" });
     if (this.#isStopping) return;
     // Each thread has its share of the connections, and a full or stalled disk blocks the next step.
     if (this.#isEdge && !listensLast && !this.#isSubstitute) yield "startDataPlaneThreads";
@@ -255,10 +259,7 @@ export class Lifecycle {
    */
   *#join(): LifecycleSteps {
     yield* ["reportWaiting", "listenForHttp3"] as const;
-    if (this.#hasDns) yield "createDns";
-    if (this.#isStopping) return;
-    if (this.#hasDns) yield "startDns";
-    yield "announceHealthPort";
+    yield* this.#startDnsAndHealth({ hasRoutes: false });
     if (this.#isStopping) return;
     yield "prepareDataPlaneThreads";
     if (this.#hasRelay) yield "startRelay";
@@ -269,6 +270,36 @@ export class Lifecycle {
     yield* ["enableRouting", "listen", "listenForHttp3"] as const;
     if (this.#isStopping) return;
     yield* ["awaitDataPlaneThreads", "startSavingTable", "reportServing"] as const;
+  }
+
+  /**
+   * Continues the startup of a returning edge, whose routes and access rules may be outdated. It refuses
+   * visitors like a new edge, but only for a limited time, in which a faulty disk may not even let it open
+   * the database.
+   */
+  *#rejoin(): LifecycleSteps {
+    const hasRoutes = this.#firstTable === "usable";
+    yield "listenForHttp3";
+    yield* this.#startDnsAndHealth({ hasRoutes });
+    if (this.#isStopping) return;
+    yield "prepareDataPlaneThreads";
+    if (this.#hasRelay) yield "startRelay";
+    yield "openReplicasAndAwaitSync";
+    if (this.#hasContainers) yield* ["awaitReplicasOpen", "awaitReplica", "awaitTable"] as const;
+    if (this.#isStopping) return;
+    yield* ["listen", "listenForHttp3", "startSavingTable"] as const;
+    if (hasRoutes) yield "reportFirstTable";
+    yield* ["awaitReplicasOpen", "reportServing", "flushCompileCache", "enterSteady"] as const;
+  }
+
+  *#startDnsAndHealth({ hasRoutes }: { readonly hasRoutes: boolean }): LifecycleSteps {
+    if (this.#hasDns) {
+      yield "createDns";
+      if (this.#isStopping) return;
+      if (hasRoutes) yield "enableDns";
+      yield "startDns";
+    }
+    yield "announceHealthPort";
   }
 
   /** Prepares an upgrade while the old process still has the database, the ports and the clients. */
@@ -305,12 +336,13 @@ export class Lifecycle {
     yield* ["acceptHealthProbes", "reportServing", "enterSteady"] as const;
   }
 
-  /** Releases everything that two processes cannot share. HTTP continues with the existing table. */
+  /** Releases everything that two processes cannot share. HTTP continues, and follows the next process's saves. */
   *handOver(): LifecycleSteps {
     this.#phase = "handingOver";
     yield* ["keepIdleConnections", "detachReplica", "stopSavingTable", "closeQuarantine"] as const;
     // The next process must not report lower usage totals than the API that has just closed.
     yield* ["closeReplicasForHandOver", "saveUsage"] as const;
+    if (this.#isEdge) yield "followSavedTable";
     yield* ["handOverHealthPort", "reportHandedOver"] as const;
     this.#phase = "handedOver";
   }

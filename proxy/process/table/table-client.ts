@@ -145,6 +145,11 @@ export class TableClient {
     await this.#call({ name: "stopSaving" });
   }
 
+  /** See `TableWorker.followSaves`. */
+  async followSaves(): Promise<void> {
+    await this.#call({ name: "followSaves" });
+  }
+
   /** Runs an admin query against the routing table. */
   async ask(question: TableQuery): Promise<unknown> {
     return await this.#call({ name: "ask", question });

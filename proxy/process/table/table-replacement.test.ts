@@ -35,6 +35,7 @@ class FakeThread implements TableThread {
   begin = () => Promise.resolve(null);
   pause = () => Promise.resolve();
   startSaving = () => Promise.resolve();
+  followSaves = () => Promise.resolve();
   saveNow = () => Promise.resolve();
   stopSaving = () => Promise.resolve();
   ask = () => Promise.resolve(null);

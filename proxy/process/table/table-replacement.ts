@@ -173,6 +173,11 @@ export class TableReplacement {
     await this.#ask((client) => client.stopSaving());
   }
 
+  /** See `TableWorker.followSaves`. */
+  async followSaves(): Promise<void> {
+    await this.#ask((client) => client.followSaves());
+  }
+
   /** Runs an admin query against the routing table. */
   async ask(question: TableQuery): Promise<unknown> {
     return await this.#ask((client) => client.ask(question));

@@ -144,6 +144,8 @@ async function handleCall(call: TableCall): Promise<unknown> {
       return worker.saveNow();
     case "stopSaving":
       return await worker.stopSaving();
+    case "followSaves":
+      return worker.followSaves();
     case "ask":
       return await answer(worker, call.question);
   }

@@ -21,7 +21,7 @@
  * that snapshot in `base`.
  */
 import { closeSync, fstatSync, openSync, readFileSync, readSync } from "node:fs";
-import { type FileHandle, open, rm } from "node:fs/promises";
+import { type FileHandle, open, readFile, rm, stat } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
@@ -34,6 +34,7 @@ import {
   type TableImage,
 } from "../../../routing/table/memory/table-image.ts";
 import { applyDifferences, decodeDelta, encodeDelta, findDifferences } from "./table-delta.ts";
+import type { Tightened } from "./tightened-rows.ts";
 
 /** The metadata of a snapshot. It is plain data that can be sent to any thread. */
 export interface SavedTable {
@@ -43,6 +44,7 @@ export interface SavedTable {
   readonly savedMs: number;
   /** The `guardsKey` of the config with which the routing table was built. */
   readonly guards?: string | undefined;
+  readonly tightened?: Tightened | undefined;
 }
 
 /** Returns the path of the routing table snapshot for a database. */
@@ -109,16 +111,69 @@ export async function saveTableDelta(
 
 /** Verifies a snapshot, which also brings it into the page cache before the routing table is frozen. */
 async function readBase(file: FileHandle) {
-  const end = Math.max(0, (await file.stat()).size - SUM_BYTES);
-  const read = async (length: number, at: number): Promise<Buffer> =>
-    (await file.read(Buffer.alloc(length), 0, length, at)).buffer;
-  const sum = (await read(SUM_BYTES, end)).toString("latin1");
+  const { end, sum } = await readSum(file);
   if (sum !== sumText(await sumOf(file, end))) return null;
-  const first = await read(FIRST_LINE_BYTES, 0);
-  const start = first.indexOf(NEWLINE) + 1;
-  if (start === 0) return null;
-  const head = JSON.parse(first.toString("utf8", 0, start)) as FileHead;
+  const { start, head } = await readHead(file);
   return { file, start, lengths: head.lengths, id: baseIdOf(head, sum) };
+}
+
+/** Returns a string that changes with each save. */
+export async function savedFingerprintOf(path: string): Promise<string> {
+  const files = await Array.fromAsync([path, deltaFileOf(path)], (one) =>
+    stat(one).catch(nullIfMissing),
+  );
+  return files.map((one) => one && `${one.ino}:${one.size}:${one.mtimeMs}`).join(" ");
+}
+
+/**
+ * Reads the header of the latest save without blocking the thread. If the table is compatible and fits into
+ * `plan.memory`, it also loads the table's rows there. Returns null if there is no snapshot, and rejects if
+ * it is damaged.
+ */
+export async function readSavedTable(
+  path: string,
+  plan: SharedTablePlan,
+): Promise<(SavedTable & { readonly isLoaded: boolean }) | null> {
+  // In this order, a delta that does not match is older than the snapshot.
+  const deltaBytes = await readFile(deltaFileOf(path)).catch(nullIfMissing);
+  await using file = await open(path, "r").catch(nullIfMissing);
+  if (file === null) return null;
+  const { end, sum } = await readSum(file);
+  const { start, head: base } = await readHead(file);
+  const found =
+    deltaBytes && (decodeDelta(deltaBytes) as { head: FileHead; records: Buffer } | null);
+  if (deltaBytes !== null && found === null) throw new Error(DELTA_DAMAGED);
+  const delta = found?.head.base === baseIdOf(base, sum) ? found : null;
+  const head = delta?.head ?? base;
+  const load = head.version === VERSION ? ImageLoad.begin(plan, head) : null;
+  if (load?.ok !== true) return { ...head, isLoaded: false };
+  const bytes = await readRange(file, 0, end);
+  if (sumText(crc32(bytes)) !== sum) throw new Error("the checksum does not match");
+  // Only the first part has rows. A delta can have changed its length.
+  bytes.copy(load.value.parts[0] as Uint8Array, 0, start, start + (base.lengths[0] ?? 0));
+  if (delta !== null) applyDifferences(delta.records, load.value.parts);
+  return { ...head, isLoaded: true };
+}
+
+/** Returns a snapshot's checksum, and the position at which it is stored. */
+async function readSum(file: FileHandle): Promise<{ end: number; sum: string }> {
+  const end = Math.max(0, (await file.stat()).size - SUM_BYTES);
+  return { end, sum: (await readRange(file, end, SUM_BYTES)).toString("latin1") };
+}
+
+/** Returns a snapshot's header, and the position after it. Rejects if there is none. */
+async function readHead(file: FileHandle): Promise<{ start: number; head: FileHead }> {
+  for (let size = FIRST_LINE_BYTES; ; size *= 4) {
+    const bytes = await readRange(file, 0, size);
+    const start = bytes.indexOf(NEWLINE) + 1;
+    if (start > 0) return { start, head: JSON.parse(bytes.toString("utf8", 0, start)) as FileHead };
+    if (bytes.length < size) throw new Error("the file is truncated");
+  }
+}
+
+async function readRange(file: FileHandle, position: number, length: number): Promise<Buffer> {
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, position);
+  return buffer.subarray(0, bytesRead);
 }
 
 function baseIdOf({ savedMs }: FileHead, sum: string): string {
@@ -138,7 +193,7 @@ function nullIfMissing(error: unknown): null {
 function readDelta(path: string): Result<{ head: FileHead; records: Buffer } | null, string> {
   try {
     const delta = decodeDelta(readFileSync(deltaFileOf(path)));
-    if (delta === null) return failure("the checksum of its delta file does not match");
+    if (delta === null) return failure(DELTA_DAMAGED);
     return success({ ...delta, head: delta.head as FileHead });
   } catch (error) {
     const isMissing = (error as NodeJS.ErrnoException).code === "ENOENT";
@@ -206,10 +261,10 @@ function partsOf(table: SavedTable & { readonly image: TableImage }): Uint8Array
 }
 
 function headOf(table: SavedTable & { readonly image: TableImage }): FileHead {
-  const { watermarks, savedMs, guards, image } = table;
+  const { watermarks, savedMs, guards, tightened, image } = table;
   const { parts: _parts, ...facts } = image;
   const versions = { format: FORMAT, version: VERSION, globalRows: GLOBAL_ROWS };
-  return { ...versions, watermarks, savedMs, guards, ...facts };
+  return { ...versions, watermarks, savedMs, guards, ...facts, tightened };
 }
 
 /**
@@ -336,6 +391,7 @@ function sumText(sum: number): string {
   return sum.toString(16).padStart(SUM_BYTES, "0");
 }
 
+const DELTA_DAMAGED = "the checksum of its delta file does not match";
 const FORMAT = "patina-table";
 /**
  * Format version. Versions 1 and 2 store rows (see `table-rows-file.ts`), 3 stores the table's

@@ -109,6 +109,7 @@ async function setUp(apps: number) {
     builder: { table, feed, whileFrozen: (work: () => unknown) => work() } as never,
     databasePath: join(directory, "patina.db"),
     guards: undefined,
+    tightened: { list: () => undefined, saved: () => undefined },
     savedPosition: "",
     periodMs: PERIOD_MS,
     metrics: {

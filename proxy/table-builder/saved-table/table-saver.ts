@@ -16,10 +16,12 @@ import { isAwaitingSnapshot, isJoining } from "../../../replica/database/join-fi
 import { withinLimit } from "../../../watchdog/time-limit.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableDelta, saveTableImage, tableFileOf } from "./table-file.ts";
+import type { TightenedRows } from "./tightened-rows.ts";
 
 interface TableSaverOptions {
   readonly builder: RouteBuilder;
   readonly databasePath: string;
+  readonly tightened: Pick<TightenedRows, "list" | "saved">;
   /** See `SavedTable`. */
   readonly guards: string | undefined;
   /** The `TableFeed.position` of the existing snapshot, or an empty string if there is none. */
@@ -119,7 +121,7 @@ export class TableSaver {
 
   /** Saves a snapshot if the routing table has changed, and then calls `onAttempt`. Never rejects. */
   async #save(onAttempt?: () => void): Promise<void> {
-    const { builder, databasePath, guards, metrics, log } = this.#options;
+    const { builder, databasePath, guards, tightened, metrics, log } = this.#options;
     const { feed, table } = builder;
     if (feed.resumePoints === null || feed.position === this.#savedPosition) return;
     // The few rows of an unfinished join would make a restarted edge ready without routes.
@@ -135,7 +137,7 @@ export class TableSaver {
       if (watermarks === null) return null;
       const image = table.image();
       this.#bytes = image.lengths.reduce((sum, length) => sum + length, 0);
-      return { watermarks, savedMs: Date.now(), guards, image };
+      return { watermarks, savedMs: Date.now(), guards, tightened: tightened.list(), image };
     };
     try {
       const stillMs = await this.#write(path, take);
@@ -143,6 +145,7 @@ export class TableSaver {
       if (position === "") return;
       this.#savedPosition = position;
       this.#isFailing = false;
+      tightened.saved();
       for (const one of this.#waiters)
         if (earlier.has(one) || one.position === position) one.resolve(true);
       log.debug?.("table-saved", "saved the routing table snapshot", { file: path, stillMs });

@@ -9,7 +9,7 @@ import type { ChangeStreamEvent, Watermark } from "../../../replica/types.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import { QuarantineGate } from "../../../routing/quarantine/quarantine-gate.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
-import type { StreamNumber } from "../../../routing/types.ts";
+import type { RowChange, StreamNumber } from "../../../routing/types.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import type { RowsFile } from "../saved-table/table-rows-file.ts";
 
@@ -36,6 +36,8 @@ interface Position {
   isResetting: boolean;
   /** False until the first `caughtUp`. Until then, applying rows is part of the startup. */
   hasCaughtUp: boolean;
+  /** True from `applyCopied` until the next reset. Only a reset replaces the rows that it has applied. */
+  hasCopies: boolean;
 }
 
 export class TableFeed {
@@ -54,7 +56,8 @@ export class TableFeed {
       streams.map((stream) => {
         const gate = new QuarantineGate(table, stream);
         gate.set(quarantine);
-        return [stream, { gate, watermark: null, isResetting: false, hasCaughtUp: false }];
+        const flags = { isResetting: false, hasCaughtUp: false, hasCopies: false };
+        return [stream, { gate, watermark: null, ...flags }];
       }),
     );
     this.#gauges = {
@@ -97,12 +100,13 @@ export class TableFeed {
 
   /**
    * The change stream positions to store in a snapshot, one per stream. Null if any stream is
-   * resetting or has not started. While something is quarantined, the version is 0, because the
+   * resetting, needs a reset or has not started. While something is quarantined, the version is 0, because the
    * quarantine may have ended by the time a later process loads the snapshot.
    */
   get resumePoints(): readonly Watermark[] | null {
-    const points = [...this.#positions.values()].flatMap(({ gate, watermark, isResetting }) => {
-      if (isResetting || watermark === null) return [];
+    const points = [...this.#positions.values()].flatMap((position) => {
+      const { gate, watermark, isResetting, hasCopies } = position;
+      if (isResetting || hasCopies || watermark === null) return [];
       return gate.isActive ? { ...watermark, dbVersion: 0 } : watermark;
     });
     return points.length < this.#positions.size ? null : points;
@@ -124,8 +128,8 @@ export class TableFeed {
    * the stream would not resend the changes that were denied before this startup.
    */
   startPoint(stream: StreamNumber = 0): Watermark | null {
-    const { gate, watermark, isResetting } = this.#at(stream);
-    return gate.isActive || isResetting ? null : watermark;
+    const { gate, watermark, isResetting, hasCopies } = this.#at(stream);
+    return gate.isActive || isResetting || hasCopies ? null : watermark;
   }
 
   /**
@@ -172,6 +176,21 @@ export class TableFeed {
     this.#report();
   }
 
+  /** Applies rows that come from the saved routing table of another process, and keeps the position. */
+  applyCopied(rows: readonly RowChange[], stream: StreamNumber): void {
+    const { table, beat } = this.#options;
+    const position = this.#at(stream);
+    position.hasCopies = true;
+    beat.enter("apply");
+    // A new object makes `WakeForwarder` discard a pending response, whose rows may be older.
+    position.watermark &&= { ...position.watermark };
+    const watermark = position.watermark ?? { databaseId: "", dbVersion: 0 };
+    table.apply({ kind: "rows", rows, watermark }, stream);
+    this.#report();
+    beat.done();
+    beat.enter("steady");
+  }
+
   /** Updates the quarantine state. */
   setQuarantine(state: QuarantineState): void {
     for (const { gate } of this.#positions.values()) gate.set(state);
@@ -202,6 +221,7 @@ export class TableFeed {
     if (event.kind === "reset") {
       log.info?.("change-stream-reset", event.reason);
       gate.began();
+      position.hasCopies = false;
     } else {
       position.watermark = event.watermark;
     }

@@ -65,6 +65,8 @@ export interface EdgeRequest {
   /** The effective config. Its path is the edge's only argument. */
   readonly from: EdgeConfig;
   readonly sockets: readonly HeldSocket[];
+  /** Whether the process must wait for its first sync before it listens. See `serving-marker.ts`. */
+  readonly isReturning?: boolean;
   readonly http3?: Http3Grant | undefined;
   /**
    * The command to wait for, after starting up as far as possible next to a running edge. If null,
@@ -115,7 +117,7 @@ export interface EdgeProcess {
 }
 
 export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess {
-  const { from, sockets } = request;
+  const { from, sockets, isReturning } = request;
   const { config, path } = from;
   const { fds, stdio } = describeFds(sockets, request.http3);
   const ipc = config.relay === undefined ? [] : (["ipc"] as const);
@@ -126,7 +128,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
   const env = {
     ...process.env,
     ...config.env,
-    PATINA_FDS: JSON.stringify({ ...fds, passed: [...new Set(passed)] }),
+    PATINA_FDS: JSON.stringify({ ...fds, passed: [...new Set(passed)], isReturning }),
     PATINA_STARTUP_SCALE: String(request.startupScale),
     ...(request.awaits === null ? {} : { PATINA_AWAITS: request.awaits }),
   };

@@ -276,7 +276,7 @@ export class ApiServer {
     } catch (error) {
       this.#sendFailure(response, error);
     } finally {
-      if (pool !== null) this.#activeByPool.set(pool, (this.#activeByPool.get(pool) ?? 1) - 1);
+      if (pool !== null) this.#release(pool);
     }
   }
 
@@ -298,6 +298,12 @@ export class ApiServer {
     }
     this.#activeByPool.set(pool, active + 1);
     return pool;
+  }
+
+  #release(pool: string): void {
+    const active = this.#activeByPool.get(pool) ?? 0;
+    if (active > 1) this.#activeByPool.set(pool, active - 1);
+    else this.#activeByPool.delete(pool);
   }
 
   #targetOf(text: string): RequestTarget {

@@ -19,6 +19,8 @@ export class ShapeCache {
   #sizeMax = SPARE_ENTRIES;
   /** Number of unfinished writes and merges that may change shapes without `willWrite`. */
   #otherWrites = 0;
+  /** The machines for which `willWrite` was called during those writes. They may outlive a deletion. */
+  readonly #rewritten = new Set<string>();
 
   constructor(readPage: (after: bigint) => Promise<ShapePage>) {
     this.#readPage = readPage;
@@ -50,6 +52,7 @@ export class ShapeCache {
     if (this.#shapes === null) return false;
     const [before, after] = [this.#shapes.get(machine.id), shapeOf(machine)];
     const isOrdinary = before === undefined ? this.#isComplete : before === after;
+    if (this.#otherWrites > 0) this.#rewritten.add(machine.id);
     if (before !== after) this.#set(machine.id, after);
     return isOrdinary && this.#otherWrites === 0;
   }
@@ -69,7 +72,7 @@ export class ShapeCache {
       if (result.commit !== null) this.#committed(result.commit);
       return result;
     } finally {
-      this.#otherWrites -= 1;
+      this.#otherWriteFinished();
     }
   }
 
@@ -82,20 +85,31 @@ export class ShapeCache {
     if (ids?.length === 0) return merge();
     this.#otherWrites += 1;
     return merge().finally(() => {
-      this.#otherWrites -= 1;
+      this.#otherWriteFinished();
       if (ids === null) this.#clear();
       else for (const id of ids) this.invalidate(id);
     });
+  }
+
+  #otherWriteFinished(): void {
+    this.#otherWrites -= 1;
+    if (this.#otherWrites === 0) this.#rewritten.clear();
   }
 
   #committed({ changesets, rowsInAll }: LocalCommit): void {
     if (this.#shapes === null) return;
     // A very large commit does not include all of its changes.
     if (rowsInAll !== undefined) return this.#clear();
-    for (const { table, pk } of changesets.flatMap(({ changes }) => changes)) {
+    const deleted: string[] = [];
+    for (const { table, pk, cl } of changesets.flatMap(({ changes }) => changes)) {
       const id = MACHINE_TABLES.has(table) ? machineIdOf(pk) : null;
-      if (id !== null) this.invalidate(id);
+      if (id === null) continue;
+      this.invalidate(id);
+      // A row with an even causal length is deleted.
+      if (table === "machines" && cl % 2 === 0) deleted.push(id);
     }
+    if (!this.#isComplete) return;
+    for (const id of deleted) if (!this.#rewritten.has(id)) this.#shapes?.delete(id);
   }
 
   /** Returns null if there are too many changes to decode on this thread. */
@@ -111,7 +125,7 @@ export class ShapeCache {
   }
 
   #set(machineId: string, shape: string): void {
-    // Entries of deleted machines accumulate until the cache is loaded again.
+    // Entries of machines that other hosts have deleted accumulate until the cache is loaded again.
     if ((this.#shapes?.set(machineId, shape).size ?? 0) > this.#sizeMax) this.#clear();
   }
 

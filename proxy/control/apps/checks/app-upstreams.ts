@@ -27,6 +27,7 @@ interface Entry {
 export class AppUpstreams {
   readonly #options: Options;
   readonly #cached = new Map<string, Entry>();
+  #sweepAtSize = 0;
 
   constructor(options: Options) {
     this.#options = options;
@@ -45,11 +46,19 @@ export class AppUpstreams {
   }
 
   #add(appId: string): Entry {
-    if (this.#cached.size >= APPS_MAX) this.#cached.clear();
+    if (this.#cached.size >= this.#sweepAtSize) this.#sweep();
     const entry: Entry = { upstream: Promise.resolve({}), readAtMs: Infinity };
     entry.upstream = this.#reload(appId, entry);
     this.#cached.set(appId, entry);
     return entry;
+  }
+
+  /** Forgets the apps that are no longer probed. Doubling the size keeps the cost per app constant. */
+  #sweep(): void {
+    const oldestMs = performance.now() - UNUSED_MS;
+    for (const [appId, { readAtMs }] of this.#cached)
+      if (readAtMs < oldestMs) this.#cached.delete(appId);
+    this.#sweepAtSize = 2 * this.#cached.size;
   }
 
   /** Never rejects. If the read fails, the entry keeps its settings. */
@@ -75,5 +84,5 @@ export class AppUpstreams {
 
 /** Time for which passing checks can use outdated settings. */
 const AGE_MAX_MS = 30_000;
-/** Exceeds the number of apps on one host, and so only limits the entries of deleted apps. */
-const APPS_MAX = 50_000;
+/** Probes keep an entry much younger than this, unless their interval is as long. */
+const UNUSED_MS = 600_000;

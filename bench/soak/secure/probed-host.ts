@@ -77,7 +77,9 @@ export class ProbedHost implements AsyncDisposable {
   }
 
   async put(path: string, body: unknown): Promise<void> {
-    await callApi(this, { method: "PUT", path, body });
+    const send = () => callApi(this, { method: "PUT", path, body });
+    // A reload closes idle connections, which can cross a request.
+    await send().catch(send);
   }
 
   /** Changes a key, because a reload of the same config does not replace the process. */
@@ -94,6 +96,13 @@ export class ProbedHost implements AsyncDisposable {
     fs.writeFileSync(this.#configFile, original);
     if (!output.includes("the old process keeps serving"))
       throw new Error(`the reload was not rolled back: ${output}`);
+    // The command exits before the old process has reopened its replica.
+    const hasResumed = () =>
+      this.call("apps", "list").then(
+        () => true,
+        () => false,
+      );
+    if (!(await poll(hasResumed, PACE))) throw new Error(`${this.name} did not resume`);
   }
 
   /** Crashes a thread of the serving process, and waits for its replacement. */

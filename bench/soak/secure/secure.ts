@@ -28,7 +28,7 @@ export const SECURE_FIGURES: readonly FigureSpec[] = [
     target: { atMost: GROWTH_MAX.anonymous },
   },
   ...["reloads", "rollbacks", "replaced threads", "deploys", "preview apps", "API apps"]
-    .concat("failed steps", "requests", "failed requests")
+    .concat("edits", "failed steps", "requests", "failed requests")
     .map((name) => ({ name, unit: "" })),
 ];
 
@@ -69,6 +69,7 @@ export async function* soakSecureHosts(context: BenchContext, pace: Pace): Async
     const [readings] = await Promise.all([
       watch([edge, worker], { ...pace, counts, results }, context),
       disturb({ edge, worker, attempt }, pace),
+      ...[edge, worker].map((host) => fillHistory(host, attempt, pace)),
       repeat(6_000, "preview apps", () => releases.replacePreview()),
       repeat(20_000, "deploys", () => releases.deployByCommand()),
       repeat(20_000, "deploys", () => releases.deployByEdit()),
@@ -139,6 +140,19 @@ async function disturb(
   for (const step of steps) await Promise.all([step(), sleep(periodMs)]);
 }
 
+/** Edits apps until the edge's history of changes is full. It would otherwise appear as growth. */
+async function fillHistory(host: ProbedHost, attempt: Attempt, { minutes }: Pace): Promise<void> {
+  const endMs = performance.now() + minutes * MINUTE_MS * DISTURBED_SHARE;
+  for (let count = 0; performance.now() < endMs; count += 1) {
+    const path = `apps/${host.name}-edited${count % 10}`;
+    const settings = { error_pages: { 503: `version ${count}` } };
+    await Promise.all([
+      attempt("edits", () => host.put(path, { settings })),
+      sleep(EDIT_PERIOD_MS),
+    ]);
+  }
+}
+
 /** Takes the readings, appends each to the file in `--samples`, and returns them. */
 async function watch(
   hosts: readonly ProbedHost[],
@@ -172,7 +186,8 @@ function evaluate(readings: readonly MemoryReading[], print: (line: string) => v
   const growths = growthOf(readings.filter(({ minute }) => minute > lastMinute / 2));
   if (growths.length === 0) return {};
   for (const { name, heaps, anonymous, isContinuous, isLevel } of growths) {
-    const verdict = isLevel ? "levels off" : isContinuous ? "GROWS" : "WAS RESTARTED";
+    const failure = isContinuous ? "DOES NOT LEVEL OFF" : "WAS NOT MEASURED THROUGHOUT";
+    const verdict = isLevel ? "levels off" : failure;
     const rates = `live heaps ${rounded(heaps)} MiB/h, anonymous ${rounded(anonymous)} MiB/h`;
     print(`minutes ${lastMinute / 2} to ${lastMinute}: ${name} ${verdict} (${rates})`);
   }
@@ -184,5 +199,7 @@ function evaluate(readings: readonly MemoryReading[], print: (line: string) => v
 }
 
 const MINUTE_MS = 60_000;
+/** Two hosts make the history's 5,000 entries in 25 minutes. */
+const EDIT_PERIOD_MS = 600;
 /** Leaves time for the new threads' caches to fill before the second half. */
 const DISTURBED_SHARE = 0.25;

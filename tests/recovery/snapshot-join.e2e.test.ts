@@ -1,7 +1,9 @@
 /** Joins real edges to a cluster whose database is large enough for a snapshot. */
+import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { fill } from "../../bench/new-edge/filled-store.ts";
 import { appId, Platform } from "../../bench/new-edge/platform.ts";
+import { HAS_QUICHE } from "../../replica/driver/quic/transport-fixture.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
@@ -51,6 +53,8 @@ test("a new edge that is killed once joins from a snapshot, shows its progress, 
   expect((await send(edge.httpPort, "/", { headers: { host: "early.test" } })).status).toBe(200);
   expect(edge.log.map(({ msg }) => msg)).toContain("the database is new to the routing table");
   await edge.logged("early-write-rejected");
+  // The reopened replica would leak every packet with the first one's instance of quiche.
+  expect(readFileSync(`/proc/${pid}/maps`, "utf8").includes("patina-quiche-")).toBe(HAS_QUICHE);
   await until(
     "the source has the early write",
     async () => (await source.api("GET", "/v1/hostnames/early.test")).status === 200,

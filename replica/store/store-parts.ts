@@ -11,6 +11,7 @@ import type { Ledger } from "./merge/ledger.ts";
 import { VersionServer } from "./merge/serve-versions.ts";
 import type { CheckDefinitions } from "./write/check-definitions.ts";
 import { LocalWriter, type WriterContext } from "./write/local-write.ts";
+import { AppClocks } from "./write/app-clocks.ts";
 import { ObjectStore } from "./write/objects.ts";
 import { OwnerTriggers } from "./write/owner-triggers.ts";
 
@@ -59,7 +60,7 @@ export function createParts(context: PartsContext): Parts {
     writer: new LocalWriter({ ...shared, ownerTriggers }),
     applier,
     server: new VersionServer(shared),
-    objects: new ObjectStore(database, definitions, owners),
+    objects: new ObjectStore(database, definitions, owners, new AppClocks(shared)),
     owners,
     ownerTriggers,
   };

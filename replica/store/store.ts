@@ -405,6 +405,11 @@ export class Store {
     return this.#objectWrites.delete(...args);
   }
 
+  /** Returns the access rules that apps have lost. See `GuardRows.lostRules`. */
+  readLostRules() {
+    return this.objects.guards.lostRules({ nowMs: this.#clocks.wallMs() });
+  }
+
   /** Performs an action on an object in one replicated transaction. See `ObjectStore.act`. */
   actOnObject(...args: Parameters<ObjectWrites["act"]>) {
     return this.#objectWrites.act(...args);

@@ -2,51 +2,29 @@
  * Tests that an edge never serves a protected app without its rules, in whichever order the
  * transactions of real stores reach it.
  */
-import { join } from "node:path";
-import { afterAll, expect, test } from "vitest";
-import { GUARD_PREFIX } from "#model/rows/route-guards.ts";
-import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
-import { readSchemaFolder } from "../../replica/database/schema-folder.ts";
-import {
-  apply,
-  copyAll,
-  serve,
-  StoreFolder,
-  TS,
-  write,
-} from "../../replica/store/store-fixture.ts";
+import { expect, test } from "vitest";
+import { apply, copyAll, serve, TS, write } from "../../replica/store/store-fixture.ts";
 import type { Store } from "../../replica/store/store.ts";
 import { DELETED_RETENTION_MS, MACHINES_SAMPLED } from "../../replica/store/write/guard-rows.ts";
 import type { LocalCommit } from "../../replica/types.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
-import type { RowChange } from "../../routing/types.ts";
+import {
+  guardsOf as allGuardsOf,
+  hostname,
+  machine,
+  machineIn,
+  protect,
+  settings,
+  stateOf,
+  type Step,
+  sweep,
+  useStores,
+} from "./guards-fixture.ts";
 
-const folder = new StoreFolder();
-afterAll(() => folder.remove());
-const schemaFiles = readSchemaFolder(join(import.meta.dirname, "../../replica/schema"));
+const open = useStores();
 let count = 0;
 
-type Step = (store: Store, app: string) => LocalCommit | null;
-
-const settings =
-  (values: Record<string, unknown>): Step =>
-  (store, id) =>
-    store.putObject("apps", { id, name: "", settings: APP_SETTINGS.toColumn(values) }, TS);
-const protect = settings({ ip_allow: ["10.0.0.0/8"] });
 const deny = settings({ ip_deny: ["192.0.2.9"] });
 const changeRule = settings({ ip_allow: ["10.1.0.0/16"] });
-const hostname: Step = (store, appId) =>
-  store.putObject("hostnames", { id: `${appId}.test`, appId }, TS);
-const machineIn =
-  (state: string, suffix = "", port = 80): Step =>
-  (store, appId) => {
-    const web = { name: "web", address: `192.0.2.1:${port}`, protocol: "http" };
-    const services = [{ ...web, softLimit: 0, hardLimit: 0 }];
-    const document = { id: appId + suffix, appId, region: "ams", state, services, checks: [] };
-    return store.putObject("machines", document, TS);
-  };
-const machine = machineIn("started");
 const servicesAt =
   (ports: Record<string, number>, status = "passing"): Step =>
   (store, id) => {
@@ -268,46 +246,9 @@ test("a sweep reports whether any guard exists, so that a host without guards ca
   expect(hasGuards()).toBe(true);
 });
 
-function open(nodeId: string): Store {
-  return folder.open(`store${++count}`, { nodeId, schemaFiles });
-}
-
-function sweep(store: Store): LocalCommit | null {
-  return store.actOnObject({ kind: "sweepGuards" }, TS).commit;
-}
-
+/** Omits the records and notes of rules, which `concurrent-rules.e2e.test.ts` covers. */
 function guardsOf(store: Store): string[] {
-  const sql = `SELECT id FROM apps WHERE id GLOB '${GUARD_PREFIX}*' ORDER BY id`;
-  const ids = store.databaseForTests.prepare(sql).pluck().all() as string[];
-  return ids.map((id) => id.slice(GUARD_PREFIX.length));
-}
-
-/** Builds a routing table from an app's rows, and returns how it treats the app's requests. */
-function stateOf(store: Store, app: string): string {
-  const keys = {
-    apps: ["id"],
-    hostnames: ["hostname"],
-    machines: ["id"],
-    services: ["machine_id", "name"],
-  };
-  const rows = Object.entries(keys).flatMap(([name, key]) => {
-    const found = store.databaseForTests
-      .prepare(`SELECT * FROM ${name} WHERE instr(${key[0]}, ?)`)
-      .all(app);
-    return (found as NonNullable<RowChange["row"]>[]).map((row) =>
-      rowOf(
-        name,
-        key.map((column) => String(row[column])),
-        row,
-      ),
-    );
-  });
-  const table = new RoutingTable({ standpoint: { region: "ams" } });
-  table.apply(rowsEvent(rows));
-  if (table.pick(`${app}.test`, [], 0).candidate === null) return "unreachable";
-  const read = APP_SETTINGS.readColumn(table.reader.settingsOf(`${app}.test`)?.column ?? "");
-  if (read.brokenRules.length > 0) return "closed";
-  return "ip_allow" in read.settings ? "protected" : "open";
+  return allGuardsOf(store).filter((id) => !id.includes("/@"));
 }
 
 function permutations(items: readonly number[]): number[][] {

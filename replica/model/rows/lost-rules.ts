@@ -7,6 +7,16 @@ export function lostRulesOf(before: unknown, after: unknown): string[] {
   return missingRules(guardedRulesOf(before), after).filter((name) => name !== "routes");
 }
 
+/** An access rule that an app lacks, although no writer is known to have removed it. */
+export interface LostRule {
+  readonly app: string;
+  readonly rule: string;
+  /** The host that owns the app, or "" if the app has no row. */
+  readonly owner: string;
+  /** Whether guards deny the app's requests. */
+  readonly isClosed: boolean;
+}
+
 export interface RuleLoss {
   readonly app: string;
   readonly rules: readonly string[];

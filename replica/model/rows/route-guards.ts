@@ -10,7 +10,10 @@
  * only a `needs:` marker of `protected-settings.ts`. Edges of 0.1 treat it as an app without routes.
  * Each rule has a separate row, because sync omits a row that a later transaction has changed or deleted.
  * With a shared row, removing one rule would unguard the others on an edge that is catching up. For the same
- * reason, the guard of a machine's later address ends in `RULE@SERVICE`. No reader parses that last segment.
+ * reason, the guard of a machine's later address ends in `RULE@SERVICE`.
+ *
+ * Two IDs that no machine can have stand for the app itself. `replica/store/write/rule-records.ts` explains
+ * those rows. Patina 0.7 takes them for a machine's guards, so it keeps them in their region and removes them.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { protect, rulesOfColumn } from "../settings/protected-settings.ts";
@@ -27,6 +30,18 @@ export interface Guard {
 }
 
 export const GUARD_PREFIX = `${LONG_ROW_PREFIX}@guard/`;
+/** Returns the ID of the record that an app has gained a rule, or of the note that it may have lost the rule. */
+export function ruleRowId(appId: string, state: "added" | "removed", rule: string): string {
+  return guardToId({ appId, kind: "machines", id: `@${state}` }, rule);
+}
+
+/** Matches the IDs that `ruleRowId` returns. */
+export const RULE_ROWS_GLOB = `${GUARD_PREFIX}*/machines/@*`;
+
+/** Returns whether a guard's row is a rule's record or note. These rows have no owner. */
+export function isRuleRow(guard: Guard | null): boolean {
+  return guard?.kind === "machines" && (guard.id === "@added" || guard.id === "@removed");
+}
 
 /** Returns the ID of a guard's row. With an empty `rule`, it returns the prefix of the IDs for all rules. */
 export function guardToId({ appId, kind, id }: Guard, rule: string): string {

@@ -76,7 +76,7 @@ test("a hostname is published only after its protected app, and then with its gu
   host.putObject("apps", { id: "shop", name: "", settings: PROTECTED }, TS);
   host.putObject("hostnames", { id: "shop.test", appId: "shop" }, TS);
   const apps = rowsOf(host, "SELECT id, settings FROM apps ORDER BY id");
-  expect(apps).toHaveLength(2);
+  expect(apps).toHaveLength(3);
   removeByRepair("apps", "hostnames");
   expect(publish(host, "shop.test")).toContainEqual(
     expect.stringContaining("its app shop was removed"),

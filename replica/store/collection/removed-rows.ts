@@ -6,6 +6,7 @@
  */
 import type Database from "better-sqlite3";
 import { parseAppRowId } from "#model/rows/app-rows.ts";
+import { isRuleRow } from "#model/rows/route-guards.ts";
 import { savedValueText } from "./removed-row.ts";
 import type { RemovedRow, RemovedSummary, SavedRow } from "./removed-row.ts";
 
@@ -66,7 +67,7 @@ export class RemovedRows {
   }
 }
 
-/** Guards belong to their route or deleted app, and long settings to their app. */
+/** Guards belong to their route or app, and long settings to their app. */
 function subjectOf(table: string, id: string): string {
   if (table !== "apps") return id;
   const row = parseAppRowId(id);
@@ -75,7 +76,7 @@ function subjectOf(table: string, id: string): string {
     case "longSettings":
       return row.appId;
     case "guard":
-      return row.guard.id || row.guard.appId;
+      return row.guard.id === "" || isRuleRow(row.guard) ? row.guard.appId : row.guard.id;
     case "blockList":
       return "@block";
     case "grant":

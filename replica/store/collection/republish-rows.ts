@@ -6,6 +6,7 @@
  */
 import type Database from "better-sqlite3";
 import { parseAppRowId } from "#model/rows/app-rows.ts";
+import { isRuleRow } from "#model/rows/route-guards.ts";
 import { MACHINE_PARTS } from "../../core/change-stream/owner-rule.ts";
 import type { SqlValue } from "../../types.ts";
 import { columnNames, type CrrTable } from "../crsqlite/crr-tables.ts";
@@ -62,7 +63,9 @@ function parentTablesOf(row: SavedRow): string[] {
     case "app":
       return [];
     case "guard":
-      return [parsed.guard.kind === "deleted" ? "apps" : parsed.guard.kind];
+      return [
+        parsed.guard.kind === "deleted" || isRuleRow(parsed.guard) ? "apps" : parsed.guard.kind,
+      ];
     case "longSettings":
     case "blockList":
     case "grant":
@@ -126,7 +129,7 @@ function insert(context: RepublishContext, row: SavedRow): string | null {
   } else if (row.table === "apps" && id === row.subject) {
     const { settings = null } = row.values;
     if (guards.wasDeleted(id)) guards.appRemoved(id, settings, writer);
-    guards.appWritten(id, typeof settings === "string" ? settings : null);
+    guards.appWritten(id, { before: null, after: settings }, writer);
   }
   return null;
 }

@@ -11,6 +11,7 @@ import { parseAppRowId } from "#model/rows/app-rows.ts";
 import type { RowName } from "../../core/collection/storage.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { storeError } from "../errors.ts";
+import { markAppWrite } from "../write/app-clocks.ts";
 import type { ObjectWriter } from "../write/object-rows.ts";
 import type { ObjectStore, SettingsSwap, StoredObject } from "../write/objects.ts";
 import type { ObjectAction, WriteConditions } from "../write/write-conditions.ts";
@@ -133,7 +134,9 @@ export class EarlyObjects {
 
   /** Writes an object again, inside the caller's transaction. Throws like the original write. */
   repeat({ write, saved }: OverwrittenObject, base: Pick<ObjectWriter, "nodeId" | "nowMs">): void {
-    const [objects, writer] = [this.#objects(), { ...write.conditions, ...base }];
+    // The original write has already removed the access rules that its author could see.
+    const writer = { ...write.conditions, ...base, seenRules: [] };
+    const objects = this.#objects();
     if (write.kind === "cordon") return void objects.act(write, writer);
     if (write.kind === "patch") return repeatPatch(objects, write, writer);
     if (write.kind === "blockList") {
@@ -180,6 +183,11 @@ export function earlyWriteOf(
   if (action.kind === "cordon") return { ...action, conditions };
   if (action.kind === "takeOver") return { kind: action.objectKind, id: action.id, conditions };
   return { kind: "blockList", id: "", changes: [action.change], conditions };
+}
+
+/** Returns the timestamp for the transaction of an object's write. */
+export function timestampOf(write: EarlyObjectWrite | null, ts: bigint): bigint {
+  return write?.kind === "apps" || write?.kind === "patch" ? markAppWrite(ts) : ts;
 }
 
 /** Returns whether the cluster's copy of a row replaces that of a formerly standalone edge. */

@@ -20,7 +20,12 @@ import { clockTables } from "../maintenance/empty-versions.ts";
 import { quoteName } from "../sql/sql-text.ts";
 import type { WriteContext } from "../store-parts.ts";
 import { BlindRows } from "./blind-rows.ts";
-import { EarlyObjects, yieldsToCluster, type EarlyObjectWrite } from "./early-objects.ts";
+import {
+  EarlyObjects,
+  timestampOf,
+  yieldsToCluster,
+  type EarlyObjectWrite,
+} from "./early-objects.ts";
 import { EarlyRows } from "./early-rows.ts";
 import {
   CLEAR_EARLY_TABLES,
@@ -257,7 +262,7 @@ export class EarlyWrites {
         settle();
       };
       const name = `${object.write.kind} ${JSON.stringify(object.write.id)}`;
-      const step = attempt(name, () => write(ts, repeat), settle);
+      const step = attempt(name, () => write(timestampOf(object.write, ts), repeat), settle);
       if (step.rejected === null) return step;
       objects.remove(object.write);
       if (object.write.kind === "machines") this.#rejectedMachine = object.write.id;

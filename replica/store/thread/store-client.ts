@@ -293,6 +293,9 @@ export class StoreClient implements ChangeStore {
   /** Returns the sources and DNS names of this node's objects. */
   readonly readOrigins = this.#method("readOrigins");
 
+  /** Returns the access rules that apps have lost. */
+  readonly readLostRules = this.#method("readLostRules");
+
   readonly saveOrigin = this.#method("saveOrigin");
 
   /** Applies the schema files. If it rejects with `STORE_SCHEMA`, the schema is unchanged. */

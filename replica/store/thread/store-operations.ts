@@ -115,6 +115,7 @@ export const STORE_OPERATIONS = {
   select: method("read", "select"),
   readShapes: method("read", "readShapes"),
   readOrigins: method("read", "readOrigins"),
+  readLostRules: method("read", "readLostRules"),
   loadMembers: method("read", "loadMembers"),
   checkBookkeeping: method("read", "checkBookkeeping"),
   checkRows: method("read", "checkRows"),

@@ -3,6 +3,7 @@
  * transaction that changes the guarded object. Any host may remove a guard, whichever host wrote it.
  */
 import type Database from "better-sqlite3";
+import type { LostRule } from "#model/rows/lost-rules.ts";
 import {
   DENY_LISTS,
   type Guard,
@@ -11,47 +12,54 @@ import {
   guardedRulesOf,
   guardToId,
   idToGuard,
+  isRuleRow,
   missingRules,
+  ruleRowId,
 } from "#model/rows/route-guards.ts";
-
-interface GuardParts<Writer> {
-  readonly prepare: (sql: string) => Database.Statement;
-  /** Inserts or updates a row of `apps`. */
-  readonly putRow: (id: string, settings: string, writer: Writer) => void;
-}
+import { isLive } from "../../core/collection/causal-length.ts";
+import type { AppClocks } from "./app-clocks.ts";
+import type { ObjectRows, ObjectWriter as Writer } from "./object-rows.ts";
+import { type HiddenRow, noteOf, ruleOf, RuleRecords } from "./rule-records.ts";
 
 /** A hostname or machine, and the app that it belongs to. */
 export type Route = Guard & { readonly kind: "hostnames" | "machines" };
 
-interface WriterIdentity {
-  readonly nodeId: string;
-  readonly nowMs: number;
+interface Obsolete {
+  readonly id: string;
+  /** The row to write instead, if the guard's rule may have been removed by accident. */
+  readonly note: HiddenRow | null;
 }
 
 interface GuardRow {
   readonly id: string;
+  /** For a route's guard, the causal length of the rule's record, or "" if the rule had none. */
+  readonly name: unknown;
   readonly settings: unknown;
-  readonly node_id: unknown;
+  readonly node_id: string;
   readonly updated_at: unknown;
 }
 
-export class GuardRows<Writer extends WriterIdentity> {
-  readonly #prepare: GuardParts<Writer>["prepare"];
-  readonly #putRow: GuardParts<Writer>["putRow"];
-  /** The ID after which the next call to `findObsolete` continues. */
+export class GuardRows {
+  readonly #rows: ObjectRows;
+  readonly #prepare: (sql: string) => Database.Statement;
+  readonly #records: RuleRecords;
+  /** The ID after which the next sweep continues. */
   #sweptId = GUARD_PREFIX;
+  /** The records and notes that sweeps have found to stand for a lost rule. */
+  readonly #lostIds = new Set<string>();
 
-  constructor({ prepare, putRow }: GuardParts<Writer>) {
-    this.#prepare = prepare;
-    this.#putRow = putRow;
+  constructor(rows: ObjectRows, clocks: AppClocks) {
+    this.#rows = rows;
+    this.#prepare = (sql) => rows.prepare(sql);
+    this.#records = new RuleRecords({ prepare: this.#prepare, clocks });
   }
 
   /** Guards a route that has just been created or changed, if its app is protected. */
   routeWritten(route: Route, writer: Writer, { isNew }: { readonly isNew: boolean }): void {
     const { appId } = route;
     const app = this.#app(appId);
-    if (app === undefined && isNew) return this.#reopenIfNew(route);
-    const rules = guardedRulesOf(app?.settings);
+    if (app === undefined && isNew) this.#reopenIfNew(route);
+    const rules = this.#rulesOf(appId, app?.settings);
     if (rules.length === 0 || appId.includes("/")) return;
     // Public apps gain deny lists while they serve. A guard for those would only interrupt a running app on
     // an edge that receives another machine first.
@@ -81,11 +89,12 @@ export class GuardRows<Writer extends WriterIdentity> {
       if (!after.has(name)) this.#prepare(DELETE_OF_SERVICE).run(rangeOf(machine), `@${name}`);
     const changed = [...after.keys()].filter((name) => before.get(name) !== after.get(name));
     if (changed.length === 0 || machine.appId.includes("/")) return;
-    for (const rule of withoutDenyLists(guardedRulesOf(this.#app(machine.appId)?.settings))) {
+    const rules = this.#rulesOf(machine.appId, this.#app(machine.appId)?.settings);
+    for (const rule of withoutDenyLists(rules)) {
       const first = guardToId(machine, rule);
       const isFirst = this.#app(first) === undefined;
       for (const id of isFirst ? [first] : changed.map((name) => `${first}@${name}`))
-        this.#replaceRow(id, guardColumn([rule]), writer);
+        this.#replaceRow({ ...this.#rowOf(machine, rule), id }, writer);
     }
   }
 
@@ -93,14 +102,55 @@ export class GuardRows<Writer extends WriterIdentity> {
     this.#prepare(DELETE_RANGE).run(rangeOf(route));
   }
 
-  /** Removes the guards that name a rule which the app's new `settings` column does not have. */
-  appWritten(appId: string, column: string | null): void {
+  /**
+   * Releases the rules that SQL has removed since the last sweep. Call it before a write of the app, which
+   * would otherwise pass for one that has never seen them.
+   */
+  releaseRemoved(appId: string, column: unknown): void {
+    for (const rule of missingRules([...this.#records.rulesById(appId).values()], column)) {
+      if (this.#records.verdictOf(appId, rule) === "removed")
+        this.#remove(ruleRowId(appId, "added", rule));
+    }
+  }
+
+  /** Records the rules that an app's `settings` column has gained, and unguards those that the writer removes. */
+  appWritten(
+    appId: string,
+    { before, after }: Record<"before" | "after", unknown>,
+    writer: Writer,
+  ): void {
+    if (appId.includes("/")) return;
+    const isRemoved = (rule: string): boolean =>
+      writer.seenRules?.includes(rule) !== false && missingRules([rule], after).length > 0;
+    for (const [id, rule] of this.#records.rulesById(appId)) if (isRemoved(rule)) this.#remove(id);
     const prefix = `${GUARD_PREFIX}${appId}/`;
     const range = [prefix, endOf(prefix)];
     for (const settings of this.#prepare(DISTINCT_COLUMNS).pluck().all(range)) {
-      if (missingRules(guardedRulesOf(settings), column).length > 0)
+      if (guardedRulesOf(settings).some(isRemoved))
         this.#prepare(DELETE_BY_COLUMN).run(range, settings);
     }
+    if (before === after) return;
+    for (const rule of guardedRulesOf(after)) this.#record(appId, rule, before, writer);
+  }
+
+  /** Writes the record of a rule that an app's changed settings have. */
+  #record(appId: string, rule: string, before: unknown, writer: Writer): void {
+    const id = ruleRowId(appId, "added", rule);
+    const blocks = rule === "routes" ? writer.hasBlockingRoutes : undefined;
+    if (blocks === false) return this.#remove(id);
+    const isNew =
+      missingRules([rule], before).length > 0 || (blocks && this.#app(id) === undefined);
+    if (!isNew) return this.#records.touch(appId, rule);
+    // Public apps gain deny lists while they serve, and must not be interrupted for them.
+    const closes = !DENY_LISTS.includes(rule) || this.#countRoutes(appId) === 0;
+    this.#replaceRow(this.#records.recordOf(appId, rule, { closes }), writer);
+  }
+
+  /** Replaces the records of an app with the guards of its deletion. */
+  appDeleted(appId: string, column: unknown, writer: Writer): void {
+    const rules = this.#rulesOf(appId, column);
+    for (const id of this.#records.rulesById(appId).keys()) this.#remove(id);
+    this.appRemoved(appId, guardColumn(rules), writer);
   }
 
   /** Closes a protected app that has just been deleted, because edges may still have its routes. */
@@ -118,45 +168,99 @@ export class GuardRows<Writer extends WriterIdentity> {
   }
 
   /**
-   * Checks the next page of guards and returns the IDs of the obsolete ones. These remain after changes
-   * by SQL, by an older version, or by two hosts concurrently. Does not require a transaction.
+   * Checks the next page of guards. Obsolete ones remain after changes by SQL, by an older version, or by two
+   * hosts concurrently. Does not require a transaction.
    */
-  findObsolete(writer: WriterIdentity): string[] {
-    const obsolete: string[] = [];
+  findObsolete(writer: Writer): Obsolete[] {
     const rows = this.#prepare(PAGE).all(this.#sweptId, endOf(GUARD_PREFIX)) as GuardRow[];
     this.#sweptId = rows[PAGE_ROWS - 1]?.id ?? GUARD_PREFIX;
-    const rulesByColumn = new Map<unknown, readonly string[]>();
     let last: AppFacts | undefined;
-    for (const row of rows) {
+    return rows.flatMap((row) => {
       const guard = idToGuard(row.id);
-      if (guard === null || guard.kind === "regions") continue;
-      if (last?.id !== guard.appId)
-        last = { id: guard.appId, row: this.#app(guard.appId), isLackingByColumn: new Map() };
-      const app = last.row;
-      // Any other host may have an older row of the app than the guard's writer had.
-      if (row.node_id !== writer.nodeId && app?.node_id !== writer.nodeId) continue;
-      const rules = rulesByColumn.getOrInsertComputed(row.settings, guardedRulesOf);
-      const isLacking = last.isLackingByColumn.getOrInsertComputed(
-        row.settings,
-        () => app !== undefined && missingRules(rules, app.settings).length > 0,
-      );
-      // A guard that is dated far in the future was written before a clock was set back.
-      const isOld = Math.abs(writer.nowMs - Number(row.updated_at)) >= DELETED_RETENTION_MS;
-      const isUnused =
-        guard.kind === "deleted"
-          ? isOld && (app !== undefined || this.#countRoutes(guard.appId) === 0)
-          : this.#prepare(APP_OF[guard.kind]).pluck().get(guard.id) !== guard.appId;
-      if (isLacking || isUnused) obsolete.push(row.id);
-    }
-    return obsolete;
+      if (guard === null || guard.kind === "regions") return [];
+      if (last?.id !== guard.appId) last = this.#factsOf(guard.appId);
+      if (!isRuleRow(guard)) return this.#checkGuard({ ...row, guard }, last, writer) ?? [];
+      if (this.#lostIds.size < LOST_RULES_MAX && this.#lossOf(row, last, writer) !== null)
+        this.#lostIds.add(row.id);
+      return this.#checkRuleRow(row, last, writer) ?? [];
+    });
+  }
+
+  /** Returns the lost rules that `findObsolete` has come across, and that are still lost. */
+  lostRules(time: Pick<Writer, "nowMs">): LostRule[] {
+    return [...this.#lostIds].flatMap((id) => {
+      const row = this.#app(id);
+      const loss = row && this.#lossOf(row, this.#factsOf(idToGuard(id)?.appId ?? ""), time);
+      if (!loss) this.#lostIds.delete(id);
+      return loss ?? [];
+    });
+  }
+
+  #lossOf(row: GuardRow, app: AppFacts, time: Pick<Writer, "nowMs">): LostRule | null {
+    if (!isLacking(app, ruleOf(row.id))) return null;
+    const loss = this.#records.lossOf(app.id, row.id, app.row?.node_id ?? "");
+    return loss?.isClosed === false && isOld(row, time) ? null : loss;
+  }
+
+  #factsOf(appId: string): AppFacts {
+    return { id: appId, row: this.#app(appId), isLackingByRule: new Map() };
+  }
+
+  /** Checks the guard of a route or of a deletion. */
+  #checkGuard(row: GuardRow & { guard: Guard }, app: AppFacts, writer: Writer): Obsolete | null {
+    const { id, guard } = row;
+    // Any other host may have an older row of the app than the guard's writer had.
+    if (row.node_id !== writer.nodeId && app.row?.node_id !== writer.nodeId) return null;
+    const isUnused =
+      guard.kind === "hostnames" || guard.kind === "machines"
+        ? this.#prepare(APP_OF[guard.kind]).pluck().get(guard.id) !== app.id
+        : isOld(row, writer) && (app.row !== undefined || this.#countRoutes(app.id) === 0);
+    if (isUnused) return { id, note: null };
+    const rule = guardedRulesOf(row.settings).find((one) => isLacking(app, one));
+    if (app.row === undefined || rule === undefined) return null;
+    const verdict = this.#records.verdictOf(app.id, rule);
+    if (verdict !== null) return verdict === "removed" ? { id, note: null } : null;
+    const cl = this.#records.causalLengthOf(app.id, rule);
+    // The record has yet to arrive. The guard's writer has had it, and can only have collected its tombstone.
+    if (cl < Number(row.name) && row.node_id !== writer.nodeId) return null;
+    // Routing rules without a record only choose a backend.
+    return { id, note: cl === 0 && rule !== "routes" ? noteOf(app.id, rule) : null };
+  }
+
+  /** Checks a record or a note. Any host releases a record, because the clocks show whether that host lags. */
+  #checkRuleRow(row: GuardRow, app: AppFacts, writer: Writer): Obsolete | null {
+    const { id } = row;
+    const rule = ruleOf(id);
+    if (id !== ruleRowId(app.id, "added", rule))
+      return isOld(row, writer) ? { id, note: null } : null;
+    const verdict = isLacking(app, rule) ? this.#records.verdictOf(app.id, rule) : null;
+    if (verdict === "removed") return { id, note: app.row ? noteOf(app.id, rule) : null };
+    const isDeleted = verdict === "unseen" && app.row === undefined && isOld(row, writer);
+    return isDeleted && this.#countRoutes(app.id) === 0 ? { id, note: null } : null;
   }
 
   hasAny(): boolean {
     return this.#prepare(ANY_IN_RANGE).get(GUARD_PREFIX, endOf(GUARD_PREFIX)) !== undefined;
   }
 
-  remove(ids: readonly string[]): void {
-    for (const id of ids) this.#prepare(DELETE).run(id);
+  removeObsolete(rows: readonly Obsolete[], writer: Writer): void {
+    const notes = new Map<string, HiddenRow>();
+    for (const { id, note } of rows) {
+      this.#remove(id);
+      if (note !== null) notes.set(note.id, note);
+    }
+    for (const note of notes.values()) this.#replaceRow(note, writer);
+  }
+
+  /** Returns the rules in an app's `settings` column, and those for whose lack a record closes the app. */
+  #rulesOf(appId: string, column: unknown): string[] {
+    const records = this.#records.rulesById(appId).keys();
+    const columns = [column, ...records.map((id) => this.#app(id)?.settings)];
+    return [...new Set(columns.flatMap((one) => guardedRulesOf(one)))];
+  }
+
+  #remove(id: string): void {
+    this.#rows.delete("apps", [id]);
   }
 
   /** The first route of a deleted app that had none left starts a new app with the same ID. */
@@ -166,14 +270,25 @@ export class GuardRows<Writer extends WriterIdentity> {
   }
 
   #put(guard: Guard, rules: readonly string[], writer: Writer): void {
-    for (const rule of rules) this.#putRow(guardToId(guard, rule), guardColumn([rule]), writer);
+    for (const rule of rules) this.#putRow(this.#rowOf(guard, rule), writer);
+  }
+
+  #rowOf(guard: Guard, rule: string): HiddenRow {
+    const cl = this.#records.causalLengthOf(guard.appId, rule);
+    const name = isLive(cl) ? String(cl) : "";
+    return { id: guardToId(guard, rule), name, settings: guardColumn([rule]) };
+  }
+
+  #putRow({ id, name, settings }: HiddenRow, writer: Writer): void {
+    const values = { node_id: isRuleRow(idToGuard(id)) ? "" : writer.nodeId, name, settings };
+    this.#rows.put({ table: "apps", key: [id], values, writer });
   }
 
   /** Writes all columns again. A row that is inserted with the same timestamp would not be replicated. */
-  #replaceRow(id: string, column: string, writer: Writer): void {
-    const isSameMs = Number(this.#app(id)?.updated_at) === Math.trunc(writer.nowMs);
-    this.remove([id]);
-    this.#putRow(id, column, isSameMs ? { ...writer, nowMs: writer.nowMs + 1 } : writer);
+  #replaceRow(row: HiddenRow, writer: Writer): void {
+    const isSameMs = Number(this.#app(row.id)?.updated_at) === Math.trunc(writer.nowMs);
+    this.#remove(row.id);
+    this.#putRow(row, isSameMs ? { ...writer, nowMs: writer.nowMs + 1 } : writer);
   }
 
   #app(id: string): GuardRow | undefined {
@@ -189,8 +304,19 @@ export class GuardRows<Writer extends WriterIdentity> {
 interface AppFacts {
   readonly id: string;
   readonly row: GuardRow | undefined;
-  /** Whether the app's row lacks a rule, by the `settings` column of the guard that names the rule. */
-  readonly isLackingByColumn: Map<unknown, boolean>;
+  readonly isLackingByRule: Map<string, boolean>;
+}
+
+function isLacking({ row, isLackingByRule }: AppFacts, rule: string): boolean {
+  return isLackingByRule.getOrInsertComputed(
+    rule,
+    () => missingRules([rule], row?.settings).length > 0,
+  );
+}
+
+/** A guard that is dated far in the future was written before a clock was set back. */
+function isOld(row: GuardRow, { nowMs }: Pick<Writer, "nowMs">): boolean {
+  return Math.abs(nowMs - Number(row.updated_at)) >= DELETED_RETENTION_MS;
 }
 
 function withoutDenyLists(rules: readonly string[]): readonly string[] {
@@ -216,11 +342,12 @@ function endOf(prefix: string): string {
 export const DELETED_RETENTION_MS = 3_600_000;
 /** Number of guards that one sweep checks, which takes the store a few milliseconds. */
 const PAGE_ROWS = 500;
+/** Number of lost rules that are reported at a time. */
+const LOST_RULES_MAX = 100;
 /** Number of an app's machines that are checked for one without a guard, which bounds a write's cost. */
 export const MACHINES_SAMPLED = 32;
-const SELECT = "SELECT id, settings, node_id, updated_at FROM patina_apps";
+const SELECT = "SELECT id, name, settings, node_id, updated_at FROM patina_apps";
 const PAGE = `${SELECT} WHERE id > ? AND id < ? ORDER BY id LIMIT ${PAGE_ROWS}`;
-const DELETE = "DELETE FROM patina_apps WHERE id = ?";
 const DELETE_RANGE = "DELETE FROM patina_apps WHERE id > ? AND id < ?";
 const DELETE_OF_SERVICE = `${DELETE_RANGE} AND id GLOB '*' || ?`;
 const ANY_IN_RANGE = "SELECT 1 FROM patina_apps WHERE id > ? AND id < ? LIMIT 1";

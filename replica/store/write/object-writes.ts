@@ -1,7 +1,7 @@
 /** Runs the writes of the object API, each as one replicated transaction, and records the early ones. */
 import type { LocalCommit } from "../../types.ts";
 import type { RowUpdate } from "../crsqlite/updated-rows.ts";
-import { earlyWriteOf, type EarlyObjectWrite } from "../history/early-objects.ts";
+import { earlyWriteOf, timestampOf, type EarlyObjectWrite } from "../history/early-objects.ts";
 import type { EarlyWrites } from "../history/early-writes.ts";
 import type { WriteContext } from "../store-parts.ts";
 import { HostRecords } from "./host-records.ts";
@@ -74,8 +74,9 @@ export class ObjectWrites {
     }
     const { guards } = objects;
     const existed = tables.has("apps") && guards.hasAny();
-    const ids = existed ? guards.findObsolete(writer) : [];
-    const commit = ids.length === 0 ? null : this.#context.write(ts, () => guards.remove(ids));
+    const obsolete = existed ? guards.findObsolete(writer) : [];
+    const remove = (): void => guards.removeObsolete(obsolete, writer);
+    const commit = obsolete.length === 0 ? null : this.#context.write(ts, remove);
     return { commit, existed };
   }
 
@@ -94,7 +95,7 @@ export class ObjectWrites {
     const record = (): void => {
       if ((existed || mayArrive) && early !== null) this.#context.early.objectWritten(early);
     };
-    const commit = this.#context.write(ts, (updates) => {
+    const commit = this.#context.write(timestampOf(early, ts), (updates) => {
       existed = work(updates);
       record();
     });

@@ -29,6 +29,8 @@ import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#model/rows/machine-version.ts";
 import { joinVia } from "#model/rows/service-via.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import type { AppClocks } from "./app-clocks.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
   appIdOf,
@@ -82,11 +84,13 @@ export interface AppDocument {
 }
 
 /** A compare-and-swap of the column `apps.settings`. */
-export interface SettingsSwap {
+export interface SettingsSwap extends Pick<WriteConditions, "hasBlockingRoutes"> {
   readonly before: string | null;
   readonly after: string | null;
   /** See `WriteConditions.ofCustomer`. */
   readonly isOfCustomer?: boolean;
+  /** The settings that the operator has reset by name, which `before` may lack. */
+  readonly unset?: readonly string[];
 }
 
 export type SwapResult = "written" | "stale" | "missing";
@@ -182,13 +186,7 @@ export interface ListRequest {
 
 /** Reads and writes objects. Writes must run inside the caller's transaction. */
 export class ObjectStore {
-  readonly guards = new GuardRows<ObjectWriter>({
-    prepare: (sql) => this.#rows.prepare(sql),
-    putRow: (id, settings, writer) => {
-      const values = { node_id: writer.nodeId, settings };
-      this.#rows.put({ table: "apps", key: [id], values, writer });
-    },
-  });
+  readonly guards: GuardRows;
   readonly #rows: ObjectRows;
   readonly #definitions: CheckDefinitions;
   /** Null if per-column ownership checks are disabled. */
@@ -198,10 +196,12 @@ export class ObjectStore {
     database: Database.Database,
     definitions: CheckDefinitions,
     owners: RowOwners | null,
+    clocks: AppClocks,
   ) {
     this.#owners = owners;
     this.#rows = new ObjectRows(database, owners);
     this.#definitions = definitions;
+    this.guards = new GuardRows(this.#rows, clocks);
   }
 
   /**
@@ -236,7 +236,7 @@ export class ObjectStore {
    */
   patchApp(
     id: string,
-    { before, after, isOfCustomer }: SettingsSwap,
+    { before, after, isOfCustomer, unset = [], hasBlockingRoutes }: SettingsSwap,
     writer: ObjectWriter,
   ): SwapResult {
     if (isOfCustomer === true) this.#assertNotDeleted(id);
@@ -253,7 +253,8 @@ export class ObjectStore {
     }
     const app: AppDocument = this.get("apps", id) ?? { id, name: "" };
     if ((app.settings ?? null) !== before) return "stale";
-    this.put("apps", { ...app, settings: after }, writer);
+    const seenRules = hasRow ? [...guardedRulesOf(before), ...unset] : undefined;
+    this.put("apps", { ...app, settings: after }, { ...writer, seenRules, hasBlockingRoutes });
     return "written";
   }
 
@@ -274,7 +275,7 @@ export class ObjectStore {
       const hint = "publish the complete object with PUT and ?take_over=true";
       throw storeError("STORE_OWNER", `${kind} ${id}: ${verdict.refusal}; ${hint}`);
     }
-    this.put(kind, stored, writer);
+    this.put(kind, stored, { ...writer, seenRules: [] });
     return true;
   }
 
@@ -310,7 +311,7 @@ export class ObjectStore {
     const present = this.#checkOwner(kind, id, writer);
     if (present === null) return false;
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
-    if (kind === "apps") this.guards.appRemoved(id, this.#settingsOf(id), writer);
+    if (kind === "apps") this.guards.appDeleted(id, this.#settingsOf(id), writer);
     else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
     if (kind === "hostnames") this.#putTls(id, null, writer);
     this.#rows.delete(kind, [id]);
@@ -382,18 +383,22 @@ export class ObjectStore {
 
   /** Orders the writes so that the app's own row never names a row that does not exist. */
   #putApp(id: string, row: RowWrite): void {
-    const before = longRowOfApp(id, this.#settingsOf(id));
+    const column = this.#settingsOf(id);
+    const before = longRowOfApp(id, column);
+    // A customer may not be allowed to remove a rule that a merge has dropped.
+    const { ofCustomer, seenRules = ofCustomer && guardedRulesOf(column) } = row.writer;
+    if (seenRules !== undefined) this.guards.releaseRemoved(id, column);
     const settings = row.values["settings"] as string | null;
     const { own, longId } = splitSettings(id, settings, before);
     const values = { node_id: row.values["node_id"] ?? "", settings };
     if (longId !== "") this.#rows.put({ ...row, key: [longId], values });
     const result = this.#rows.put({ ...row, values: { ...row.values, settings: own } });
     if (before !== "" && longId === "") this.#rows.delete("apps", [before]);
+    this.guards.appWritten(id, { before: column, after: own }, { ...row.writer, seenRules });
     // Inserting a row again clears it on every edge. Sync then omits the new settings if a later
     // transaction has overwritten them, so this transaction can have the effect of a deletion.
     if (result === "replaced" || (result === "inserted" && this.guards.wasDeleted(id)))
       this.guards.appRemoved(id, own, row.writer);
-    this.guards.appWritten(id, own);
   }
 
   /** Writes the row of a hostname or machine, with its guard. */

@@ -7,6 +7,7 @@
  */
 import type Database from "better-sqlite3";
 import { GRANT_PREFIX } from "#model/rows/grants.ts";
+import { RULE_ROWS_GLOB } from "#model/rows/route-guards.ts";
 import {
   GUARDED_COLUMNS,
   MACHINE_PARTS,
@@ -49,12 +50,14 @@ export function isOwnershipViolation({ message }: Error): boolean {
 
 function triggersOf(table: CrrTable): string[] {
   const { name, changeName, keys } = table;
-  // Grants have no owner.
-  const unlessGrant = (row: string): string =>
-    changeName === "apps" ? ` AND ${row}.id NOT GLOB '${GRANT_PREFIX}*'` : "";
+  // Grants and the records of access rules have no owner.
+  const unlessOwnerless = (row: string): string =>
+    changeName === "apps"
+      ? ` AND ${row}.id NOT GLOB '${GRANT_PREFIX}*' AND ${row}.id NOT GLOB '${RULE_ROWS_GLOB}'`
+      : "";
   const refuse = (row: string, owner: string, verb: string): string =>
     `SELECT RAISE(ABORT, printf('${changeName} %s ${verb} node "%s", not to "%s" ${REFUSAL}',` +
-    ` ${row}.${keys[0]?.name}, ${owner}, node)) FROM __patina_writer WHERE ${owner} <> node${unlessGrant(row)};`;
+    ` ${row}.${keys[0]?.name}, ${owner}, node)) FROM __patina_writer WHERE ${owner} <> node${unlessOwnerless(row)};`;
   // Any host may claim or delete a row that has no owner.
   const before = (row: string): string => `nullif(${ownerOf(table, row)}, '')`;
   const old = refuse("OLD", before("OLD"), "belongs to");

@@ -11,6 +11,8 @@ export interface WriteConditions {
   readonly takeOverFrom?: string;
   /** True if that node has offered the object in its record of a site, so the owner rule need not protect it. */
   readonly isReleased?: boolean;
+  /** Whether an app's routing rules keep any request out. Absent if the writer has not checked them. */
+  readonly hasBlockingRoutes?: boolean | undefined;
   /** Values that the object's fields must have if the object exists. */
   readonly expected?: Readonly<Record<string, string | number | null>>;
   /**

@@ -5,12 +5,15 @@
 import { raiseCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import type { LostRule } from "#model/rows/lost-rules.ts";
+import { rulesOfColumn } from "#model/settings/protected-settings.ts";
 import type { SettingsPatch } from "#model/settings/settings-patch.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import type { ApiBackend } from "../../../../replica/api/api-types.ts";
 import { storeError } from "../../../../replica/store/errors.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type {
+  AppDocument,
   DocumentByKind,
   ListRequest,
   MachineDocument,
@@ -58,6 +61,8 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
   ): Promise<ObjectWriteResult>;
   remove(kind: ObjectKind, id: string, conditions?: WriteConditions): Promise<ObjectWriteResult>;
   act(action: ObjectAction, conditions?: WriteConditions): Promise<ObjectWriteResult>;
+  /** Returns the access rules that apps have lost, as far as the sweep of guards has found them. */
+  readLostRules(): Promise<readonly LostRule[]>;
   /**
    * Waits for the requests to a cordoned machine (one that is closed to new requests) to finish.
    * See `MachineDrains.wait`.
@@ -123,7 +128,8 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
         options.onMachine?.(document as MachineDocument);
         return { version, existed: true, defaultService: written.defaultService };
       }
-      const putting = store.putObject(kind, document, stamp(), conditions);
+      const routes = kind === "apps" ? await inspectRoutes(document) : {};
+      const putting = store.putObject(kind, document, stamp(), { ...conditions, ...routes });
       const version = reportCommit(
         await (kind === "hostnames" ? putting.catch(reportPortConflict) : putting),
       );
@@ -147,6 +153,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (kind === "machines") options.onMachine?.({ id, services: [], checks: [] });
       return { version, existed };
     },
+    readLostRules: () => store.readLostRules(),
     get: (kind, id) => store.getObject(kind, id),
     list: (kind, request) => listInRanges(store, kind, request),
   };
@@ -162,7 +169,25 @@ async function prepareSwap(
   const after = await runSettingsTask("applyPatch", { before, patch }, { texts, payer: id });
   if (!after.ok) throw storeError("STORE_OBJECT", after.error);
   await authorize?.({ before, after: after.value });
-  return { before, after: after.value, isOfCustomer: authorize !== undefined };
+  const isOfCustomer = authorize !== undefined;
+  const unset = isOfCustomer
+    ? []
+    : patch.unset.flatMap(({ name, key }) => (key === null ? name : []));
+  const routes =
+    "routes" in patch.set ? await inspectRoutes({ id, settings: after.value }, id) : {};
+  return { before, after: after.value, isOfCustomer, unset, ...routes };
+}
+
+/** The store has no settings schema, but a merge must not close an app for rules that only choose a backend. */
+async function inspectRoutes(
+  { id, settings = null }: Pick<AppDocument, "id" | "settings">,
+  payer?: string,
+) {
+  if (!rulesOfColumn(settings).includes("routes")) return {};
+  const options = { texts: [settings], payer };
+  return {
+    hasBlockingRoutes: await runSettingsTask("hasBlockingRoutes", { id, settings }, options),
+  };
 }
 
 /** An attempt fails only if another write succeeds, so this covers the largest burst that the API admits. */

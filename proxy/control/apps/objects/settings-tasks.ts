@@ -8,6 +8,7 @@ import { parseObject } from "#model/settings/setting-values.ts";
 import { patchSettingsColumn, type SettingsPatch } from "#model/settings/settings-patch.ts";
 import { type ErrorRecord, errorToRecord } from "../../../../replica/store/errors.ts";
 import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
+import { compareProtection } from "../../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { assertSettingsAllowed, assertValuesAllowed } from "../tokens/app-limits.ts";
 import {
@@ -55,6 +56,8 @@ const TASKS = {
     patchSettingsColumn(APP_SETTINGS, before, patch),
   authorizeApp: (columns: Columns) => assertSettingsAllowed(APP_SETTINGS, columns),
   authorizePatch: (columns: Columns) => assertValuesAllowed(APP_SETTINGS, columns),
+  hasBlockingRoutes: ({ id, settings }: Pick<AppDocument, "id" | "settings">) =>
+    compareProtection(null, settings, { appId: id }).tightened.includes("routes"),
   read: (column: string) => APP_SETTINGS.readColumn(column).settings,
   print: (app: StoredObject) => JSON.stringify(printObject("apps", app, APP_SETTINGS)),
 };

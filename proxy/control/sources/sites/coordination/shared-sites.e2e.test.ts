@@ -233,6 +233,31 @@ test.each([
   expect(["2 2", "3 3"]).toContain(await settle());
 });
 
+test.each(
+  [{}, { via: true }, { body_timeout_ms: 1_000 }].flatMap((other) =>
+    ["created", "edited"].flatMap((how) => [0, 2].map((at) => ({ other, how, at }))),
+  ),
+)(
+  "a site that is $how with a rule on host $at and concurrently with $other keeps the rule",
+  async ({ other, how, at }) => {
+    const open = { ip_allow: undefined };
+    for (const host of how === "edited" ? hosts : []) {
+      host.write(1, open);
+      await settle();
+    }
+    const protecting = hosts[at] as Host;
+    protecting.write(2);
+    b.write(3, { ...open, ...other });
+    await Promise.all([protecting.run(), b.run()]);
+    await replicate();
+    for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
+    await settle();
+    expect((await a.servingApp())?.settings).toContain("10.2.0.0/16");
+    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+    expect(b.fixture.currentProblems).toEqual([expect.stringContaining("update this file")]);
+  },
+);
+
 test.each([
   ["backends", {}],
   ["only a redirect", { backends: undefined, redirect: "example.com" }],

@@ -10,6 +10,7 @@ import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { DENY_LISTS } from "#model/rows/route-guards.ts";
+import type { LostRule } from "#model/rows/lost-rules.ts";
 import {
   encodeSiteRecord,
   parseSiteRecordId,
@@ -25,6 +26,7 @@ import { isRestricted } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
+import { hasUnseenRule, restoresRules } from "./concurrent-rules.ts";
 import { DefaultServices } from "./default-services.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
@@ -71,6 +73,8 @@ interface Site extends SiteState {
   readonly own: HostRecord | undefined;
   readonly others: readonly HostRecord[];
   readonly obsoleteKeys: ReadonlySet<string>;
+  /** The rules that any app has lost. */
+  readonly lostRules: readonly LostRule[];
   readonly review: SitesReview;
 }
 
@@ -179,7 +183,9 @@ export class SharedSites {
       if (reason !== null) review.problems.push(`${unit}: ${reason}`);
     };
     let states = new Map<string, SiteState>();
+    let lostRules: readonly LostRule[] = [];
     try {
+      if (definitions.size > 0) lostRules = await this.#publisher.backend.readLostRules();
       states = await readSiteStates(this.#options.store, [...unitByApp.keys()]);
     } catch (error) {
       review.problems.push(`the published sites could not be read: ${errorText(error)}`);
@@ -191,7 +197,7 @@ export class SharedSites {
       const own = state.records.find(({ host }) => host === nodeId);
       const others = state.records.filter((record) => record !== own);
       const unit = unitByApp.get(appId) ?? "";
-      const site = { ...state, appId, unit, own, others, obsoleteKeys, review };
+      const site = { ...state, appId, unit, own, others, obsoleteKeys, lostRules, review };
       const definition = definitions.get(appId);
       const wasSite = state.records.length > 0 || obsoleteKeys.has(this.#recordKey(appId));
       if (definition === undefined && !wasSite) continue;
@@ -238,7 +244,9 @@ export class SharedSites {
   ): Promise<void> {
     const { appId, owner, records } = site;
     const { digest } = definition;
-    const isChanged = !isAmbiguous && (await this.#isChanged(site, definition));
+    const isRepair = !isAmbiguous && (await restoresRules(this.#publisher, site, definition));
+    if (isRepair && owner === this.#publisher.nodeId) await this.#claim(site, "apps", appId);
+    const isChanged = isRepair || (!isAmbiguous && (await this.#isChanged(site, definition)));
     const role = roleOf({ host: this.#publisher.nodeId, digest, isChanged, owner, records });
     if (role.kind !== "inherit") this.#vacantSinceMs.delete(appId);
     switch (role.kind) {
@@ -289,8 +297,13 @@ export class SharedSites {
     const { own, others, owner, records } = site;
     const { digest } = definition;
     const isNew = own?.published !== digest || owner !== this.#publisher.nodeId;
+    const rival = isNew ? undefined : await this.#findRival(site, definition);
+    if (rival !== undefined && (await hasUnseenRule(this.#publisher, definition))) {
+      const former = formerOf(rival.declared, records);
+      return await this.#keep(site, definition, { ...rival, published: rival.declared, former });
+    }
     // A claim from before another host's definition was in use says nothing about the stored object.
-    if (others.length > 0 && (isNew || (await this.#isMixed(site, definition))))
+    if (others.length > 0 && (isNew || rival !== undefined))
       for (const { kind, document } of [definition.app, ...definition.hostnames]) {
         const origin = this.#publisher.origins.get(objectKey(kind, document.id));
         if (origin?.claim?.source === SOURCE) await this.#claim(site, kind, document.id);
@@ -444,15 +457,15 @@ export class SharedSites {
     this.#options.log.info?.("site-taken-over", text, { app: id, node: from.host });
   }
 
-  /** Detects concurrent edits whose merged row has this host as its owner, but another host's settings. */
-  async #isMixed({ appId, own, others }: Site, { app, digest }: SiteDefinition): Promise<boolean> {
+  /** Returns the host whose settings are in the app's row, if concurrent edits have made this host its owner. */
+  async #findRival({ appId, own, others }: Site, { app, digest }: SiteDefinition) {
     const rivals = others.filter(
       ({ declared }) => declared !== null && declared !== digest && !own?.former.includes(declared),
     );
     const stored = rivals.length > 0 ? await this.#publisher.backend.get("apps", appId) : null;
     if (stored === null || settingsDigestOf(stored) === settingsDigestOf(app.document))
-      return false;
-    return rivals.some(({ settings }) => settings === settingsDigestOf(stored));
+      return undefined;
+    return rivals.find(({ settings }) => settings === settingsDigestOf(stored));
   }
 
   /** Detects that the operator has published this host's outdated definition through the API. */

@@ -1,5 +1,4 @@
 /** `patina apply`: publishes the objects in a file or directory, or shows what would change. */
-import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
 import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
@@ -159,8 +158,7 @@ async function applyObject({ declaration, body }: FileObject, run: Run): Promise
     };
     const lines = diffObjects(isNew ? {} : found, wanted);
     if (!isNew && lines.length === 0) {
-      const isEmpty = !dryRun && "settings" in document && document.settings === EMPTY_SETTINGS;
-      const isChanged = isEmpty && (await storeEmptySettings(api, url, body));
+      const isChanged = !dryRun && kind === "apps" && (await putAgain(api, url, body));
       return { result: isChanged ? "changed" : "unchanged", lines, warnings: [] };
     }
     const warnings = dryRun ? [] : await put(api, { url, body, label });
@@ -172,10 +170,10 @@ async function applyObject({ declaration, body }: FileObject, run: Run): Promise
 }
 
 /**
- * The API prints absent settings like empty ones, so only a write shows whether they differ. Returns false if
- * they do not, or if another host owns the app.
+ * Writes an app that looks unchanged, because the API shows neither whether its settings are absent or empty,
+ * nor whether a merge has closed it. Returns false if that changes nothing, or if another host owns the app.
  */
-async function storeEmptySettings(api: ApiOptions, path: string, body: unknown): Promise<boolean> {
+async function putAgain(api: ApiOptions, path: string, body: unknown): Promise<boolean> {
   const response = await callApi(api, { method: "PUT", path, body });
   if (response.status !== 409)
     return (JSON.parse(await requireSuccess(response)) as { version: unknown }).version !== null;

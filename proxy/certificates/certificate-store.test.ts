@@ -166,3 +166,19 @@ test.each(["", "zzz", '{"at":1,', '{"at":1,"leaf":7}'])(
     expect((await store.get("a.test")).acme).not.toBeNull();
   },
 );
+
+test("a withdrawn certificate whose record has a future time is removed after the usual wait", async () => {
+  const { store, database } = memoryCertificateStore();
+  await store.putCertificate("a.test", "uploaded", await issue(["a.test"]), { importedBy: "k8s" });
+  database
+    .prepare(
+      "UPDATE patina_certificates SET record = json_set(record, '$.at', ?) WHERE kind = 'uploaded'",
+    )
+    .run(BigInt(Date.now() + 365 * DAY_MS));
+  const isStoredAfter = async (beforeMs: number) => {
+    await store.withdraw("k8s", "a.test", beforeMs);
+    return (await store.get("a.test")).uploaded !== null;
+  };
+  expect([await isStoredAfter(0), await isStoredAfter(0)]).toEqual([true, true]);
+  expect(await isStoredAfter(Date.now() + 60_000)).toBe(false);
+});

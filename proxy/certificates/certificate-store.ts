@@ -6,6 +6,7 @@
  */
 import { createPrivateKey, hash, X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
+import { isWellAhead } from "#base/net/renewal-rule.ts";
 import type { SqlValue, Statement } from "../../replica/types.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { checkCertificate } from "./certificate-checks.ts";
@@ -74,6 +75,8 @@ export class CertificateStore {
   readonly #options: CertificateStoreOptions;
   /** The leaves that `adopt` has matched, by origin and hostname. */
   readonly #adopted = new Map<string, Map<string, string>>();
+  /** The time at which `withdraw` first read each mark that a wrong clock has dated in the future. */
+  readonly #futureMarks = new Map<string, number>();
 
   constructor(options: CertificateStoreOptions) {
     this.#options = options;
@@ -97,7 +100,10 @@ export class CertificateStore {
     const isSame = previous?.leaf === checked.leaf && previous.chain === chain;
     if (isSame && previous.isWithdrawn !== true) return false;
     const content = { ...checked, chain, key: seal(key, hostname, edgeKey), ...details };
-    const rows: RecordRow[] = [{ name: hostname, kind: source, record: revise(stored, content) }];
+    const request = source === "acme" ? await this.#read(hostname, "renewal") : undefined;
+    const rows: RecordRow[] = [
+      { name: hostname, kind: source, record: revise(stored, content, request) },
+    ];
     if (chain !== null && parseRecord("chain", await this.#read(chain, "chain")) === null) {
       // A constant time gives every host the same text, so concurrent writes do not conflict.
       const record = printRecord(0, { certificates: intermediates });
@@ -122,7 +128,10 @@ export class CertificateStore {
     const uploaded = parseRecord("uploaded", stored);
     if (uploaded === null || !this.isImportedBy(origin, { hostname, uploaded })) return;
     const isMarked = uploaded.isWithdrawn === true;
-    if (isMarked && uploaded.at > beforeMs) return;
+    const isAhead = isMarked && isWellAhead(uploaded.at, Date.now());
+    const markedAtMs = isAhead ? this.#futureMarks.getOrInsert(hostname, Date.now()) : uploaded.at;
+    if (isMarked && markedAtMs > beforeMs) return;
+    this.#futureMarks.delete(hostname);
     // The smallest possible step in time lets another importer's write win, even if it arrives late.
     const record = isMarked
       ? printRecord(uploaded.at + 1, removalOf(uploaded))
@@ -225,7 +234,8 @@ export class CertificateStore {
    */
   async requestRenewal(hostname: string): Promise<boolean> {
     this.#edgeKeys();
-    const record = revise(await this.#read(hostname, "renewal"), {});
+    const certificate = await this.#read(hostname, "acme");
+    const record = revise(await this.#read(hostname, "renewal"), {}, certificate);
     await this.#publish([upsertStatement({ name: hostname, kind: "renewal", record })]);
     return true;
   }
@@ -381,9 +391,13 @@ export class CertificateStore {
   }
 }
 
-/** Serializes the successor of a record. It is later than its predecessor, even if clocks differ. */
-function revise(stored: string | undefined, content: object | null): string {
-  return printRecord(Math.max(Date.now(), writtenAtMs(stored) + 1), content);
+/**
+ * Serializes the successor of a record. It is later than its predecessor and than `related`, even if clocks
+ * differ. The order of a certificate and a renewal request decides whether the request is pending.
+ */
+function revise(stored: string | undefined, content: object | null, related?: string): string {
+  const afterMs = Math.max(writtenAtMs(stored), writtenAtMs(related));
+  return printRecord(Math.max(Date.now(), afterMs + 1), content);
 }
 
 function recordsOf(hostname: string, rows: readonly RecordRow[]): HostnameRecords {

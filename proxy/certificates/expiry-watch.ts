@@ -1,6 +1,7 @@
 /** Repeats the survey of the stored certificates' expiry, for the metrics and the log. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { ClockSteps } from "./clock-steps.ts";
 import {
   type ExpirySurvey,
   ExpirySurveyor,
@@ -21,6 +22,7 @@ interface ExpiryWatchOptions {
 /** Surveys changed names within seconds and all names periodically, until the thread exits. */
 export function watchExpiry({ reader, bus, log, report }: ExpiryWatchOptions): void {
   const surveyor = new ExpirySurveyor(reader);
+  const clockSteps = new ClockSteps();
   let dueAtMs = 0;
   // A host that has just started may still be receiving renewed certificates.
   let logAtMs = performance.now() + FIRST_LOG_MS;
@@ -29,7 +31,7 @@ export function watchExpiry({ reader, bus, log, report }: ExpiryWatchOptions): v
     const shouldLog = startMs >= logAtMs;
     if (shouldLog) logAtMs = startMs + LOG_PERIOD_MS;
     try {
-      const isDue = startMs >= dueAtMs;
+      const isDue = clockSteps.hasStepped() || startMs >= dueAtMs;
       if (isDue) surveyor.changed(null);
       if (surveyor.hasChanges || shouldLog) {
         const survey = await surveyor.survey();

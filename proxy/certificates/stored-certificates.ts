@@ -17,6 +17,8 @@ import {
 interface Entry {
   readonly certificates: Certificates | null;
   readonly notAfterMs: number;
+  /** Unix time of the lookup. The entry is also stale before it, which follows a correction of the clock. */
+  readonly loadedAtMs: number;
   /** Unix time from which the name must be looked up again. */
   staleAtMs: number;
 }
@@ -75,7 +77,9 @@ export class StoredCertificates implements StoredCertificateSource {
 
   #entryOf(name: string): Entry | Promise<Entry> {
     const cached = this.#found.get(name) ?? this.#missing.get(name);
-    if (cached !== undefined && Date.now() < cached.staleAtMs) return cached;
+    const nowMs = Date.now();
+    if (cached !== undefined && nowMs >= cached.loadedAtMs && nowMs < cached.staleAtMs)
+      return cached;
     const pending = this.#pending.get(name);
     if (pending !== undefined) return pending;
     if (this.#pending.size < PENDING_MAX) return this.#load(name, cached);
@@ -86,7 +90,7 @@ export class StoredCertificates implements StoredCertificateSource {
   #load(name: string, previous: Entry | undefined): Promise<Entry> {
     const finish = (result: LookupResult): Entry => {
       this.#onLookup(result.kind);
-      const entry = entryOf(result, previous);
+      const entry = { ...entryOf(result, previous), loadedAtMs: Date.now() };
       // If the row changed during the lookup, the result serves only the handshakes that waited for it.
       if (this.#pending.get(name) !== loading) return entry;
       this.#pending.delete(name);
@@ -114,7 +118,7 @@ export class StoredCertificates implements StoredCertificateSource {
   }
 }
 
-function entryOf(result: LookupResult, previous: Entry | undefined): Entry {
+function entryOf(result: LookupResult, previous: Entry | undefined): Omit<Entry, "loadedAtMs"> {
   const nowMs = Date.now();
   if (result.kind === "failed") return { ...(previous ?? NOTHING), staleAtMs: nowMs + RETRY_MS };
   if (result.kind === "none") return { ...NOTHING, staleAtMs: Infinity };
@@ -124,7 +128,7 @@ function entryOf(result: LookupResult, previous: Entry | undefined): Entry {
   return { certificates: [certificate], notAfterMs, staleAtMs };
 }
 
-const NOTHING: Entry = { certificates: null, notAfterMs: 0, staleAtMs: 0 };
+const NOTHING: Entry = { certificates: null, notAfterMs: 0, loadedAtMs: 0, staleAtMs: 0 };
 /** Cached certificates per thread. Each uses about 12 KiB, including its parsed form. */
 const FOUND_MAX = 1_000;
 const MISSING_MAX = 10_000;

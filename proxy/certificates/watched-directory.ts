@@ -10,11 +10,13 @@ import { type AssembledCertificate, assembleLeaf } from "./certificate-input.ts"
 import type { CertificateStore } from "./certificate-store.ts";
 import { type FileSummary, listFiles, readParts, summarize } from "./directory-files.ts";
 import { type Candidate, type DirectoryPlan, isStaging, planDirectory } from "./directory-plan.ts";
+import { ClockSteps } from "./clock-steps.ts";
 import { validityOf } from "./expiry-check.ts";
 
 type Report = (group: string, problem: string) => void;
 
 export class WatchedDirectory {
+  readonly #clockSteps = new ClockSteps();
   readonly #path: string;
   readonly #node: string;
   readonly #store: CertificateStore;
@@ -143,7 +145,7 @@ export class WatchedDirectory {
       files.set(listed.path, isSame ? known : await summarize(listed));
       hasChanged ||= !isSame;
     }
-    hasChanged ||= files.size !== this.#files.size;
+    hasChanged = this.#clockSteps.hasStepped() || hasChanged || files.size !== this.#files.size;
     this.#noteDeleted(files);
     this.#files = files;
     if (this.#plan !== null && !hasChanged && Date.now() < this.#plan.outdatedAtMs)

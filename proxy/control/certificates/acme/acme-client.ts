@@ -148,7 +148,7 @@ export class AcmeClient {
   }
 
   async #getDirectory(): Promise<Directory> {
-    if (this.#directory !== null && Date.now() < this.#directory.untilMs)
+    if (this.#directory !== null && performance.now() < this.#directory.untilMs)
       return this.#directory.value;
     this.#fetchingDirectory ??= this.#fetchDirectory().finally(
       () => (this.#fetchingDirectory = null),
@@ -159,7 +159,7 @@ export class AcmeClient {
   async #fetchDirectory(): Promise<Directory> {
     const response = await send(this.options, "GET", this.options.directoryUrl);
     const value = readJson(response, directorySchema, "directory");
-    this.#directory = { value, untilMs: Date.now() + DIRECTORY_CACHE_MS };
+    this.#directory = { value, untilMs: performance.now() + DIRECTORY_CACHE_MS };
     return value;
   }
 

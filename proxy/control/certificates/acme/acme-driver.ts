@@ -12,6 +12,7 @@ import { createPrng } from "#base/prng.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import { controlsZoneOf } from "../../../certificates/certificate-obstacles.ts";
 import type { CertificateService } from "../../../certificates/certificate-service.ts";
+import { ClockSteps } from "../../../certificates/clock-steps.ts";
 import type { ThreadBus } from "../../../threads/thread-bus.ts";
 import type { AcmeConfig } from "../../../config/acme-section.ts";
 import { FIND_HTTP_CHALLENGE } from "../../../certificates/topics.ts";
@@ -46,6 +47,7 @@ export class AcmeDriver {
   readonly #options: AcmeDriverOptions;
   readonly #stopping = new AbortController();
   readonly #roster = new EdgeRoster();
+  readonly #clockSteps = new ClockSteps();
   readonly #schedule: OrderSchedule;
   readonly #link: EdgeLink;
   readonly #challenges: Challenges;
@@ -120,14 +122,15 @@ export class AcmeDriver {
       direct: replica.direct,
       accept: (sender) => {
         const isEdge = this.#edgeActors.has(sender);
-        if (isEdge) this.#roster.received(sender, Date.now());
+        if (isEdge) this.#roster.received(sender, performance.now());
         return isEdge;
       },
       answer: (question) => {
         const { kind, app = "", token } = question;
-        if (kind === "budget") return String(this.#schedule.grantOrder(app, token, Date.now()));
+        if (kind === "budget")
+          return String(this.#schedule.grantOrder(app, token, performance.now()));
         if (kind !== "is-handling") return this.#challenges.answer(question);
-        return this.#schedule.isHandling(question.hostname, Date.now()) ? "yes" : null;
+        return this.#schedule.isHandling(question.hostname, performance.now()) ? "yes" : null;
       },
     });
   }
@@ -153,7 +156,7 @@ export class AcmeDriver {
     this.#watches.push(await watchKeys(replica, "hostnames", { onKeys: onHostnames }));
     this.#watches.push(await watchKeys(replica, "nodes", { onKeys: onNodes }));
     // The first seconds are for finding the other edges.
-    void this.#options.synced.then(() => (this.#ordersFromMs = Date.now() + SETTLE_MS));
+    void this.#options.synced.then(() => (this.#ordersFromMs = performance.now() + SETTLE_MS));
     const cleanUp = () => this.#dnsChallenges.removeLeftovers();
     const logFailure = (error: unknown): void => {
       const text = `cannot read the list of TXT records to remove, and will retry: ${errorText(error)}`;
@@ -175,7 +178,7 @@ export class AcmeDriver {
   }
 
   #hostnameChanged(name: string, delayMs: number, affectsCoverage: boolean): void {
-    this.#changed.set(name, Math.max(this.#changed.get(name) ?? 0, Date.now() + delayMs));
+    this.#changed.set(name, Math.max(this.#changed.get(name) ?? 0, performance.now() + delayMs));
     // A wildcard certificate decides whether the names below it need their own.
     const isDefaultAuto = this.#options.config.default_tls === "auto";
     if (isDefaultAuto && affectsCoverage && name.startsWith("*.")) this.#scanAtMs = 0;
@@ -186,7 +189,7 @@ export class AcmeDriver {
     let delayMs = TICK_MS;
     try {
       await this.#updateEdges();
-      if (Date.now() >= this.#ordersFromMs) await this.#work();
+      if (performance.now() >= this.#ordersFromMs) await this.#work();
     } catch (error) {
       if (signal.aborted) return;
       if (!(error instanceof PatinaError)) throw error;
@@ -213,7 +216,7 @@ export class AcmeDriver {
     const live = replica.direct
       .members()
       .filter((id) => id !== replica.actorId && this.#edgeActors.has(id));
-    for (const edge of this.#roster.poll(live, Date.now())) this.#link.ping(edge);
+    for (const edge of this.#roster.poll(live, performance.now())) this.#link.ping(edge);
     const present = this.#roster.present().toSorted();
     if (present.join() === this.#presentEdges) return;
     this.#presentEdges = present.join();
@@ -223,16 +226,17 @@ export class AcmeDriver {
 
   async #work(): Promise<void> {
     const { config, replica } = this.#options;
-    if (this.#scan === null && Date.now() >= this.#scanAtMs) {
+    if (this.#clockSteps.hasStepped()) this.#scanAtMs = 0;
+    if (this.#scan === null && performance.now() >= this.#scanAtMs) {
       this.#scan = allHostnames((statement) => replica.query(statement), config);
-      this.#scanAtMs = Date.now() + SCAN_MS;
+      this.#scanAtMs = performance.now() + SCAN_MS;
     }
     for (let pages = 0; this.#scan !== null && pages < PAGES_PER_TICK; pages += 1) {
       const page = await this.#scan.next();
       if (page.done === true) this.#scan = null;
       else await this.#read(page.value);
     }
-    const nowMs = Date.now();
+    const nowMs = performance.now();
     const due = this.#changed.entries().filter(([, atMs]) => atMs <= nowMs);
     const names = due
       .take(CHANGES_PER_TICK)
@@ -241,7 +245,7 @@ export class AcmeDriver {
     for (const name of names) this.#changed.delete(name);
     await this.#read(names);
     if (this.#stopping.signal.aborted) return;
-    for (const task of this.#schedule.poll(Date.now())) void this.#run(task);
+    for (const task of this.#schedule.poll(performance.now(), Date.now())) void this.#run(task);
     this.#updateMetrics();
     for (const [key, write] of this.#writes) {
       await write();
@@ -250,8 +254,8 @@ export class AcmeDriver {
   }
 
   #updateMetrics(): void {
-    if (Date.now() < this.#metricsAtMs) return;
-    this.#metricsAtMs = Date.now() + METRICS_MS;
+    if (performance.now() < this.#metricsAtMs) return;
+    this.#metricsAtMs = performance.now() + METRICS_MS;
     for (const [cause, count] of Object.entries(this.#schedule.countFailing())) {
       this.#options.metrics.gauge("patina_acme_failing_hostnames", { cause }).set(count);
     }
@@ -262,7 +266,7 @@ export class AcmeDriver {
     const ours = names.filter((name) => this.#schedule.concerns(name) && !this.#changed.has(name));
     if (ours.length === 0) return;
     const all = await readFacts((statement) => replica.query(statement), config, ours);
-    for (const facts of all) this.#schedule.update(facts, Date.now());
+    for (const facts of all) this.#schedule.update(facts, performance.now(), Date.now());
   }
 
   async #run(task: Task): Promise<void> {
@@ -276,7 +280,7 @@ export class AcmeDriver {
           hostname,
           token: "",
         });
-        return schedule.edgesAnswered(hostname, answer !== null, Date.now());
+        return schedule.edgesAnswered(hostname, answer !== null, performance.now());
       }
       case "request-budget": {
         const { app, keeper } = task;
@@ -285,25 +289,25 @@ export class AcmeDriver {
         return schedule.budgetAnswered(
           app,
           /^\d+$/.test(answer) ? Number(answer) : null,
-          Date.now(),
+          performance.now(),
         );
       }
       case "check-dns": {
         const { problem, records } = await this.#dns.check(task);
-        return schedule.dnsChecked(hostname, problem, Date.now(), records);
+        return schedule.dnsChecked(hostname, problem, performance.now(), records);
       }
       case "order": {
         const result = await this.#issuer.order(task);
         if (result.kind === "issued")
           metrics.counter("patina_acme_certificates_issued_total").add(1);
         if (result.kind === "failed") metrics.counter("patina_acme_orders_failed_total").add(1);
-        return schedule.orderFinished(hostname, task.ca, result, Date.now());
+        return schedule.orderFinished(hostname, task.ca, result, performance.now());
       }
       case "fetch-renewal-info":
         return schedule.renewalInfoFetched(
           hostname,
           await this.#issuer.renewalInfo(hostname),
-          Date.now(),
+          performance.now(),
         );
       case "set-status":
         return void this.#writes.set(`status ${hostname}`, () =>

@@ -58,12 +58,17 @@ export async function send(
       body: await readBody(response),
       location: location && absolute(location, target),
       nonce: response.headersDistinct["replay-nonce"]?.[0],
-      retryAfterMs: readRetryAfter(response.headers["retry-after"], Date.now()),
+      retryAfterMs: retryAfterOf(response),
     };
   } catch (error) {
     const why = timeout.aborted ? `no response within ${options.timeoutMs} ms` : errorText(error);
     throw unavailable(`the request to the CA at ${target.host} failed: ${why}`);
   }
+}
+
+/** Compares a date in `Retry-After` with the server's clock, so that a wrong local one cannot prolong the wait. */
+export function retryAfterOf({ headers }: Pick<IncomingMessage, "headers">): number {
+  return readRetryAfter(headers["retry-after"], Date.parse(headers.date ?? "") || Date.now());
 }
 
 /** Returns the wait in milliseconds for a number of seconds or an HTTP date, and otherwise 0. */

@@ -2,6 +2,7 @@
  * Sends ACME questions to other edges as direct messages, so that a pending challenge needs no
  * replicated row. Datagrams can be lost, so a question is repeated until it is answered.
  */
+import { randomInt } from "node:crypto";
 import { z } from "zod";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import { evenPauses, resendQuery } from "../../edge-queries.ts";
@@ -22,8 +23,8 @@ export class EdgeLink {
   readonly #pending = new Map<number, PendingQuestion>();
   readonly #clientSlots = new FairSlots(CLIENT_QUESTIONS_MAX);
   readonly #stopListening: () => void;
-  /** Starts at the current time, so that a late answer to a previous process matches nothing. */
-  #lastId = Date.now();
+  /** Starts at a random number, so that a late answer to a previous process matches nothing. */
+  #lastId = randomInt(2 ** 47);
 
   constructor(options: EdgeLinkOptions) {
     this.#options = options;

@@ -60,6 +60,8 @@ export class Fleet {
   /** False simulates keepers of a version that does not respond to budget requests. */
   grantsOrders = true;
   lifetimeMs = 90 * DAY;
+  /** The error of the edges' wall clocks. The CA's clock is right. */
+  clockErrorMs = 0;
   /** Time between polls. Long simulations raise it. */
   tickMs = 1_000;
   readonly #queue = new EventQueue();
@@ -87,6 +89,10 @@ export class Fleet {
 
   get nowMs(): number {
     return this.#queue.nowMs;
+  }
+
+  get wallMs(): number {
+    return this.nowMs + this.clockErrorMs;
   }
 
   run(forMs: number): void {
@@ -166,9 +172,10 @@ export class Fleet {
         process.present = present.join();
         process.schedule.setEdges(present);
         for (const hostname of this.#hostnames)
-          process.schedule.update(this.factsOf(hostname, edge), this.nowMs);
+          process.schedule.update(this.factsOf(hostname, edge), this.nowMs, this.wallMs);
       }
-      for (const task of process.schedule.poll(this.nowMs)) this.#run(edge, process.schedule, task);
+      for (const task of process.schedule.poll(this.nowMs, this.wallMs))
+        this.#run(edge, process.schedule, task);
     }
     this.#queue.after(this.tickMs, () => this.#tick());
   }
@@ -220,7 +227,7 @@ export class Fleet {
         return after(this.durationMs(order), () => {
           const result = this.respond(order);
           const certificate = {
-            at: this.nowMs,
+            at: this.wallMs,
             notBeforeMs: this.nowMs,
             notAfterMs: this.nowMs + this.lifetimeMs,
           };
@@ -237,7 +244,7 @@ export class Fleet {
           edge,
           hostname,
           "status",
-          task.status && { ...task.status, at: this.nowMs },
+          task.status && { ...task.status, at: this.wallMs },
         );
       case "remove-certificate":
         return this.#write(edge, hostname, "certificate", null);
@@ -260,7 +267,7 @@ export class Fleet {
     edge.rows.set(key, write);
     const { process } = edge;
     if (process !== null && process.present !== "?")
-      process.schedule.update(this.factsOf(write.hostname, edge), this.nowMs);
+      process.schedule.update(this.factsOf(write.hostname, edge), this.nowMs, this.wallMs);
   }
 
   /** Each edge notices a change of the members at a different time. */

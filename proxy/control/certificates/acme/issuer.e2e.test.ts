@@ -4,7 +4,7 @@ import type { ServerResponse } from "node:http";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { DemoCa } from "../../../../bin/demo/demo-ca.ts";
 import { needs } from "../../../../tests/support/peer-tests.ts";
-import { readRetryAfter } from "./ca-connection.ts";
+import { readRetryAfter, retryAfterOf } from "./ca-connection.ts";
 import { useIssuers } from "./issuer-fixture.ts";
 import { generateKey } from "./jws.ts";
 import { BINDING, type Pebble, startPebble } from "./pebble-fixture.ts";
@@ -249,4 +249,9 @@ test.each([
   ["soon", 0],
 ])("Retry-After case %# is read as a bounded wait", (value, waitMs) => {
   expect(readRetryAfter(value, 1_000)).toBe(waitMs);
+});
+
+test("a date in Retry-After is compared with the response's Date, and not with the local clock", () => {
+  const [date, later] = ["Thu, 01 Jan 2099 00:00:00 GMT", "Thu, 01 Jan 2099 00:00:30 GMT"];
+  expect(retryAfterOf({ headers: { date, "retry-after": later } })).toBe(30_000);
 });

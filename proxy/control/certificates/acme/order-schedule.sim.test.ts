@@ -388,3 +388,35 @@ test("after random kills, restarts, partitions and CA failures, all edges agree 
     }
   }
 });
+
+test.each([false, true])(
+  "a failure under a clock that was a year ahead is retried on time (restart: %s)",
+  (isRestarted) => {
+    const fleet = fleetWithShop({ edges: 1 });
+    fleet.clockErrorMs = 365 * DAY;
+    fleet.respond = failure;
+    fleet.run(30_000);
+    fleet.clockErrorMs = 0;
+    if (isRestarted) for (const edge of fleet.edges) fleet.start(edge);
+    fleet.run(HOUR);
+    // The waits are 1, 3, 9 and 27 minutes.
+    expect(fleet.orders).toHaveLength(5);
+  },
+);
+
+test("a certificate whose record has a time in the future is renewed on time", () => {
+  const fleet = fleetWithShop({ edges: 1 });
+  fleet.run(MINUTE);
+  fleet.set(SHOP, "certificate", { at: 365 * DAY, notBeforeMs: 0, notAfterMs: 90 * DAY });
+  fleet.tickMs = HOUR;
+  fleet.run(62 * DAY);
+  expect(fleet.orders.map(({ atMs }) => Math.floor(atMs / DAY))).toEqual([0, 60]);
+});
+
+test("a certificate that became due during a suspension is renewed right after it", () => {
+  const fleet = fleetWithShop({ edges: 1 });
+  fleet.run(HOUR);
+  fleet.clockErrorMs = 70 * DAY;
+  fleet.run(MINUTE);
+  expect(fleet.orders).toHaveLength(2);
+});

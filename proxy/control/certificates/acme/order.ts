@@ -43,7 +43,9 @@ export class Order {
 
   get state(): OrderFailure["order"] {
     if (this.#placed === null) return "none";
-    return this.#isDead || Date.now() - this.#placed.atMs > AGE_MAX_MS ? "spent" : "resumable";
+    return this.#isDead || performance.now() - this.#placed.atMs > AGE_MAX_MS
+      ? "spent"
+      : "resumable";
   }
 
   /** Returns the certificate. Rejects with `AcmeError`, and can be called again unless `state` is `spent`. */
@@ -82,7 +84,7 @@ export class Order {
       created = await createOrder(session, request);
       if (created.location === undefined)
         throw unavailable("the CA did not return the order's URL");
-      this.#placed = { account, url: created.location, atMs: Date.now() };
+      this.#placed = { account, url: created.location, atMs: performance.now() };
     }
     const resource = { url: this.#placed.url, schema: orderSchema, what: "order" };
     let order = created ? readJson(created, orderSchema, "order") : await read(session, resource);
@@ -115,7 +117,7 @@ export class Order {
   /** Records a failure, and returns whether a later attempt can still complete this order. */
   #survives({ failure: { scope, cause, isOutage, isRateLimit } }: AcmeError): boolean {
     if (this.#placed === null) return true;
-    const nowMs = Date.now();
+    const nowMs = performance.now();
     if (scope === "ca") return isOutage || !this.#isAccountReplaced;
     const isDownloadRejected = this.#certificateUrl !== undefined && !isOutage && !isRateLimit;
     if (cause === "notFound" || (isDownloadRejected && cause !== "unusable")) {

@@ -9,13 +9,15 @@
  * An attempt consists of that question, a DNS check and the order. Apps share the slots for each step
  * and have a budget of new orders, so one app cannot delay another. Backoff and rate limits are kept
  * in memory. An edge tracks only the hostnames for which it is a candidate.
+ *
+ * Every wait uses the monotonic `nowMs`. Only validity periods and stored times are compared with the wall
+ * clock `wallMs`, so a suspension or a step of that clock can make a certificate due, but prolongs no wait.
  */
 import { assert } from "#base/errors.ts";
 import type { Prng } from "#base/prng.ts";
 import { APP_LIMIT_REASON, AppBudgets } from "./app-budgets.ts";
 import { type Block, CaBlocks } from "./ca-blocks.ts";
 import {
-  defaultRenewalMs,
   dnsDelayMs,
   orderDelayMs,
   outageDelayMs,
@@ -33,11 +35,13 @@ import {
   type Entry,
   hasFailed,
   hasUsableCertificate,
+  isDue,
   isNewOrder,
   isRenewalRequested,
   isRunning,
   needsBudget,
   newCertificateState,
+  RENEWAL_GAP_RETRIES,
   RESUME_RETRIES_MAX,
   type RunningStep,
 } from "./schedule-entry.ts";
@@ -85,6 +89,8 @@ export class OrderSchedule {
   #waitingCount = 0;
   /** The last hostname that each app has added since the previous poll. */
   readonly #newest = new Map<string, Entry>();
+  /** The wall clock at the latest poll. */
+  #wallMs = 0;
   #edgeCount = 1;
   #rendezvous: Rendezvous;
   #tasks: Task[] = [];
@@ -131,21 +137,21 @@ export class OrderSchedule {
   }
 
   /** Records the replicated state of a hostname. */
-  update(facts: HostnameFacts, nowMs: number): void {
+  update(facts: HostnameFacts, nowMs: number, wallMs: number): void {
     const { hostname, isManaged, certificate, status } = facts;
     const candidates = this.candidatesFor(hostname);
     const rank = candidates.indexOf(this.#options.self);
     const known = this.#entries.get(hostname);
     const isRelevant = rank >= 0 && (isManaged || certificate !== null || status !== null);
     if (!isRelevant && !isRunning(known)) return void this.#entries.delete(hostname);
-    const entry = known ?? createEntry(facts, this.#options, nowMs);
+    const entry = known ?? createEntry(facts, this.#options, nowMs, wallMs);
     if (known === undefined) this.#newest.set(facts.app, entry);
     const before = entry.facts;
     this.#entries.set(hostname, entry);
     entry.facts = facts;
     entry.ahead = rank < 0 ? null : candidates.slice(0, rank);
     if (certificate?.at !== before.certificate?.at) {
-      Object.assign(entry, newCertificateState());
+      Object.assign(entry, newCertificateState(facts, this.#options.retryMs, nowMs, wallMs));
       entry.reporter.reset();
       if (entry.step === "ready") entry.step = "idle";
     } else if (
@@ -160,7 +166,8 @@ export class OrderSchedule {
   }
 
   /** Returns the work that can start. O(tracked hostnames). */
-  poll(nowMs: number): Task[] {
+  poll(nowMs: number, wallMs: number): Task[] {
+    this.#wallMs = wallMs;
     this.#budgets.prune(nowMs);
     this.#restarts.prune(nowMs);
     const share = new FairSlots(TASKS_PER_POLL_MAX);
@@ -274,7 +281,7 @@ export class OrderSchedule {
     const { facts, ahead } = entry;
     const { hostname } = facts;
     if (ahead === null) return void this.#entries.delete(hostname);
-    if (!facts.isManaged || nowMs < this.#dueAtMs(entry)) {
+    if (!facts.isManaged || !isDue(entry, nowMs, this.#wallMs)) {
       entry.step = "idle";
       entry.requestAtMs = null;
       if (ahead.length === 0) this.#maintain(entry, nowMs);
@@ -294,7 +301,10 @@ export class OrderSchedule {
       // A hostname that waits for DNS keeps that status, which is the one its owner can act on.
       if (entry.waitingSinceMs === null) this.#reportFailure(entry, (blocks[0] as Block).failure);
       if (entry.lastCause === "caa") this.#watch(entry, nowMs);
-    } else if (needsBudget(entry, ca, nowMs) && this.#budgets.isExhausted(facts.app, nowMs)) {
+    } else if (
+      needsBudget(entry, ca, this.#wallMs) &&
+      this.#budgets.isExhausted(facts.app, nowMs)
+    ) {
       // The checks continue, so that the status stops reporting records that have been corrected.
       if (entry.waitingSinceMs !== null && facts.status?.problems)
         this.#lookUp(entry, "check", nowMs);
@@ -323,7 +333,7 @@ export class OrderSchedule {
       hostname,
       purpose,
       needsCaa: entry.lastCause === "caa",
-      hasCertificate: hasUsableCertificate(entry, nowMs),
+      hasCertificate: hasUsableCertificate(entry, this.#wallMs),
     };
     const isImported = status === null && this.#newest.get(app) !== entry;
     const check = isImported ? "importing" : "checking";
@@ -337,14 +347,6 @@ export class OrderSchedule {
     const problems = problem?.findings ?? [];
     if (this.#findings.inspected(entry, problems, nowMs))
       this.#report(entry, { state: "active", reason: "", problems }, "", true);
-  }
-
-  #dueAtMs({ facts, suggestedAtMs }: Entry): number {
-    const { certificate } = facts;
-    if (certificate === null || certificate.isStaging || isRenewalRequested(facts)) return 0;
-    // A CA whose certificates are due on arrival must not cause a loop of orders.
-    const earliestMs = certificate.at + RENEWAL_GAP_RETRIES * this.#options.retryMs;
-    return Math.max(suggestedAtMs ?? defaultRenewalMs(certificate), earliestMs);
   }
 
   /** Keeps the status and the renewal time of a hostname that needs no order up to date. */
@@ -368,7 +370,11 @@ export class OrderSchedule {
     this.#report(entry, null, cause);
     // The certificate is kept until it expires, so that publishing the hostname again needs no order.
     // One from staging is not, because it would hide a wildcard certificate.
-    if (certificate === null || hasUsableCertificate(entry, nowMs) || nowMs < entry.retryAtMs)
+    if (
+      certificate === null ||
+      hasUsableCertificate(entry, this.#wallMs) ||
+      nowMs < entry.retryAtMs
+    )
       return;
     entry.retryAtMs = nowMs + this.#options.retryMs;
     this.#tasks.push({ kind: "remove-certificate", hostname });
@@ -436,7 +442,7 @@ export class OrderSchedule {
     const isFresh = !hasFailed(entry) && entry.records?.fingerprint !== null;
     const step = isFresh ? "ordering" : "retrying";
     if (!this.#slots[step].isAvailable(app)) return;
-    entry.isCharged = needsBudget(entry, ca, nowMs);
+    entry.isCharged = needsBudget(entry, ca, this.#wallMs);
     if (entry.isCharged && !this.#obtainCredit(facts, nowMs)) return;
     if (entry.isCharged && !this.#admit(entry, nowMs)) return;
     if (entry.isCharged) this.#budgets.addCredit(app, -1, nowMs);
@@ -475,7 +481,7 @@ export class OrderSchedule {
     entry.failingSinceMs ??= nowMs;
     const { certificate } = entry.facts;
     // A renewal must get several more attempts before the certificate expires.
-    const leftMs = certificate === null ? 0 : certificate.notAfterMs - nowMs;
+    const leftMs = certificate === null ? 0 : certificate.notAfterMs - this.#wallMs;
     const mostMs = leftMs > 0 ? Math.max(leftMs / 4, RESUME_RETRIES_MAX * retryMs) : Infinity;
     return Math.min(orderDelayMs(nowMs - entry.failingSinceMs, retryMs), mostMs);
   }
@@ -544,5 +550,3 @@ const TASKS_PER_POLL_MAX = 200;
 const RESTARTS_MAX = 5;
 /** The timeout of one DNS query. */
 const SLOW_LOOKUP_MS = 2_000;
-/** Minimum age of a certificate before it is renewed, in multiples of `retryMs`. */
-const RENEWAL_GAP_RETRIES = 10;

@@ -1,7 +1,7 @@
 /** The state that the order schedule has for one hostname. */
 import type { Prng } from "#base/prng.ts";
 import type { Block } from "./ca-blocks.ts";
-import { orderDelayMs, outageDelayMs } from "./delays.ts";
+import { defaultRenewalMs, orderDelayMs, outageDelayMs } from "./delays.ts";
 import { type FindingsState, hasFailedLookup, INSPECTION_RETRIES } from "./dns-findings.ts";
 import type { WatchState } from "./dns-watch.ts";
 import { StatusReporter } from "./status-reporter.ts";
@@ -39,6 +39,8 @@ export interface Entry extends CertificateState, WatchState, FindingsState {
 /** State that starts over with each new certificate. */
 interface CertificateState
   extends Omit<WatchState, "records">, Pick<FindingsState, "writtenFindings"> {
+  /** A CA whose certificates are due on arrival must not cause a loop of orders. */
+  renewableAtMs: number;
   retryAtMs: number;
   /** Time of the next lookup during a backoff. */
   watchAtMs: number;
@@ -55,16 +57,20 @@ interface CertificateState
   interruptedAtMs: (number | undefined)[];
   mayReplace: boolean;
   infoAtMs: number;
+  /** The renewal time that the CA suggests, on the wall clock. */
   suggestedAtMs: number | null;
 }
 
 /** Longest wait for a failing hostname that this edge has just taken on, in multiples of `retryMs`. */
 export const RESUME_RETRIES_MAX = 15;
+/** Minimum age of a certificate before it is renewed, in multiples of `retryMs`. */
+export const RENEWAL_GAP_RETRIES = 10;
 
 export function createEntry(
   facts: HostnameFacts,
   { prng, retryMs }: { readonly prng: Prng; readonly retryMs: number },
   nowMs: number,
+  wallMs: number,
 ): Entry {
   const { status } = facts;
   const position = prng.next();
@@ -81,22 +87,30 @@ export function createEntry(
     records: null,
     position,
     reporter: new StatusReporter(),
-    ...newCertificateState(),
+    ...newCertificateState(facts, retryMs, nowMs, wallMs),
   };
-  if (status?.state === "waiting-for-dns") entry.waitingSinceMs = status.at;
+  const sinceMs = monotonicTimeOf(status?.at ?? 0, nowMs, wallMs);
+  if (status?.state === "waiting-for-dns") entry.waitingSinceMs = sinceMs;
   if (status?.state !== "failed" && status?.state !== "rate-limited") return entry;
   // Continue the backoff, or every restart of an edge would retry all failing hostnames.
   const isTransient = status.isTransient === true;
-  if (!isTransient) entry.failingSinceMs = status.at;
-  const delayMs = (isTransient ? outageDelayMs : orderDelayMs)(nowMs - status.at, retryMs);
+  if (!isTransient) entry.failingSinceMs = sinceMs;
+  const delayMs = (isTransient ? outageDelayMs : orderDelayMs)(nowMs - sinceMs, retryMs);
   const waitMs = Math.min(delayMs, RESUME_RETRIES_MAX * retryMs) * (0.5 + entry.position / 2);
   const isRequested = (facts.renewalRequestedAtMs ?? 0) > status.at;
   if (!isRequested) entry.retryAtMs = nowMs + waitMs;
   return entry;
 }
 
-export function newCertificateState(): CertificateState {
+export function newCertificateState(
+  { certificate }: HostnameFacts,
+  retryMs: number,
+  nowMs: number,
+  wallMs: number,
+): CertificateState {
   return {
+    renewableAtMs:
+      monotonicTimeOf(certificate?.at ?? 0, nowMs, wallMs) + RENEWAL_GAP_RETRIES * retryMs,
     retryAtMs: 0,
     watchAtMs: 0,
     writtenFindings: null,
@@ -117,6 +131,22 @@ export function newCertificateState(): CertificateState {
   };
 }
 
+/** Converts the time of a write. If a wrong clock has put it in the future, it is treated as now. */
+function monotonicTimeOf(storedMs: number, nowMs: number, wallMs: number): number {
+  return nowMs - Math.max(wallMs - storedMs, 0);
+}
+
+/** Returns whether a hostname needs an order. */
+export function isDue(
+  { facts, suggestedAtMs, renewableAtMs }: Entry,
+  nowMs: number,
+  wallMs: number,
+): boolean {
+  const { certificate } = facts;
+  if (certificate === null || certificate.isStaging || isRenewalRequested(facts)) return true;
+  return nowMs >= renewableAtMs && wallMs >= (suggestedAtMs ?? defaultRenewalMs(certificate));
+}
+
 /** Ends the edge's own backoff, but not a wait that the CA has asked for. */
 export function endBackoff(entry: Entry): void {
   entry.retryAtMs = 0;
@@ -134,12 +164,12 @@ export function isNewOrder(
 }
 
 /** Returns whether an attempt counts towards the app's budget. A timely renewal never does. */
-export function needsBudget(entry: Entry, ca: number, nowMs: number): boolean {
-  return !hasUsableCertificate(entry, nowMs) && entry.interruptedAtMs[ca] === undefined;
+export function needsBudget(entry: Entry, ca: number, wallMs: number): boolean {
+  return !hasUsableCertificate(entry, wallMs) && entry.interruptedAtMs[ca] === undefined;
 }
 
-export function hasUsableCertificate({ facts: { certificate } }: Entry, nowMs: number): boolean {
-  return certificate !== null && certificate.notAfterMs > nowMs && certificate.isStaging !== true;
+export function hasUsableCertificate({ facts: { certificate } }: Entry, wallMs: number): boolean {
+  return certificate !== null && certificate.notAfterMs > wallMs && certificate.isStaging !== true;
 }
 
 /** Returns whether an order has failed since the hostname's last certificate. */

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { errorText } from "#base/errors.ts";
 import { createOutboundAgent, transportFor } from "#base/net/outbound.ts";
 import { isWithin } from "#base/net/public-names.ts";
-import { parseJson, readBody, readRetryAfter } from "../ca-connection.ts";
+import { parseJson, readBody, retryAfterOf } from "../ca-connection.ts";
 import type { DnsProvider, TxtRecord } from "./dns-provider.ts";
 
 /** An error response of the API. */
@@ -139,7 +139,7 @@ export class Cloudflare implements DnsProvider {
       return {
         status: response.statusCode ?? 0,
         text: await readBody(response),
-        retryAfterMs: readRetryAfter(response.headers["retry-after"], Date.now()),
+        retryAfterMs: retryAfterOf(response),
       };
     } catch (cause) {
       const reason = signal.aborted ? "no response" : errorText(cause);

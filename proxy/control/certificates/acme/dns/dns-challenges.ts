@@ -90,7 +90,7 @@ export class DnsChallenges {
       if (signal.aborted) return;
       if (this.#active.values().some(({ value }) => value === entry.value)) continue;
       await this.#removeOnce(entry);
-      if (Date.now() - entry.at < RETENTION_MS) continue;
+      if (Math.abs(Date.now() - entry.at) < RETENTION_MS) continue;
       await this.#journal.delete(entry);
       const text = `no further attempt is made to remove ${entry.name}; delete the TXT record if it still exists`;
       log.warn?.("acme-dns-cleanup-failed", text);

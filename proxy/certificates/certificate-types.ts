@@ -9,7 +9,7 @@ import type { HostnamePage } from "./hostname-list.ts";
 export const CertificateView = z
   .object({
     source: z.enum(["uploaded", "acme"]),
-    validity: z.enum(["valid", "expiring", "expired", "damaged"]),
+    validity: z.enum(["valid", "expiring", "expired", "early", "damaged"]),
     not_before: z.int(),
     not_after: z.int(),
     names: z.array(z.string()),

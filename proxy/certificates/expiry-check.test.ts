@@ -3,24 +3,25 @@ import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { listExpiringCertificates, ExpirySurveyor } from "./expiry-check.ts";
 import type { RecordReader } from "./record-reader.ts";
 
-function record(notAfterMs: number): string {
+function record(notAfterMs: number, notBeforeMs = 0): string {
   return JSON.stringify({
     at: 1,
     leaf: "",
     key: "",
     chain: null,
-    notBeforeMs: 0,
+    notBeforeMs,
     notAfterMs,
   });
 }
 
-test("a hostname is a condition while all of its certificates are expiring or expired", async () => {
+test("a hostname is a condition while all of its certificates are expiring, expired or not valid yet", async () => {
   const host = new ConditionsFixture();
   const stored = new Map<string, object>([
     ["a.test", { acme: record(900) }],
     ["b.test", { acme: record(Date.now() + 86_400_000) }],
     ["c.test", { acme: "damaged" }],
     ["d.test", { acme: record(Date.now() * 2), uploaded: record(1) }],
+    ["e.test", { acme: record(Date.now() * 3, Date.now() * 2) }],
   ]);
   const reader = {
     namesAfter: (after: string) => [...stored.keys()].filter((name) => name > after),
@@ -31,6 +32,7 @@ test("a hostname is a condition while all of its certificates are expiring or ex
   listExpiringCertificates(await new ExpirySurveyor(reader).survey(), host.log);
   expect(host.messages()).toEqual([
     "stored certificates have expired: a.test",
+    "stored certificates are not valid yet: e.test",
     "stored certificates are overdue for renewal: b.test",
   ]);
   stored.clear();
@@ -56,8 +58,8 @@ test.each([400, 1_600])("among %i certificates, a changed one causes 100 reads",
   [reads, expired] = [0, "10199.test"];
   surveyor.changed(expired);
   expect(await surveyor.survey()).toEqual({
-    counts: { valid: count - 1, expiring: 0, expired: 1 },
-    examples: { expiring: [], expired: [expired] },
+    counts: { valid: count - 1, expiring: 0, early: 0, expired: 1 },
+    examples: { expiring: [], early: [], expired: [expired] },
     firstExpiryMs: 900,
   });
   expect(reads).toBe(100);

@@ -6,16 +6,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { firstItems, setCondition } from "#model/conditions/conditions.ts";
 import { EXPIRING_SHARE } from "#model/conditions/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
+import { isWellAhead } from "#base/net/renewal-rule.ts";
 import type { RecordReader } from "./record-reader.ts";
 import { parseRecord, SOURCES, type StoredCertificate } from "./records.ts";
 
-type Validity = "valid" | "expiring" | "expired";
+type Validity = "valid" | "expiring" | "early" | "expired";
 
 export function validityOf(
   { notBeforeMs, notAfterMs }: StoredCertificate,
   nowMs: number,
 ): Validity {
   if (notAfterMs <= nowMs) return "expired";
+  if (isWellAhead(notBeforeMs, nowMs)) return "early";
   return notAfterMs - nowMs < (notAfterMs - notBeforeMs) * EXPIRING_SHARE ? "expiring" : "valid";
 }
 
@@ -24,8 +26,8 @@ export interface ExpirySurvey {
   readonly counts: Readonly<Record<Validity, number>>;
   /** The earliest time at which a hostname has no unexpired certificate, or 0 if there is none. */
   readonly firstExpiryMs: number;
-  /** Some of the hostnames that have only expiring or expired certificates. */
-  readonly examples: Readonly<Record<"expiring" | "expired", readonly string[]>>;
+  /** Some of the hostnames that have no certificate that is `valid`. */
+  readonly examples: Readonly<Record<Exclude<Validity, "valid">, readonly string[]>>;
 }
 
 /** Surveys the stored certificates by ranges of names, so that a change rereads only its own range. */
@@ -104,9 +106,13 @@ function sumOf(surveys: readonly ExpirySurvey[]): ExpirySurvey {
     for (const validity of BEST_FIRST) counts[validity] += survey.counts[validity];
     firstExpiryMs = Math.min(firstExpiryMs, survey.firstExpiryMs || Infinity);
   }
-  const first = (validity: "expiring" | "expired") =>
+  const first = (validity: keyof ExpirySurvey["examples"]) =>
     surveys.flatMap(({ examples }) => examples[validity]).slice(0, EXAMPLES_MAX);
-  const examples = { expiring: first("expiring"), expired: first("expired") };
+  const examples = {
+    expiring: first("expiring"),
+    early: first("early"),
+    expired: first("expired"),
+  };
   return { counts, examples, firstExpiryMs: firstExpiryMs === Infinity ? 0 : firstExpiryMs };
 }
 
@@ -123,6 +129,7 @@ export function logExpiringCertificates({ counts, examples }: ExpirySurvey, log:
 export function listExpiringCertificates({ counts, examples }: ExpirySurvey, log: Logger): void {
   for (const [code, validity, state] of [
     ["stored-certificates-expired", "expired", "have expired"],
+    ["stored-certificates-early", "early", "are not valid yet"],
     ["stored-certificates-expire", "expiring", "are overdue for renewal"],
   ] as const) {
     const count = counts[validity];
@@ -147,11 +154,11 @@ function certificatesInUse(
 }
 
 const EMPTY: ExpirySurvey = {
-  counts: { valid: 0, expiring: 0, expired: 0 },
-  examples: { expiring: [], expired: [] },
+  counts: { valid: 0, expiring: 0, early: 0, expired: 0 },
+  examples: { expiring: [], early: [], expired: [] },
   firstExpiryMs: 0,
 };
-const BEST_FIRST = ["valid", "expiring", "expired"] as const;
+const BEST_FIRST = ["valid", "expiring", "early", "expired"] as const;
 const EXAMPLES_MAX = 10;
 const PAGE_NAMES = 100;
 const PAUSE_MS = 20;

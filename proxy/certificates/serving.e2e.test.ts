@@ -149,10 +149,15 @@ test("the expiry check reports hostnames whose last certificate is in its last s
   await edge.add("long", "covered.test", { source: "acme" });
   await edge.add("short", "unpublished.test", { source: "acme", hours: 5 });
   const { counts, firstExpiryMs } = await edge.checkExpiry();
-  expect([counts, edge.logged]).toEqual([{ valid: 2, expiring: 0, expired: 0 }, []]);
+  expect([counts, edge.logged]).toEqual([{ valid: 2, expiring: 0, early: 0, expired: 0 }, []]);
   expect(firstExpiryMs).toBe((await edge.store.get("short.test")).uploaded?.notAfterMs);
   skip(5.5 * HOUR_MS);
-  expect((await edge.checkExpiry()).counts).toEqual({ valid: 1, expiring: 1, expired: 0 });
+  expect((await edge.checkExpiry()).counts).toEqual({
+    valid: 1,
+    expiring: 1,
+    early: 0,
+    expired: 0,
+  });
   expect(edge.logged.join()).toContain('"count":1,"examples":"short.test"');
 });
 

@@ -307,9 +307,9 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     name: "patina_stored_certificates",
     help:
       "Hostnames with an uploaded or ACME certificate, by the validity of their best one." +
-      " `expiring` is the last sixth of its lifetime.",
+      " `expiring` is the last sixth of its lifetime, and `early` precedes it.",
     type: "gauge",
-    labels: { validity: ["valid", "expiring", "expired"] },
+    labels: { validity: ["valid", "expiring", "expired", "early"] },
   },
   {
     name: "patina_stored_certificate_expiry_seconds",

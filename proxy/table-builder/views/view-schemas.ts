@@ -12,7 +12,7 @@ export const AppHostname = z.object({
   certificate: z
     .object({
       source: z.enum(["uploaded", "acme"]),
-      validity: z.enum(["valid", "expiring", "expired", "damaged"]),
+      validity: z.enum(["valid", "expiring", "expired", "early", "damaged"]),
       issuer: z.string(),
       not_after: z.int(),
     })

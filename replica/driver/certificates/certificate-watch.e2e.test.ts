@@ -3,7 +3,8 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { createLogger } from "#base/logger.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
+import { createLogger, type Logger } from "#base/logger.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { gossipSection, type GossipConfig } from "../../config.ts";
 import { createTestCertificates, openEndpoint } from "../quic/transport-fixture.ts";
@@ -70,6 +71,21 @@ test("a new certificate is ignored until its key is written, and the reload keep
   expect(a.events.edges.map(({ state }) => state)).toEqual(["up"]);
 });
 
+test("CertificateWatch names the files that are not valid yet, and rejoins once they are replaced", async () => {
+  const side = await open("early");
+  const host = new ConditionsFixture();
+  const watch = side.watch(() => undefined, host.log);
+  side.write(await createTestCertificates({ authority: first, nowMs: NOW_MS + 365 * DAY_MS }));
+  watch.check();
+  expect(host.messages().toSorted()).toEqual([
+    expect.stringContaining("client.pem is not valid before"),
+    expect.stringContaining("server.pem is not valid before"),
+  ]);
+  side.write(await createTestCertificates({ authority: first }));
+  watch.check();
+  expect([host.codes(), side.rejoins()]).toEqual([[], 1]);
+});
+
 test("CertificateWatch warns before expiry, reports the expiry, and rejoins after renewal", async () => {
   const side = await open("expiring", 29.5);
   const watch = side.watch(() => undefined);
@@ -94,7 +110,10 @@ interface Side {
   readonly events: () => string[];
   /** Returns how many times a rejoin was requested. */
   readonly rejoins: () => number;
-  readonly watch: (reload: (certificates: TransportCertificates) => void) => CertificateWatch;
+  readonly watch: (
+    reload: (certificates: TransportCertificates) => void,
+    log?: Logger,
+  ) => CertificateWatch;
   readonly write: (certificates: TransportCertificates) => void;
   readonly writeAuthorities: (pem: string) => void;
   readonly writeFile: (name: string, text: string) => void;
@@ -134,8 +153,11 @@ async function open(name: string, validityDays = 365): Promise<Side> {
     events: () =>
       lines.map((line) => (JSON.parse(line) as { event: string }).event).filter(watched),
     rejoins: () => rejoins,
-    watch: (reload) =>
-      new CertificateWatch({ gossip, log, reload, rejoin, nowMs: () => clock.ms }, certificates),
+    watch: (reload, watchLog = log) =>
+      new CertificateWatch(
+        { gossip, log: watchLog, reload, rejoin, nowMs: () => clock.ms },
+        certificates,
+      ),
     write,
     writeAuthorities: (pem) => writeFile("ca.pem", pem),
     writeFile,

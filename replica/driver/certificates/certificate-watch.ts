@@ -6,9 +6,8 @@
  * stay in use, so a renewal can safely write the files one at a time. To rotate the CA, put both CA
  * certificates in `ca_file`.
  */
-import { X509Certificate } from "node:crypto";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
-import { ExpiryLog, type Expiring } from "#model/conditions/expiry-log.ts";
+import { ExpiryLog, type Expiring, listEarlyCertificate } from "#model/conditions/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
 import { DAY_MS } from "#base/text/duration.ts";
@@ -23,11 +22,13 @@ interface CertificateWatchOptions {
   readonly log: Logger;
   /** Switches to the new certificates. Throws if they are unusable. */
   readonly reload: (certificates: TransportCertificates) => void;
-  /** Called after an expired certificate is renewed, to rejoin the cluster. */
+  /** Called after a certificate outside its validity period is renewed, to rejoin the cluster. */
   readonly rejoin: () => unknown;
   /** Returns the wall-clock time in milliseconds. */
   readonly nowMs: () => number;
 }
+
+type WatchedFile = Expiring & { readonly notBeforeMs: number };
 
 /** Watches the files in `gossip.tls`. Does nothing with `gossip.plaintext`. */
 export class CertificateWatch {
@@ -36,7 +37,7 @@ export class CertificateWatch {
   readonly #actorId: ActorId | null;
   readonly #watch: FileWatch;
   readonly #expiries: ExpiryLog;
-  #first: Expiring | null = null;
+  #periods: readonly WatchedFile[];
 
   /** `current` holds the certificates that the transport was opened with. */
   constructor(options: CertificateWatchOptions, current: TransportCertificates) {
@@ -45,18 +46,18 @@ export class CertificateWatch {
     this.#files = filesOf(options.gossip);
     this.#actorId = current.actorId ?? null;
     this.#watch = watchFiles(this.#files, () => this.#reload());
-    this.#first = firstToExpire(options.gossip, current);
+    this.#periods = expiriesOf(options.gossip, current);
   }
 
   /** The certificate or CA that expires first, or null if none is watched. */
   get first(): Expiring | null {
-    return this.#first;
+    return this.#periods[0] ?? null;
   }
 
   /** The earliest expiry, formatted for status output. Null if no certificate is watched. */
   get view(): { file: string; expiresAt: string; daysLeft: number; isExpired: boolean } | null {
-    if (this.#first === null) return null;
-    const { file, expiresAtMs } = this.#first;
+    if (this.first === null) return null;
+    const { file, expiresAtMs } = this.first;
     const leftMs = expiresAtMs - this.#options.nowMs();
     const daysLeft = Math.floor(leftMs / DAY_MS);
     return {
@@ -76,17 +77,22 @@ export class CertificateWatch {
     if (result.kind === "failed" && (result.isMissing || !result.isRepeated)) {
       log.warn?.("gossip-certificates-refused", result.reason);
     }
-    if (this.#first !== null) this.#expiries.check(this.#first, nowMs());
+    if (this.first !== null) this.#expiries.check(this.first, nowMs());
+    for (const { file, notBeforeMs } of this.#periods)
+      listEarlyCertificate(log, file, notBeforeMs, nowMs());
   }
 
   #reload(): void {
     const { gossip, log, reload } = this.#options;
     const certificates = { ...transportCertificates(gossip), actorId: this.#actorId };
-    const wasExpired = this.view?.isExpired ?? false;
+    const nowMs = this.#options.nowMs();
+    const wasInvalid = this.#periods.some(
+      (one) => nowMs < one.notBeforeMs || nowMs >= one.expiresAtMs,
+    );
     reload(certificates);
     this.#expiries.reset();
-    this.#first = firstToExpire(gossip, certificates);
-    if (wasExpired) this.#options.rejoin();
+    this.#periods = expiriesOf(gossip, certificates);
+    if (wasInvalid) this.#options.rejoin();
     log.info?.(
       "gossip-certificates-reloaded",
       "reloaded the gossip certificates; existing connections stay open",
@@ -119,37 +125,33 @@ function filesOf({ plaintext, tls }: GossipConfig): string[] {
   return [cert_file, key_file, ...pair, ...(ca_file === undefined ? [] : [ca_file])];
 }
 
-function firstToExpire(gossip: GossipConfig, certificates: TransportCertificates): Expiring | null {
-  const all = expiriesOf(gossip, certificates);
-  return all.toSorted((left, right) => left.expiresAtMs - right.expiresAtMs)[0] ?? null;
-}
-
-/** Returns the expiry times of the certificates and CAs in `gossip.tls`. */
+/** Returns the validity periods of the certificates and CAs in `gossip.tls`, in the order of their expiry. */
 export function expiriesOf(
   { plaintext, tls }: GossipConfig,
-  certificates: TransportCertificates,
-): Expiring[] {
+  { server, client, authoritiesPem }: TransportCertificates,
+): WatchedFile[] {
   if (plaintext || tls === undefined) return [];
-  const { server, client, authoritiesPem } = certificates;
-  const all = [
-    {
-      file: tls.cert_file,
-      expiresAtMs: Date.parse(new X509Certificate(server.certificatePem).validTo),
-    },
-  ];
-  const add = (
-    file: string | undefined,
-    pem: string | null | undefined,
-    pick: typeof Math.min,
-  ): void => {
-    if (file === undefined || !pem) return;
-    const ends = certificatesAmong(readPemBlocks(pem)).map(({ validTo }) => Date.parse(validTo));
-    if (ends.length > 0) all.push({ file, expiresAtMs: pick(...ends) });
+  const read = (file: string | undefined, pem: string | null | undefined): WatchedFile[] => {
+    if (file === undefined || !pem) return [];
+    return certificatesAmong(readPemBlocks(pem)).map(
+      ({ validFromDate: from, validToDate: to }) => ({
+        file,
+        notBeforeMs: +from,
+        expiresAtMs: +to,
+      }),
+    );
   };
-  add(tls.client?.cert_file, client?.certificatePem, Math.min);
-  // With several CAs, use the latest expiry, because the others are being rotated out.
-  add(tls.ca_file, authoritiesPem, Math.max);
-  return all;
+  const all = [
+    ...read(tls.cert_file, server.certificatePem).slice(0, 1),
+    ...read(tls.client?.cert_file, client?.certificatePem).toSorted(byExpiry).slice(0, 1),
+    // With several CAs, use the latest expiry, because the others are being rotated out.
+    ...read(tls.ca_file, authoritiesPem).toSorted(byExpiry).slice(-1),
+  ];
+  return all.toSorted(byExpiry);
+}
+
+function byExpiry(one: Expiring, other: Expiring): number {
+  return one.expiresAtMs - other.expiresAtMs;
 }
 
 /**

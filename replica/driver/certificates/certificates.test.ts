@@ -85,3 +85,8 @@ test("invalid addresses or an unusable CA are rejected with CERTIFICATE_INPUT", 
   const leaf = await issueServerCertificate(authority, server);
   await expect(issueServerCertificate(leaf, server)).rejects.toMatchObject(refusal);
 });
+
+test("a CA that was created under a clock far in the future is valid now", async () => {
+  const { certificatePem } = await createCertificateAuthority({ nowMs: Date.UTC(2099, 0, 1) });
+  expect(new X509Certificate(certificatePem).validFromDate.getTime()).toBeLessThan(Date.now());
+});

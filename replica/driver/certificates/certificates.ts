@@ -20,6 +20,7 @@ import {
 import { isIP } from "node:net";
 import type * as X509 from "@peculiar/x509";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { RELEASED_AT_MS } from "#base/net/renewal-rule.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { ActorId } from "../../types.ts";
 import { CERTIFICATE_INPUT } from "./errors.ts";
@@ -35,7 +36,7 @@ export interface CertificatePems {
 }
 
 export interface AuthorityOptions {
-  /** Current Unix time in milliseconds. Validity starts five minutes earlier. */
+  /** Current Unix time in milliseconds. */
   readonly nowMs: number;
   /** Defaults to "Patina cluster CA". */
   readonly commonName?: string;
@@ -74,7 +75,7 @@ export async function createCertificateAuthority(
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     name: [{ CN: [options.commonName ?? "Patina cluster CA"] }],
     keys,
-    ...validity(options.nowMs, options.validityDays ?? AUTHORITY_DAYS),
+    ...authorityValidity(options.nowMs, options.validityDays ?? AUTHORITY_DAYS),
     signingAlgorithm: { name: "ECDSA", hash: hashOf(curve) },
     extensions: [
       new x509.BasicConstraintsExtension(true, 0, true),
@@ -265,7 +266,19 @@ function pemText(certificate: { toString(format: "pem"): string }): string {
   return `${certificate.toString("pem").trimEnd()}\n`;
 }
 
-function validity(nowMs: number, days: number): { notBefore: Date; notAfter: Date } {
+/**
+ * Returns the validity of a CA. Replacing one involves every client, so a clock that is ahead must not make
+ * it start in the future. It starts at this release's date, which every correct clock has passed.
+ */
+export function authorityValidity(
+  nowMs: number,
+  days: number,
+): { notBefore: Date; notAfter: Date } {
+  const { notBefore } = validity(Math.min(nowMs, RELEASED_AT_MS), days);
+  return { ...validity(nowMs, days), notBefore };
+}
+
+export function validity(nowMs: number, days: number): { notBefore: Date; notAfter: Date } {
   return { notBefore: new Date(nowMs - CLOCK_SKEW_MS), notAfter: new Date(nowMs + days * DAY_MS) };
 }
 

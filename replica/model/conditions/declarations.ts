@@ -238,6 +238,23 @@ const DECLARATIONS = {
     remedy:
       "Run `patina explain https://HOSTNAME/` for the state of the order, or upload a new certificate with `patina certs add`",
   },
+  "stored-certificates-early": {
+    severity: "problem",
+    label: "EARLY",
+    kind: "certificate",
+    meaning: "Stored certificates are not valid yet",
+    remedy:
+      "Correct the clocks of all hosts. The edges then replace the certificates of the internal CA",
+  },
+  "certificate-early": {
+    severity: "problem",
+    label: "EARLY",
+    kind: "certificate",
+    meaning: "A host's certificate or CA is not valid yet",
+    remedy:
+      "Correct the clocks of all hosts. A joined host then renews its certificates. Replace any other file",
+    subject: "file",
+  },
   "certificate-due": {
     severity: "warning",
     label: "EXPIRES",

@@ -4,6 +4,7 @@
  * before clients are affected. Both periods are shorter for a certificate with a short lifetime.
  */
 import type { Logger } from "#base/logger.ts";
+import { isWellAhead } from "#base/net/renewal-rule.ts";
 import { DAY_MS, HOUR_MS } from "#base/text/duration.ts";
 import { clearCondition, listCondition } from "./conditions.ts";
 import type { ConditionCode } from "./declarations.ts";
@@ -28,6 +29,17 @@ export function renewByMs({ expiresAtMs, lifetimeMs = Infinity }: Expiring): num
 export function mostUrgent(all: readonly Expiring[], nowMs: number): Expiring | undefined {
   const due = all.filter((one) => nowMs >= warnFromMs(one));
   return due.toSorted((one, other) => renewByMs(one) - renewByMs(other))[0];
+}
+
+/** Raises or clears the condition for a file whose certificate starts well in the future. */
+export function listEarlyCertificate(
+  log: Logger,
+  file: string,
+  notBeforeMs: number,
+  nowMs: number,
+): void {
+  const text = `${file} is not valid before ${new Date(notBeforeMs).toISOString()}`;
+  listCondition(log, "certificate-early", isWellAhead(notBeforeMs, nowMs) ? text : null, { file });
 }
 
 /**

@@ -5,14 +5,16 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import type { RenewalClock } from "#base/net/renewal-rule.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import type { CertificateService } from "../../../certificates/certificate-service.ts";
+import { ClockSteps } from "../../../certificates/clock-steps.ts";
 import { INTERNAL_CA_PREFIX } from "../../../certificates/records.ts";
 import { InternalCa } from "./internal-ca.ts";
 
-interface InternalCaDriverOptions {
+interface InternalCaDriverOptions extends Pick<RenewalClock, "isClockDisputed"> {
   readonly zones: readonly string[];
   readonly replica: Pick<Replica, "actorId" | "direct" | "query" | "watchTable">;
   readonly certificates: Pick<CertificateService, "store" | "onChange">;
@@ -22,6 +24,7 @@ interface InternalCaDriverOptions {
 export class InternalCaDriver {
   readonly #options: InternalCaDriverOptions;
   readonly #ca: InternalCa;
+  readonly #clockSteps = new ClockSteps();
   /** Names that have `tls: "internal"` or a certificate from the internal CA. */
   readonly #known = new Set<string>();
   /** Names to inspect. */
@@ -40,7 +43,13 @@ export class InternalCaDriver {
     const { zones, replica, certificates, log } = options;
     this.#options = options;
     const query: Replica["query"] = (statement) => replica.query(statement);
-    this.#ca = new InternalCa({ zones, store: certificates.store, query, log });
+    const isClockDisputed = async (): Promise<boolean> => {
+      if ((await options.isClockDisputed?.()) !== true) return false;
+      // The correction of another host's clock causes no event here.
+      this.#reviewAtMs = Math.min(this.#reviewAtMs, performance.now() + RETRY_MS);
+      return true;
+    };
+    this.#ca = new InternalCa({ zones, store: certificates.store, query, isClockDisputed, log });
   }
 
   /** Until `synced` resolves, the CA or a certificate may just be late. */
@@ -70,7 +79,7 @@ export class InternalCaDriver {
   async #tick(): Promise<void> {
     if (performance.now() < this.#pausedUntilMs) return;
     await this.#scan();
-    if (performance.now() >= this.#reviewAtMs) {
+    if (this.#clockSteps.hasStepped() || performance.now() >= this.#reviewAtMs) {
       this.#reviewAtMs = performance.now() + REVIEW_MS;
       for (const name of this.#known) this.#changed.add(name);
     }

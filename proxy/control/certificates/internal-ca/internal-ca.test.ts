@@ -19,7 +19,8 @@ function createCluster() {
   const query = async ({ sql, params = [] }: Statement) =>
     database.prepare(sql).raw().all(params) as SqlValue[][];
   const log = createLogger({ level: "error", nowMs: Date.now, write: () => undefined });
-  const edgeWith = (zones: readonly string[] = []) => new InternalCa({ zones, store, query, log });
+  const edgeWith = (zones: readonly string[] = [], isDisputed = false) =>
+    new InternalCa({ zones, store, query, isClockDisputed: async () => isDisputed, log });
   const publish = (hostname: string, mode = "internal"): void => {
     database.prepare("REPLACE INTO hostnames (hostname, app_id) VALUES (?, 'a')").run(hostname);
     const record = printRecord(1, { mode, app: "a" });
@@ -125,7 +126,7 @@ test("after a partition, the older root replaces the newer one", async () => {
     zones: ["lan"],
     createdAtMs: Date.now() - DAY_MS,
   };
-  const certificate = await signRoot(older);
+  const certificate = await signRoot(older, older.createdAtMs);
   const { zones, createdAtMs } = older;
   await store.putInternalRoot(
     { name: "internal:ffffffff", certificate, zones, createdAtMs },
@@ -153,4 +154,45 @@ test("a certificate is renewed after 60 days or on request, and removed with its
   publish("nas.lan", "auto");
   await edgeWith().maintain("nas.lan");
   expect(await leafOf("nas.lan")).toBeUndefined();
+});
+
+/** Runs a task under a wall clock that is off by some days. */
+async function withClockError(days: number, task: () => Promise<unknown>): Promise<void> {
+  vi.useFakeTimers({ toFake: ["Date"], now: Date.now() + days * DAY_MS });
+  await task().finally(() => vi.useRealTimers());
+}
+
+test("a certificate from a clock that was ahead is replaced once, unless a peer disputes the time", async () => {
+  const { store, writes, edgeWith, publish } = createCluster();
+  publish("nas.lan");
+  await withClockError(365, () => edgeWith().maintain("nas.lan"));
+  const root = await store.getInternalRoot();
+  writes.length = 0;
+  await edgeWith([], true).maintain("nas.lan");
+  expect(writes).toEqual([]);
+  for (let round = 0; round < 2; round += 1) await edgeWith().maintain("nas.lan");
+  expect([writes.length, await store.getInternalRoot()]).toEqual([1, root]);
+  expect((await store.get("nas.lan")).acme?.notBeforeMs).toBeLessThan(Date.now());
+  // The record's own time is still a year ahead, which must not hide a request.
+  await store.requestRenewal("nas.lan");
+  expect(await edgeWith().inspect(["nas.lan"])).toMatchObject([{ action: "issue" }]);
+});
+
+test("a clock that has been reset replaces neither the root nor a certificate", async () => {
+  const { writes, edgeWith, publish } = createCluster();
+  publish("nas.lan");
+  await edgeWith().maintain("nas.lan");
+  await withClockError(-50 * 365, () => edgeWith().maintain("nas.lan"));
+  expect(writes).toHaveLength(2);
+});
+
+test("a root that was created under a reset clock is signed again with its key", async () => {
+  const { store, edgeWith, publish, isSignedBy } = createCluster();
+  publish("nas.lan");
+  await withClockError(-50 * 365, () => edgeWith().maintain("nas.lan"));
+  const first = await store.getInternalRoot();
+  await edgeWith().maintain("nas.lan");
+  const { validToDate } = new X509Certificate((await store.getInternalRoot())!.certificate);
+  expect(validToDate.getTime()).toBeGreaterThan(Date.now());
+  expect(await isSignedBy("nas.lan", first?.certificate)).toBe(true);
 });

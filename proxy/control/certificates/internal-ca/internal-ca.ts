@@ -5,9 +5,16 @@
  * that needs the CA creates it. If two do so concurrently, both are stored and the older one is used, so
  * an edge that lacks data can never replace a root that clients trust.
  */
-import { randomBytes } from "node:crypto";
+import { randomBytes, X509Certificate } from "node:crypto";
 import type { Logger } from "#base/logger.ts";
 import { isSuffixWildcard, PRIVATE_ZONES } from "#base/net/public-names.ts";
+import {
+  isDueForRenewal,
+  periodOf,
+  RELEASED_AT_MS,
+  type RenewalClock,
+  type ValidityPeriod,
+} from "#base/net/renewal-rule.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import { internalObstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import type { CertificateStore, InternalRoot } from "../../../certificates/certificate-store.ts";
@@ -15,7 +22,7 @@ import { INTERNAL_CA_PREFIX, parseRecord, type RecordKind } from "../../../certi
 import { generateKey } from "../acme/jws.ts";
 import { signLeaf, signRoot } from "./internal-x509.ts";
 
-interface InternalCaOptions {
+interface InternalCaOptions extends Pick<RenewalClock, "isClockDisputed"> {
   /** The value of `certificates.internal_zones`. */
   readonly zones: readonly string[];
   readonly store: CertificateStore;
@@ -46,7 +53,8 @@ export class InternalCa {
       rows.map(([name, kind, value]) => [`${String(kind)} ${String(name)}`, String(value)]),
     );
     const root = await store.getInternalRoot();
-    return hostnames.map((hostname) => {
+    const isRootCurrent = root !== null && (await this.#isCurrent(root));
+    const plans = hostnames.map(async (hostname) => {
       const record = <Kind extends RecordKind>(kind: Kind) =>
         parseRecord(kind, values.get(`${kind} ${hostname}`));
       const [tls, leaf] = [record("tls"), record("acme")];
@@ -62,10 +70,11 @@ export class InternalCa {
       const checked = hasOwn && isSuffixWildcard(hostname) ? hostname.slice(2) : hostname;
       if (internalObstacleOf(checked, zones) !== null) return plan(null);
       if (leaf === null || root === null || leaf.ca !== root.name) return plan("issue");
-      const isDue = Date.now() >= (leaf.notBeforeMs + 2 * leaf.notAfterMs) / 3;
+      const isDue = await this.#isDue(leaf, 2 / 3);
       const isRequested = (record("renewal")?.at ?? 0) > leaf.at;
-      return plan(isDue || isRequested || !this.#permitsZones(root) ? "issue" : null);
+      return plan(isDue || isRequested || !isRootCurrent ? "issue" : null);
     });
+    return await Promise.all(plans);
   }
 
   /** Issues, renews or removes a hostname's certificate, if that is still necessary. */
@@ -83,8 +92,8 @@ export class InternalCa {
   }
 
   /**
-   * Returns the root with its key. A new zone needs a new root certificate, which keeps the key and the
-   * subject, so clients that have the previous one still accept the previous zones.
+   * Returns the root with its key. A new zone or a wrong validity period needs a new root certificate. It keeps
+   * the key and the subject, so clients that have the previous one still accept what they did before.
    */
   async #obtainRoot(): Promise<InternalRoot & { readonly key: string }> {
     const { zones: configured, store, log } = this.#options;
@@ -92,23 +101,31 @@ export class InternalCa {
     const account = stored && (await store.getAccount(stored.name));
     const key = account?.key ?? generateKey();
     const current = account && stored;
-    if (current !== null && this.#permitsZones(current)) return { ...current, key };
+    if (current !== null && (await this.#isCurrent(current))) return { ...current, key };
     const id = current?.name.slice(INTERNAL_CA_PREFIX.length) ?? randomBytes(4).toString("hex");
     const zones = [...new Set([...(current?.zones ?? []), ...PRIVATE_ZONES, ...configured])];
-    const createdAtMs = current?.createdAtMs ?? Date.now();
-    const certificate = await signRoot({ id, key, zones, createdAtMs });
+    // A clock that has been reset must not make this root older than one that clients trust.
+    const createdAtMs = current?.createdAtMs ?? Math.max(Date.now(), RELEASED_AT_MS);
+    const certificate = await signRoot({ id, key, zones }, Date.now());
     const root = { name: INTERNAL_CA_PREFIX + id, certificate, zones, createdAtMs };
     await store.putInternalRoot(root, key);
     const text =
       current === null
         ? "created the internal CA; to trust it, run patina certs root"
-        : "added zones to the internal CA; clients that use them need the new output of patina certs root";
+        : "changed the zones or the validity of the internal CA; clients that reject its certificates need the new output of patina certs root";
     log.info?.("internal-root-changed", text);
     return { ...root, key };
   }
 
-  #permitsZones({ zones }: InternalRoot): boolean {
-    return this.#options.zones.every((zone) => zones.includes(zone));
+  /** Returns whether the root permits all zones and is valid. It is not renewed before it expires. */
+  async #isCurrent({ zones, certificate }: InternalRoot): Promise<boolean> {
+    if (!this.#options.zones.every((zone) => zones.includes(zone))) return false;
+    return !(await this.#isDue(periodOf(new X509Certificate(certificate)), 1));
+  }
+
+  #isDue(period: ValidityPeriod, share: number): Promise<boolean> {
+    const { isClockDisputed } = this.#options;
+    return isDueForRenewal(period, share, { nowMs: Date.now(), isClockDisputed });
   }
 }
 

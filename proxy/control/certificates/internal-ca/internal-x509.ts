@@ -1,7 +1,9 @@
 /** Signs the certificates of the internal CA. Keys are P-256, and all values are in PEM format. */
-import { DAY_MS } from "#base/text/duration.ts";
-import { loadX509 } from "../../../../replica/driver/certificates/certificates.ts";
-import { CLOCK_SKEW_MS } from "../../../certificates/certificate-checks.ts";
+import {
+  authorityValidity,
+  loadX509,
+  validity,
+} from "../../../../replica/driver/certificates/certificates.ts";
 import { INTERNAL_CA_NAME } from "../../../certificates/records.ts";
 import { generateKey } from "../acme/jws.ts";
 import { type KeyedChain, keyPairOf } from "../acme/x509.ts";
@@ -11,17 +13,16 @@ interface RootRequest {
   readonly id: string;
   readonly key: string;
   readonly zones: readonly string[];
-  readonly createdAtMs: number;
 }
 
 /** Returns a root that can certify only TLS servers, and only the DNS names in `zones`. */
-export async function signRoot({ id, key, zones, createdAtMs }: RootRequest): Promise<string> {
+export async function signRoot({ id, key, zones }: RootRequest, nowMs: number): Promise<string> {
   const x509 = await loadX509();
   const keys = keyPairOf(key);
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     name: [{ CN: [`${INTERNAL_CA_NAME} ${id}`] }],
     keys,
-    ...validity(createdAtMs, ROOT_DAYS),
+    ...authorityValidity(nowMs, ROOT_DAYS),
     signingAlgorithm: SIGNING,
     extensions: [
       new x509.BasicConstraintsExtension(true, 0, true),
@@ -75,13 +76,6 @@ function der(tag: number, ...parts: readonly Buffer[]): Buffer {
   for (let rest = content.length; rest > 0; rest >>= 8) digits.unshift(rest & 0xff);
   const length = content.length < 0x80 ? [content.length] : [0x80 | digits.length, ...digits];
   return Buffer.concat([Uint8Array.of(tag, ...length), content]);
-}
-
-function validity(fromMs: number, days: number): { notBefore: Date; notAfter: Date } {
-  return {
-    notBefore: new Date(fromMs - CLOCK_SKEW_MS),
-    notAfter: new Date(fromMs + days * DAY_MS),
-  };
 }
 
 const SIGNING = { name: "ECDSA", hash: "SHA-256" };

@@ -4,9 +4,11 @@
  */
 import { readFile } from "node:fs/promises";
 import { clearCondition, raiseCondition, setCondition } from "#model/conditions/conditions.ts";
+import { listEarlyCertificate } from "#model/conditions/expiry-log.ts";
 import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import type { RenewalClock } from "#base/net/renewal-rule.ts";
 import { Alarm } from "./alarm.ts";
 import {
   currentSigners,
@@ -15,6 +17,7 @@ import {
   renewCertificates,
   type RenewalSource,
 } from "./renewal.ts";
+import { readCertificate } from "./renewed-files.ts";
 import type { EnrollmentOptions, SignerHost } from "./signer-host.ts";
 
 export class Enrollment {
@@ -81,9 +84,11 @@ export class Enrollment {
       const isDone = await attemptRenewal(this.#source, {
         log,
         nowMs: Date.now(),
+        isClockDisputed: this.#options.isClockDisputed,
         signal,
         signers,
       });
+      await this.#checkUplinkStart();
       if (isDone && this.#announced === signers) this.#announced = [];
       // A file that cannot be read has just failed the renewal too, which is logged.
       this.signers = await currentSigners(this.#source).catch(() => this.signers);
@@ -109,6 +114,16 @@ export class Enrollment {
     }
   }
 
+  /** Reports an uplink certificate that is not valid yet. The replica checks the gossip certificates. */
+  async #checkUplinkStart(): Promise<void> {
+    const file = this.#source.uplink?.cert_file;
+    if (file === undefined) return;
+    // The renewal has just reported a file that cannot be read.
+    const certificate = await readCertificate(file).catch(() => null);
+    const notBeforeMs = certificate?.validFromDate.getTime() ?? 0;
+    listEarlyCertificate(this.#options.log, file, notBeforeMs, Date.now());
+  }
+
   /** Returns null if the file cannot be read, which a renewal reports. */
   #readCertificate(): Promise<string | null> {
     const { uplink, gossip } = this.#source;
@@ -122,14 +137,14 @@ export class Enrollment {
  */
 export async function attemptRenewal(
   config: RenewalSource,
-  options: { log: Logger; nowMs: number; signal: AbortSignal; signers?: readonly string[] },
+  options: RenewalClock & { log: Logger; signal: AbortSignal; signers?: readonly string[] },
 ): Promise<boolean> {
-  const { log, nowMs, signal } = options;
+  const { log, signal } = options;
   // If the certificates cannot be read, the failure needs attention too.
   let isDue = true;
   const kind = config.uplink === undefined ? "gossip" : "uplink";
   try {
-    isDue = await isRenewalDue(config, nowMs);
+    isDue = await isRenewalDue(config, options);
     const { signer, replaced: files } = await renewCertificates(config, options);
     if (files.length > 0) {
       const text = `installed new ${kind} certificates or CAs from the signer at ${signer}`;

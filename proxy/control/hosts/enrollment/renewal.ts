@@ -12,6 +12,7 @@ import type { z } from "zod";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
 import { assert, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import type { RenewalClock } from "#base/net/renewal-rule.ts";
 import { readStateFile } from "#base/state-file.ts";
 import type { GossipConfig } from "../../../../replica/config.ts";
 import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
@@ -59,8 +60,7 @@ interface RenewalOutcome {
   readonly arrival: Arrival | undefined;
 }
 
-interface RenewalOptions {
-  readonly nowMs: number;
+interface RenewalOptions extends RenewalClock {
   readonly force?: boolean;
   readonly signal?: AbortSignal;
   /** Signers to try before the known ones. */
@@ -106,7 +106,7 @@ async function renewMember(
 export async function installRenewal(
   config: RenewalSource,
   response: Renewal,
-  options: Pick<RenewalOptions, "nowMs" | "force">,
+  options: Pick<RenewalOptions, keyof RenewalClock | "force">,
 ): Promise<string[]> {
   const files = filesOf(config.gossip);
   const replaced = await install(files, response.cluster, options);
@@ -134,12 +134,13 @@ export async function currentSigners(config: RenewalSource): Promise<string[]> {
   return learned.length > 0 ? learned : [...(config.renewal?.signers ?? [])];
 }
 
-/** Returns whether a third of the lifetime of any of the host's gossip certificates has passed. */
-export async function isRenewalDue(config: RenewalSource, nowMs: number): Promise<boolean> {
-  if (config.uplink) return isDue(await readCertificate(config.uplink.cert_file), nowMs);
+/** Returns whether any of the host's gossip certificates is due. */
+export async function isRenewalDue(config: RenewalSource, clock: RenewalClock): Promise<boolean> {
+  if (config.uplink) return await isDue(await readCertificate(config.uplink.cert_file), clock);
   const clusters = [filesOf(config.gossip), await globalFilesOf(config)];
   for (const { server, client } of clusters.filter((files) => files !== null)) {
-    for (const file of [server, client]) if (isDue(await readCertificate(file), nowMs)) return true;
+    for (const file of [server, client])
+      if (await isDue(await readCertificate(file), clock)) return true;
   }
   return false;
 }
@@ -226,7 +227,7 @@ async function serversOf(config: RenewalSource): Promise<RenewRequest["servers"]
 async function install(
   files: MemberFiles,
   credentials: Credentials,
-  { nowMs, force = false }: { readonly nowMs: number; readonly force?: boolean },
+  { force = false, ...clock }: RenewalClock & { readonly force?: boolean },
 ): Promise<string[]> {
   const authorities = certificatesAmong(readPemBlocks(credentials.authorities));
   // The CAs come first, so that the host always trusts the issuer of its own certificates.
@@ -249,7 +250,7 @@ async function install(
       const text = `the signer has certified an earlier address for ${files[side]}`;
       throw new PatinaError("SIGNER_REFUSED", `${text}; upgrade it`);
     }
-    const isWanted = force || isDue(current, nowMs) || hasNewIdentity(current, next);
+    const isWanted = force || (await isDue(current, clock, next)) || hasNewIdentity(current, next);
     if (isWanted || !current.verify(issuer.publicKey)) parts.push(side);
   }
   const replaced: string[] = [];

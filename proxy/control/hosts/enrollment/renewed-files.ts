@@ -3,6 +3,12 @@ import { randomUUID, X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import {
+  isDueForRenewal,
+  isWellAhead,
+  periodOf,
+  type RenewalClock,
+} from "#base/net/renewal-rule.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { ownRecordOf } from "./host-identity.ts";
 import { readIfPresent } from "./record-files.ts";
@@ -12,10 +18,22 @@ export async function readCertificate(file: string): Promise<X509Certificate> {
   return new X509Certificate(await readFile(file));
 }
 
-/** Returns whether a third of a certificate's lifetime has passed. */
-export function isDue({ validFromDate, validToDate }: X509Certificate, nowMs: number): boolean {
-  const [fromMs, toMs] = [validFromDate.getTime(), validToDate.getTime()];
-  return nowMs >= fromMs + (toMs - fromMs) / 3;
+/**
+ * Returns whether a host's certificate is due, which is after a third of its lifetime. `next` is a successor
+ * that a signer has just issued. Its start shows the signer's time, even if no member is reachable.
+ */
+export function isDue(
+  current: X509Certificate,
+  clock: RenewalClock,
+  next?: X509Certificate,
+): Promise<boolean> {
+  const { nowMs } = clock;
+  const signerMs = next?.validFromDate.getTime() ?? nowMs;
+  const isClockDisputed = async (): Promise<boolean> =>
+    isWellAhead(signerMs, nowMs) ||
+    isWellAhead(nowMs, signerMs) ||
+    (await clock.isClockDisputed?.()) === true;
+  return isDueForRenewal(periodOf(current), 1 / 3, { nowMs, isClockDisputed });
 }
 
 /** Returns whether a signer has given the host a later address than its current certificate has. */

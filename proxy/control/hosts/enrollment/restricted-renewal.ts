@@ -2,6 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
+import type { RenewalClock } from "#base/net/renewal-rule.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";
 import { type RestrictedRenewal } from "./protocol.ts";
 import {
@@ -18,7 +19,7 @@ import { voucherOf } from "../../../tls/restricted-claim.ts";
 export async function installRestricted(
   uplink: UplinkConfig,
   response: RestrictedRenewal,
-  { nowMs, force = false }: { readonly nowMs: number; readonly force?: boolean },
+  { force = false, ...clock }: RenewalClock & { readonly force?: boolean },
 ): Promise<string[]> {
   const { ca_file, cert_file } = uplink;
   const [current, next] = [await readCertificate(cert_file), new X509Certificate(response.client)];
@@ -32,7 +33,7 @@ export async function installRestricted(
   if (await replaceIfChanged(ca_file, response.authorities)) replaced.push(ca_file);
   const isWanted =
     force ||
-    isDue(current, nowMs) ||
+    (await isDue(current, clock, next)) ||
     hasNewIdentity(current, next) ||
     voucherOf(current, [voucher]) === undefined;
   if (isWanted && (await replaceIfChanged(cert_file, response.client))) replaced.push(cert_file);

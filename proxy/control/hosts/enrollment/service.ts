@@ -1,6 +1,7 @@
 /** Admits hosts and renews gossip certificates. The regional replica does so for both clusters. */
 import { ADDRESSES_SERVICE } from "../addresses/service.ts";
 import { GRANTS_SERVICE } from "../grants/service.ts";
+import { DIAGNOSIS_SERVICE } from "../../monitoring/diagnosis/service.ts";
 import { PROBLEMS_SERVICE } from "../../monitoring/problems/service.ts";
 import { REMOVALS_SERVICE } from "../removals/service.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
@@ -21,6 +22,7 @@ export const ENROLLMENT_SERVICE: ControlService<Enrollment> = {
       stateFolder,
       replica,
       enforcer,
+      isClockDisputed: find(DIAGNOSIS_SERVICE)?.isClockDisputed,
       quicAddonPath,
       log,
       restrictedObstacle: grants && ((host) => grants.obstacleTo(host)),

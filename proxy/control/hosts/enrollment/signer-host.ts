@@ -32,6 +32,7 @@ export interface EnrollmentOptions extends Pick<SignerOptions, "restrictedObstac
   readonly replica: Pick<Replica, "gossipAddress" | "clusterId" | "status">;
   /** Null on a restricted host. */
   readonly enforcer: Pick<RemovalEnforcer, "report" | "removals"> | null;
+  readonly isClockDisputed?: (() => Promise<boolean>) | undefined;
   readonly quicAddonPath: string | undefined;
   readonly log: Logger;
   /** Receives the reason why this host's signer cannot do its job, or null. It is called periodically. */

@@ -67,7 +67,7 @@ function describeChain(chain: string, name: string, { order }: StoredState): Ste
     return failed(
       "certificate",
       `it is not valid before ${from.toISOString()}`,
-      "Check this host's clock",
+      "Check the clocks. If they are right, replace the certificate, which an edge does by itself for `tls: internal`",
     );
   const text = `valid until ${until.toISOString()}, issued by ${issuer.replaceAll("\n", ", ")}${suffix}`;
   if (issuer === subject) return note("certificate", `self-signed, so browsers reject it; ${text}`);

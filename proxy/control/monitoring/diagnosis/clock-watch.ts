@@ -5,10 +5,12 @@
  *     request:  {"sentMs"}                     the sender's monotonic time
  *     response: {"sentMs", "wallMs", "node"}
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import { ClockSteps } from "../../../certificates/clock-steps.ts";
 
 interface ClockWatchOptions {
   readonly node: string;
@@ -22,6 +24,9 @@ export class ClockWatch {
   readonly #options: ClockWatchOptions;
   /** The member whose clock differs. It is probed until the clocks agree or it leaves. */
   #skewed: ActorId | null = null;
+  readonly #startedAtMs = performance.now();
+  readonly #steps = new ClockSteps();
+  #survey = { done: Promise.resolve(), untilMs: -Infinity };
 
   constructor(options: ClockWatchOptions) {
     this.#options = options;
@@ -35,6 +40,22 @@ export class ClockWatch {
     if (target !== undefined) this.#send(target, { sentMs: performance.now() });
   }
 
+  /** Returns whether any member has a different time. Probes all of them, unless it has just done so. */
+  async isDisputed(): Promise<boolean> {
+    const startupMs = this.#startedAtMs + DISCOVERY_MS - performance.now();
+    if (startupMs > 0 && this.#options.direct.members().length === 0) await sleep(startupMs);
+    const sentMs = performance.now();
+    // The previous responses do not apply to a clock that has been set since.
+    if (this.#steps.hasStepped() || sentMs >= this.#survey.untilMs) {
+      const members = this.#options.direct.members();
+      if (members.length === 0) return false;
+      for (const member of members) this.#send(member, { sentMs });
+      this.#survey = { done: sleep(RESPONSE_MS), untilMs: sentMs + SURVEY_CACHE_MS };
+    }
+    await this.#survey.done;
+    return this.#skewed !== null;
+  }
+
   #receive(sender: ActorId, payload: Uint8Array): void {
     const { sentMs, wallMs, node } = parseObject(Buffer.from(payload).toString()) ?? {};
     if (typeof sentMs !== "number") return;
@@ -44,7 +65,10 @@ export class ClockWatch {
     if (typeof wallMs !== "number" || typeof node !== "string") return;
     const skewMs = Math.abs(ownMs - wallMs);
     // The member has read its clock at some point of the round trip.
-    if (skewMs - (performance.now() - sentMs) <= SKEW_MAX_MS) return this.#report(null, null);
+    if (skewMs - (performance.now() - sentMs) <= SKEW_MAX_MS) {
+      if (sender === this.#skewed) this.#report(null, null);
+      return;
+    }
     const direction = ownMs > wallMs ? "ahead of" : "behind";
     this.#report(
       sender,
@@ -65,3 +89,9 @@ export class ClockWatch {
 const TOPIC = "clock";
 /** A synchronized clock is never this far off. */
 const SKEW_MAX_MS = 30_000;
+/** Time in which a replica that has just started finds its reachable members. */
+const DISCOVERY_MS = 5_000;
+/** Exceeds the round trip between any two regions. */
+const RESPONSE_MS = 1_000;
+/** Lets one survey cover the certificates that are checked together. */
+const SURVEY_CACHE_MS = 3_000;

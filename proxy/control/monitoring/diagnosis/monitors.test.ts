@@ -123,3 +123,33 @@ test.each([
   watch?.probe();
   expect(host.codes()).toEqual([]);
 });
+
+test.each([
+  [[0, 0], false],
+  [[-86_400_000, 0], true],
+])(
+  "with members whose clocks are off by %j ms, isDisputed returns %s",
+  async (offsetsMs, isDisputed) => {
+    let receive: Parameters<DirectMessages["listen"]>[1] | undefined;
+    const direct: DirectMessages = {
+      members: () => ["0", "1"],
+      send(node, _topic, payload) {
+        const request = JSON.parse(Buffer.from(payload).toString()) as object;
+        const response = { ...request, node, wallMs: offsetsMs[Number(node)] };
+        receive?.(node, Buffer.from(JSON.stringify(response)));
+        return true;
+      },
+      listen(_topic, handler) {
+        receive = handler;
+        return () => undefined;
+      },
+    };
+    const watch = new ClockWatch({
+      node: "a",
+      direct,
+      log: new ConditionsFixture().log,
+      wallMs: () => 0,
+    });
+    expect(await watch.isDisputed()).toBe(isDisputed);
+  },
+);

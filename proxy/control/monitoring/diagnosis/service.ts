@@ -28,12 +28,14 @@ class Diagnosis {
   readonly #resources = new DisposableStack();
   /** Null on a worker host, and for the global replica. */
   readonly #edge: DiagnosedEdge | null;
+  readonly #clock: ClockWatch | undefined;
 
   constructor(context: ControlContext) {
     const { config, mode, cluster, replica, log } = (this.#context = context);
     this.#edge = mode === "edge" && cluster !== "global" ? this.#watchTraffic() : null;
     if (config.gossip.standalone) return;
     const clock = new ClockWatch({ node: config.replica.node, direct: replica.direct, log });
+    this.#clock = clock;
     this.#resources.defer(() => clock.stop());
     this.#repeat(CLOCK_PERIOD_MS, () => clock.probe());
     if (this.#edge !== null) this.#watchHosts();
@@ -52,6 +54,10 @@ class Diagnosis {
     const steps = route === null ? [] : await this.diagnose(route, { host, isSchemeAssumed: true });
     return steps.find(({ step }) => step === "certificate");
   }
+
+  /** Returns whether a reachable member's clock differs from this host's. */
+  readonly isClockDisputed = async (): Promise<boolean> =>
+    (await this.#clock?.isDisputed()) === true;
 
   stop(): void {
     this.#resources.dispose();

@@ -138,6 +138,7 @@ const VALIDITY_TONES = {
   valid: "good",
   expiring: "warning",
   expired: "critical",
+  early: "critical",
   damaged: "critical",
 } as const satisfies Record<string, Tone>;
 const RULE_COLUMNS: readonly Column<AppRule>[] = [

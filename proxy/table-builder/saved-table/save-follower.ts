@@ -147,7 +147,7 @@ function changeOf(table: string, key: RowChange["key"], row: RowChange["row"]): 
 
 /** The app that outdated hostnames lead to. No database has its row. */
 const OUTDATED_APP = `${LONG_ROW_PREFIX}@outdated`;
-/** Size of a table with about 9,000 machines. Comparing its rows takes about a tenth of a second. */
+/** Size of a table with about 7,000 machines. Comparing its rows takes about a quarter of a second. */
 const FOLLOWED_BYTES_MAX = 2 * 2 ** 20;
 const POLL_MS = 50;
 const ROWS_PER_BEAT = 1_000;

@@ -247,7 +247,7 @@ test("a request that blocks the main loop restarts the edge without refusing con
 
   const id = String(alert["stall"]);
   const list = await callPatina(["stalls", "--config", edge.configFile]);
-  expect(list.stdout).toMatch(new RegExp(`${id}  stall of main, unresponsive for \\d+ ms`));
+  expect(list.stdout).toMatch(new RegExp(`${id} +stall of main, unresponsive for \\d+ ms`));
   const one = await callPatina(["stalls", "show", id, "--config", edge.configFile]);
   const short = await callPatina(["stalls", id, "--config", edge.configFile]);
   expect(short.stdout).toBe(one.stdout);

@@ -55,6 +55,8 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect(await edge.served("a.test")).toBe("second");
     await edge.store.removeCertificate("a.test", "uploaded");
     await edge.changed("a.test");
+    // The cache must drop the certificate even if no client requests it again.
+    await expect.poll(() => edge.lookups.slice(3), { timeout: 20_000 }).toEqual(["found", "none"]);
     await expect(edge.served("a.test")).rejects.toThrow(/unrecognized name/);
   });
 

@@ -104,12 +104,17 @@ export class StoredCertificates implements StoredCertificateSource {
     return loading;
   }
 
-  /** Marks a name as stale. Its certificate stays cached, in case the new row is unusable. */
+  /**
+   * Looks a cached name up again, which frees the certificate of a deleted row. Until then, the
+   * certificate stays cached, in case the new row is unusable.
+   */
   #invalidate(name: string): void {
     this.#pending.delete(name);
     this.#missing.delete(name);
     const entry = this.#found.get(name);
-    if (entry !== undefined) entry.staleAtMs = 0;
+    if (entry === undefined) return;
+    entry.staleAtMs = 0;
+    if (this.#pending.size < PENDING_MAX) void this.#load(name, entry);
   }
 
   #invalidateAll(): void {

@@ -34,8 +34,10 @@ export function* findOpenings(
   appId: string | undefined,
 ): Generator<Opening> {
   const budget = { steps: STEPS_MAX };
-  const old = new Version(reachesOf(before, appId), budget);
-  const next = new Version(reachesOf(after, appId), budget);
+  const numbers = new Map<string, number>();
+  const abbreviate = (value: unknown) => numbers.getOrInsert(JSON.stringify(value), numbers.size);
+  const old = new Version(reachesOf(before, { appId, abbreviate }), budget);
+  const next = new Version(reachesOf(after, { appId, abbreviate }), budget);
   const forwarding = next.reaches.filter(({ targets }) => targets.size > 0);
   const moved = findMoved(old, next);
   const changes = [...old.missingFrom(next), ...next.missingFrom(old), ...moved];

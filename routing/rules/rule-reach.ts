@@ -3,7 +3,6 @@
  * `opened-rules.ts` compares two lists of rules by these descriptions. In doubt, two entries overlap, and one
  * neither covers nor outranks the other.
  */
-import { hash } from "node:crypto";
 import { DEEP_PREFIX, patternsCovering } from "#base/net/hostname-patterns.ts";
 import { AppRegexes } from "./app-regexes.ts";
 import { isWithin } from "./request-path.ts";
@@ -31,12 +30,19 @@ export interface Reach {
   readonly identity: string;
 }
 
+/** The versions that are compared share one context. */
+interface Context {
+  readonly appId: string | undefined;
+  /** Returns the same number for equal values. It keeps the parts short that each entry of a rule repeats. */
+  readonly abbreviate: (value: unknown) => number;
+}
+
 /** The target for the app's own machines. Its services, versions and weights make no difference to access. */
 export const OWN_MACHINES = "";
 /** The rule for the requests that match no other. */
 export const FALLBACK: Rule = {};
 
-export function reachesOf({ routes = [], split }: AppRouting, appId: string | undefined): Reach[] {
+export function reachesOf({ routes = [], split }: AppRouting, context: Context): Reach[] {
   const rules = [...routes, FALLBACK];
   const { entries } = new RuleIndex(rules, new AppRegexes(rules));
   const ofRules = new Map<Rule, ReturnType<typeof describeRule>>();
@@ -45,7 +51,7 @@ export function reachesOf({ routes = [], split }: AppRouting, appId: string | un
   return deciding.map((entry) => {
     const { rule, match, pathRegex, methods } = entry;
     const { targets, effect, scope, skip } = ofRules.getOrInsertComputed(rule, () =>
-      describeRule(rule, split, appId),
+      describeRule(rule, split, context),
     );
     // The text after an escape or a parameter has several spellings.
     const key = pathRegex?.outline.prefix.replace(/(?:[%;\\]|\/\/).*/, "") ?? keyOfMatch(match);
@@ -104,23 +110,27 @@ export function outranks({ entry: one }: Reach, { entry: other }: Reach): boolea
   return hasHigherScore || other.hostnames.values().every(isWildcard);
 }
 
-/** Digests keep the signatures short, because each entry of the rule repeats them. */
-function describeRule(rule: Rule, split: SplitSetting | undefined, appId?: string) {
-  const targets = new Set(targetsOf(rule, split, appId).toSorted());
+function describeRule(rule: Rule, split: SplitSetting | undefined, context: Context) {
+  const { abbreviate } = context;
+  const targets = new Set(targetsOf(rule, split, context).toSorted());
   return {
     targets,
-    effect: digestOf([...targets]),
-    scope: digestOf([rule.hostnames?.toSorted(), rule.listeners, rule === FALLBACK]),
-    skip: digestOf([{ ...rule.redirect, status: 0 }, rewriteOf(rule)]),
+    effect: abbreviate([...targets]),
+    scope: abbreviate([rule.hostnames?.toSorted(), rule.listeners, rule === FALLBACK]),
+    skip: abbreviate([{ ...rule.redirect, status: 0 }, rewriteOf(rule)]),
   };
 }
 
-function targetsOf(rule: Rule, split: SplitSetting | undefined, appId?: string): string[] {
+function targetsOf(
+  rule: Rule,
+  split: SplitSetting | undefined,
+  { appId, abbreviate }: Context,
+): string[] {
   if ((rule.respond ?? rule.redirect) !== undefined) return [];
   const isOwn = (app: string): boolean => app === "" || app === appId;
   // The other app's rules see the path and the headers that this rule produces.
   const prefixes = rule.strip_prefix === true || rule.replace_prefix ? rule.match : null;
-  const edits = digestOf([
+  const edits = abbreviate([
     rewriteOf(rule),
     prefixes,
     rule.request_headers,
@@ -173,10 +183,6 @@ function hostnamesOverlap({ hostnames: outer }: Entry, { hostnames: inner }: Ent
     .some((name) =>
       [name, deepFormOf(name), ...patternsCovering(name)].some((one) => outer.has(one)),
     );
-}
-
-function digestOf(value: unknown): string {
-  return hash("sha256", JSON.stringify(value), "base64url");
 }
 
 const FIXED_SHARES = "respond";

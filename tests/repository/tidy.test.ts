@@ -164,7 +164,7 @@ test("a filter imports only its own files, the filter contract, proxy/http, base
   expect(shown(found)).toEqual([]);
 });
 
-test("only the filter chain and the filter settings import filters", () => {
+test("only the modules that combine all filters import filters", () => {
   const found = productImports.filter(({ from, target }) => {
     const filter = filterOf(target ?? "");
     const isAllowed = FILTER_IMPORTERS.includes(from) || PURGE_INTERFACE.test(target ?? "");
@@ -506,7 +506,11 @@ const FILTER_IMPORTS = [
 ];
 /** The files through which the control plane purges the cache. */
 const PURGE_INTERFACE = /^proxy\/filters\/cache\/(?:purges|purge-channel|purge-messages)\.ts$/;
-const FILTER_IMPORTERS = ["proxy/filters/chain.ts", "proxy/filters/settings.ts"];
+const FILTER_IMPORTERS = [
+  "proxy/filters/protection-changes.ts",
+  "proxy/filters/chain.ts",
+  "proxy/filters/settings.ts",
+];
 /** Matches in identifiers and comments alike. "Permanent Redirect" is the reason phrase of 308. */
 const FILTER_FEATURES = /replay|sticky|(?<!"Permanent )redirect|header[-_ ]?rule/gi;
 

@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
 import type { LostRule } from "#model/rows/lost-rules.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { startEpochs } from "../../replica/store/collection/collection-fixture.ts";
 import {
   apply,
   copyAll,
@@ -198,6 +199,19 @@ test("a host that has received only a rule's second value can remove the rule", 
   apply(stores[1], settings({ ip_allow: [] })(stores[0], "shop")?.changesets ?? []);
   PUBLIC(stores[1], "shop");
   expect(settle(stores, "shop")).toBe("open");
+});
+
+test("the collection of tombstones neither ends a conflict nor keeps a later removal from opening the app", () => {
+  const [one, two] = [open("one"), open("two")];
+  run(one, "shop", protect, hostname, machine);
+  run(two, "shop", PUBLIC, removeApp, PUBLIC);
+  copyAll(two, one);
+  startEpochs(one, 5);
+  expect(settle([one], "shop")).toBe("closed");
+  run(one, "shop", takeOver, protect, machineIn("started", "-2"));
+  startEpochs(one, 5);
+  sqlUpdate(one, "shop");
+  expect(settle([one], "shop")).toBe("open");
 });
 
 const SEEDS = roundsOf("PATINA_MERGE_SEEDS", { usual: 20, full: 500 });

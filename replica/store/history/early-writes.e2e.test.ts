@@ -134,6 +134,31 @@ test("a former standalone edge neither deletes nor takes the cluster's objects w
   }
 });
 
+test("a repeated write does not remove an access rule that the wiped host had never seen", () => {
+  original.putObject("apps", { id: "shop", name: "", settings: PROTECTED }, TS);
+  const wiped = startEmpty();
+  wiped.putObject("apps", { id: "shop", name: "", settings: "{}" }, TS);
+  meet(wiped);
+  peer.actOnObject({ kind: "sweepGuards" }, TS);
+  expect(peer.readLostRules()).toMatchObject([{ app: "shop", isClosed: true }]);
+});
+
+test("the cluster reports an access rule that a former standalone edge has lost to its public app", () => {
+  peer.putObject("apps", { id: "shop", name: "", settings: "{}" }, TS);
+  const lone = open("lone", "lone");
+  lone.early.start(true);
+  for (const settings of ["{}", PROTECTED])
+    lone.putObject("apps", { id: "shop", name: "", settings }, TS);
+  lone.close();
+  const joined = open("lone", "lone");
+  joined.early.start(false);
+  expect(meet(joined)).toEqual(['apps "shop"']);
+  joined.actOnObject({ kind: "sweepGuards" }, TS);
+  syncFrom(peer, joined);
+  peer.actOnObject({ kind: "sweepGuards" }, TS);
+  expect(peer.readLostRules()).toMatchObject([{ app: "shop", isClosed: true }]);
+});
+
 test("a wiped host's additions to the block list keep the cluster's entries", () => {
   const block = (store: Store, address: string) =>
     store.actOnObject({ kind: "blockList", change: { add: [address], remove: [] } }, TS);

@@ -233,6 +233,18 @@ test("another host's version that only the new host has received is kept", async
   expect(idsOf(await join(host))).toEqual(["other"]);
 });
 
+test("a snapshot keeps the proof that the winning write of an app has never seen its access rule", async () => {
+  const other = folder.open("other", { schemaFiles });
+  const put = (store: Store, settings: object) =>
+    store.putObject("apps", { id: "shop", name: "", settings: JSON.stringify(settings) }, TS);
+  put(other, { required_regions: ["needs:ip_allow"], ip_allow: [] });
+  for (const via of [true, false]) put(peer, { via });
+  syncFrom(peer, other);
+  const host = await join(startHost());
+  expect(host.actOnObject({ kind: "sweepGuards" }, TS).commit).toBeNull();
+  expect(host.readLostRules()).toMatchObject([{ app: "shop", isClosed: true }]);
+});
+
 test("a host with a newer schema merges the changes that the source has deferred", async () => {
   schemaFiles = [
     ...SCHEMA,

@@ -7,14 +7,16 @@ import type { CrrTables } from "../crsqlite/crr-tables.ts";
 import type { Ledger } from "../merge/ledger.ts";
 import { hideFromPlanner } from "../sql/sql-text.ts";
 
-/** Describes the write that has deleted a row, or has set its `settings` column. */
+/** Describes the write that has deleted a row, or has set one of its columns. */
 export interface AppClock {
   /** The row's causal length (count of inserts and deletes), or 0 if this replica does not know the row. */
   readonly cl: number;
-  /** The column version of `settings`. It is 0 if the row is deleted, or the column has not arrived. */
+  /** The column version. It is 0 if the row is deleted, or the column has not arrived. */
   readonly version: number;
   /** Whether the write's timestamp comes from `markAppWrite`. */
   readonly isMarked: boolean;
+  /** Whether this replica has made the write. */
+  readonly isLocal: boolean;
 }
 
 /**
@@ -37,14 +39,16 @@ export class AppClocks {
     this.#context = context;
   }
 
-  of(id: string): AppClock {
+  of(id: string, name: "settings" | "name" = "settings"): AppClock {
     const clocks = this.#prepare().all(id);
     const sentinel = clocks.find(([column]) => column === SENTINEL);
     const cl = sentinel?.[1] ?? Math.min(clocks.length, 1);
-    const write = isLive(cl) ? clocks.find(([column]) => column === "settings") : sentinel;
-    const ts = (write && this.#context.ledger.versionAt(write[2])?.ts) ?? 0n;
+    const write = isLive(cl) ? clocks.find(([column]) => column === name) : sentinel;
+    const { ledger } = this.#context;
+    const { ts = 0n, actorId } = (write && ledger.versionAt(write[2])) ?? {};
     const version = isLive(cl) ? (write?.[1] ?? 0) : 0;
-    return { cl, version, isMarked: (ts & APP_WRITE_MARK) === APP_WRITE_MARK };
+    const isMarked = (ts & APP_WRITE_MARK) === APP_WRITE_MARK;
+    return { cl, version, isMarked, isLocal: actorId === ledger.actorId };
   }
 
   #prepare() {
@@ -62,7 +66,7 @@ export class AppClocks {
 interface AppClocksContext {
   readonly database: Database.Database;
   readonly tables: CrrTables;
-  readonly ledger: Pick<Ledger, "versionAt">;
+  readonly ledger: Pick<Ledger, "versionAt" | "actorId">;
 }
 
 /** The lowest four bits are a clock's logical counter, which other writers almost never exhaust. */

@@ -26,8 +26,8 @@ export type Route = Guard & { readonly kind: "hostnames" | "machines" };
 
 interface Obsolete {
   readonly id: string;
-  /** The row to write instead, if the guard's rule may have been removed by accident. */
-  readonly note: HiddenRow | null;
+  /** The row to write instead, such as the note of a rule that may have been removed by accident. */
+  readonly replacement: HiddenRow | null;
 }
 
 interface GuardRow {
@@ -215,16 +215,16 @@ export class GuardRows {
       guard.kind === "hostnames" || guard.kind === "machines"
         ? this.#prepare(APP_OF[guard.kind]).pluck().get(guard.id) !== app.id
         : isOld(row, writer) && (app.row !== undefined || this.#countRoutes(app.id) === 0);
-    if (isUnused) return { id, note: null };
+    if (isUnused) return { id, replacement: null };
     const rule = guardedRulesOf(row.settings).find((one) => isLacking(app, one));
     if (app.row === undefined || rule === undefined) return null;
     const verdict = this.#records.verdictOf(app.id, rule);
-    if (verdict !== null) return verdict === "removed" ? { id, note: null } : null;
+    if (verdict !== null) return verdict === "removed" ? { id, replacement: null } : null;
     const cl = this.#records.causalLengthOf(app.id, rule);
     // The record has yet to arrive. The guard's writer has had it, and can only have collected its tombstone.
     if (cl < Number(row.name) && row.node_id !== writer.nodeId) return null;
     // Routing rules without a record only choose a backend.
-    return { id, note: cl === 0 && rule !== "routes" ? noteOf(app.id, rule) : null };
+    return { id, replacement: cl === 0 && rule !== "routes" ? noteOf(app.id, rule) : null };
   }
 
   /** Checks a record or a note. Any host releases a record, because the clocks show whether that host lags. */
@@ -232,11 +232,17 @@ export class GuardRows {
     const { id } = row;
     const rule = ruleOf(id);
     if (id !== ruleRowId(app.id, "added", rule))
-      return isOld(row, writer) ? { id, note: null } : null;
+      return isOld(row, writer) ? { id, replacement: null } : null;
     const verdict = isLacking(app, rule) ? this.#records.verdictOf(app.id, rule) : null;
-    if (verdict === "removed") return { id, note: app.row ? noteOf(app.id, rule) : null };
+    if (verdict === "removed") return { id, replacement: app.row ? noteOf(app.id, rule) : null };
+    // Other hosts would wait forever for the write that the record refers to.
+    if (verdict === "withdrawn")
+      return {
+        id,
+        replacement: this.#records.recordOf(app.id, rule, { closes: row.settings !== null }),
+      };
     const isDeleted = verdict === "unseen" && app.row === undefined && isOld(row, writer);
-    return isDeleted && this.#countRoutes(app.id) === 0 ? { id, note: null } : null;
+    return isDeleted && this.#countRoutes(app.id) === 0 ? { id, replacement: null } : null;
   }
 
   hasAny(): boolean {
@@ -244,12 +250,12 @@ export class GuardRows {
   }
 
   removeObsolete(rows: readonly Obsolete[], writer: Writer): void {
-    const notes = new Map<string, HiddenRow>();
-    for (const { id, note } of rows) {
+    const replacements = new Map<string, HiddenRow>();
+    for (const { id, replacement } of rows) {
       this.#remove(id);
-      if (note !== null) notes.set(note.id, note);
+      if (replacement !== null) replacements.set(replacement.id, replacement);
     }
-    for (const note of notes.values()) this.#replaceRow(note, writer);
+    for (const row of replacements.values()) this.#replaceRow(row, writer);
   }
 
   /** Returns the rules in an app's `settings` column, and those for whose lack a record closes the app. */

@@ -16,10 +16,11 @@ import type { AppClocks } from "./app-clocks.ts";
 /**
  * The reason why an app lacks a rule that has a record.
  * - `pending`: this replica has yet to receive the write that decides.
+ * - `withdrawn`: this host has added the rule before it joined, and the cluster's row has replaced that write.
  * - `unseen`: the winning writer has never seen the rule.
  * - `removed`: the winning writer may have removed the rule on purpose.
  */
-export type Verdict = "pending" | "unseen" | "removed";
+export type Verdict = "pending" | "withdrawn" | "unseen" | "removed";
 
 interface RuleRecordsParts {
   readonly prepare: (sql: string) => Database.Statement;
@@ -42,7 +43,7 @@ export class RuleRecords {
     this.#clocks = clocks;
   }
 
-  /** Returns the record of a rule that the current transaction has added. With `closes`, it is also a guard. */
+  /** Returns a rule's record with the app's current clock. With `closes`, it is also a guard. */
   recordOf(appId: string, rule: string, { closes }: { readonly closes: boolean }): HiddenRow {
     const { cl, version } = this.#clocks.of(appId);
     const settings = closes ? guardColumn([rule]) : null;
@@ -72,15 +73,15 @@ export class RuleRecords {
 
   /** Evaluates a rule that the app lacks. Returns null if the rule has no record. */
   verdictOf(appId: string, rule: string): Verdict | null {
-    const name = this.#prepare(NAME)
-      .pluck()
-      .get(ruleRowId(appId, "added", rule));
+    const id = ruleRowId(appId, "added", rule);
+    const name = this.#prepare(NAME).pluck().get(id);
     if (typeof name !== "string") return null;
     const [cl = 0, version = 0] = name.split(".").map(Number);
     const winner = this.#clocks.of(appId);
     const order = winner.cl - cl || winner.version - version;
     const isPartial = name === "" || (isLive(winner.cl) && winner.version === 0);
-    if (order < 0 || isPartial) return "pending";
+    if (isPartial || winner.cl === 0) return "pending";
+    if (order < 0) return this.#clocks.of(id, "name").isLocal ? "withdrawn" : "pending";
     return order === 0 || winner.isMarked ? "unseen" : "removed";
   }
 

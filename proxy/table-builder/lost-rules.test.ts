@@ -1,35 +1,53 @@
 import { expect, test } from "vitest";
-import { createLogger } from "#base/logger.ts";
-import { guardToId } from "#model/rows/route-guards.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
+import { guardToId, ruleRowId } from "#model/rows/route-guards.ts";
 import { protect } from "#model/settings/protected-settings.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import { hostnameRow, rowsEvent, settingsRow } from "../../routing/rows-fixture.ts";
+import type { RowChange } from "../../routing/types.ts";
 import { LostRules } from "./lost-rules.ts";
 
 const APP = settingsRow(protect({ ip_allow: [] }, ["ip_allow"]));
 const GUARD_ID = guardToId({ appId: "a", kind: "deleted", id: "" }, "ip_allow");
 
 test.each([
-  ["by itself", [], 1],
-  ["with a guard", [settingsRow(protect({}, ["ip_allow"]), GUARD_ID)], 0],
-  ["with its hostname", [{ ...hostnameRow(), row: null }], 0],
+  ["by itself", [], ["app-rules-lost"]],
+  ["with a guard", [guardRow(GUARD_ID)], []],
+  ["with its hostname", [{ ...hostnameRow(), row: null }], []],
 ])(
   "a protected app that is deleted %s is logged only if it stays reachable",
-  async (_how, others, count) => {
-    const lines: string[] = [];
-    const log = createLogger({
-      level: "error",
-      nowMs: () => 0,
-      write: (line) => void lines.push(line),
-    });
-    const lost = new LostRules(log, () => table);
-    const table: RoutingTable = new RoutingTable({
-      standpoint: { region: "ams" },
-      onRow: (change, previous) => lost.rowChanged(change, previous),
-    });
-    table.apply(rowsEvent([APP, hostnameRow()]));
-    table.apply(rowsEvent([{ ...APP, row: null }, ...others]));
-    await Promise.resolve();
-    expect(lines).toHaveLength(count);
+  async (_how, others, events) => {
+    const { host, apply } = start();
+    await apply(APP, hostnameRow());
+    await apply({ ...APP, row: null }, ...others);
+    expect(host.events).toEqual(events);
   },
 );
+
+test("an app that SQL has deleted is reported once the record of its rule is released", async () => {
+  const { host, apply } = start();
+  const record = guardRow(ruleRowId("a", "added", "ip_allow"));
+  await apply(APP, record, hostnameRow());
+  await apply({ ...APP, row: null });
+  expect(host.events).toEqual([]);
+  await apply({ ...record, row: null });
+  expect([host.events, host.codes()]).toEqual([["app-rules-lost"], ["access-rule-removed"]]);
+});
+
+function guardRow(id: string): RowChange {
+  return settingsRow(protect({}, ["ip_allow"]), id);
+}
+
+function start() {
+  const host = new ConditionsFixture();
+  const lost = new LostRules(host.log, () => table);
+  const table: RoutingTable = new RoutingTable({
+    standpoint: { region: "ams" },
+    onRow: (change, previous) => lost.rowChanged(change, previous),
+  });
+  const apply = async (...rows: RowChange[]): Promise<void> => {
+    table.apply(rowsEvent(rows));
+    await Promise.resolve();
+  };
+  return { host, lost, apply };
+}

@@ -4,7 +4,8 @@
  */
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import { listCondition } from "#model/conditions/conditions.ts";
+import { guardedRulesOf, idToGuard, isRuleRow } from "#model/rows/route-guards.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { ImageRow, RowChange } from "../../routing/types.ts";
@@ -13,7 +14,10 @@ export class LostRules {
   readonly #log: Logger;
   readonly #table: () => RoutingTable;
   readonly #repeats = new Repeats();
+  /** The writer that has deleted each protected app, until the app is found open or is published again. */
   readonly #actorByApp = new Map<string, string>();
+  /** The deleted apps that the current batch may have opened. */
+  readonly #due = new Set<string>();
 
   constructor(log: Logger, table: () => RoutingTable) {
     this.#table = table;
@@ -21,27 +25,39 @@ export class LostRules {
   }
 
   rowChanged({ table, key, row, actorId }: RowChange, previous: ImageRow | null): void {
-    if (table !== "apps" || row !== null || this.#actorByApp.size >= APPS_MAX) return;
-    const app = String(key[0]);
-    if (app.includes("/") || guardedRulesOf(previous?.["settings"]).length === 0) return;
+    if (table !== "apps") return;
+    const id = String(key[0]);
+    if (row !== null) return void this.#actorByApp.delete(id);
+    const guard = idToGuard(id);
+    if (!id.includes("/") && guardedRulesOf(previous?.["settings"]).length > 0) {
+      const [oldest = ""] = this.#actorByApp.set(id, actorId).keys();
+      if (this.#actorByApp.size > APPS_MAX) this.#actorByApp.delete(oldest);
+    }
+    // The record of a rule keeps the app closed until a sweep releases it.
+    const app = guard !== null && isRuleRow(guard) ? guard.appId : id;
+    if (!this.#actorByApp.has(app)) return;
     // The rest of the batch may contain a guard, or delete the app's routes.
-    if (this.#actorByApp.size === 0) queueMicrotask(() => this.#report(this.#table()));
-    this.#actorByApp.set(app, actorId);
+    if (this.#due.size === 0) queueMicrotask(() => this.#reportOpen(this.#table()));
+    this.#due.add(app);
   }
 
-  #report(table: RoutingTable): void {
-    for (const [app, actor] of this.#actorByApp) {
+  #reportOpen(table: RoutingTable): void {
+    for (const app of this.#due) {
+      const actor = this.#actorByApp.get(app);
       const isOpen =
         table.inspector.hasApp(app) && !table.reader.settingsOf(appRouteOf(app))?.column;
-      const times = isOpen ? this.#repeats.count(performance.now()) : 0;
+      if (actor === undefined || !isOpen) continue;
+      this.#actorByApp.delete(app);
       const text =
         `the row of the app ${app} was deleted without the object API, so its access rules do not apply;` +
         " publish the app again, or remove its hostnames and machines";
+      const times = this.#repeats.count(performance.now());
       if (times > 0) this.#log.error("app-rules-lost", text, { app, actor, times });
+      listCondition(this.#log, "access-rule-removed", text, { app });
     }
-    this.#actorByApp.clear();
+    this.#due.clear();
   }
 }
 
-/** Number of deletions that are checked per batch. */
+/** Number of deletions that are remembered. */
 const APPS_MAX = 1_000;

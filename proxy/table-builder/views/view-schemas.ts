@@ -3,7 +3,7 @@
  * in Unix milliseconds. Only the OpenAPI document loads the schemas. Other code must import only their types.
  */
 import { z } from "zod";
-import { PROBLEM_KINDS } from "#model/conditions/declarations.ts";
+import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import type { JsonOf } from "../../../replica/api/api-description.ts";
 
 export const AppHostname = z.object({

@@ -2,6 +2,7 @@
  * Declares every lasting condition of a host. `patina status`, the dashboard, the alerts, the gauge
  * `patina_conditions` and the runbook's index are derived from this list. Use `conditions.ts` to raise one.
  */
+import type { PROBLEM_KINDS } from "./problem-kinds.ts";
 
 /**
  * Severities, the highest first. Every condition is listed, and only the first two raise an alert. A
@@ -9,23 +10,6 @@
  */
 export const SEVERITIES = ["critical", "error", "problem", "warning"] as const;
 export type Severity = (typeof SEVERITIES)[number];
-
-/** The categories in which the dashboard and `GET /v1/fleet` show problems. */
-export const PROBLEM_KINDS = [
-  "edge-stale",
-  "edge-silent",
-  "edge-fault",
-  "edge-stalled",
-  "host-down",
-  "quarantine",
-  "writer-throttled",
-  "rows-removed",
-  "rows-unresolved",
-  "certificate",
-  "source",
-  "setting",
-  "traffic",
-] as const;
 
 export interface ConditionDeclaration {
   readonly severity: Severity;
@@ -195,6 +179,23 @@ const DECLARATIONS = {
     meaning: "Two apps have claimed the same TCP port",
     remedy: "Give one of the apps another port",
     subject: "port",
+    lastsMs: RECENT_MS,
+  },
+  "access-rule-conflict": {
+    severity: "error",
+    label: "CLOSED",
+    kind: "setting",
+    meaning: "A concurrent write has dropped an app's access rule, so edges deny its requests",
+    remedy: "Publish the app again on the host that owns it, with the rule or without it",
+    subject: "app",
+  },
+  "access-rule-removed": {
+    severity: "warning",
+    label: "OPENED",
+    kind: "setting",
+    meaning: "An app has lost an access rule, possibly by accident",
+    remedy: "Check the app with `patina apps show`, and publish it again",
+    subject: "app",
     lastsMs: RECENT_MS,
   },
   "http3-unavailable": {

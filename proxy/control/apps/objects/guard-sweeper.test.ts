@@ -1,7 +1,8 @@
 import { EventEmitter } from "node:events";
 import type { MessagePort } from "node:worker_threads";
 import { afterEach, expect, test, vi } from "vitest";
-import { createLogger } from "#base/logger.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
+import type { LostRule } from "#model/rows/lost-rules.ts";
 import { GUARD_SWEEP_MS, GuardSweeper } from "./guard-sweeper.ts";
 
 afterEach(() => void vi.useRealTimers());
@@ -35,20 +36,40 @@ test("a sweep that fails is retried", async () => {
   expect(await sweepsWithin(10, act)).toBe(2);
 });
 
+test.each([
+  ["access-rule-conflict", true],
+  ["access-rule-removed", false],
+])(
+  "%s is logged once, and listed with its commands until the loss ends",
+  async (code, isClosed) => {
+    const { act, host, lost } = start(() => true);
+    for (const rule of ["ip_allow", "basic_auth"])
+      lost.push({ app: "shop", rule, owner: "one", isClosed });
+    await sweepsWithin(3, act);
+    expect([host.codes(), host.events]).toEqual([[code], [code]]);
+    expect(host.messages()[0]).toMatch(/on one, .*"patina apps unset shop basic_auth ip_allow"/);
+    lost.length = 0;
+    await sweepsWithin(1, act);
+    expect(host.codes()).toEqual([]);
+  },
+);
+
 function start(hasGuards: () => boolean) {
   vi.useFakeTimers();
   const port = Object.assign(new EventEmitter(), { close: () => undefined });
   const isNotified = new Int32Array(new SharedArrayBuffer(4));
   const act = vi.fn(() => Promise.resolve({ version: null, existed: hasGuards() }));
+  const host = new ConditionsFixture();
+  const lost: LostRule[] = [];
   const sweeper = new GuardSweeper({
-    backend: { act },
+    backend: { act, readLostRules: () => Promise.resolve([...lost]) },
     appCommits: { port: port as unknown as MessagePort, isNotified },
-    log: createLogger({ level: "error", nowMs: () => 0, write: (line) => expect.fail(line) }),
+    log: host.log,
   });
   const commit = (): void => {
     if (Atomics.exchange(isNotified, 0, 1) === 0) port.emit("message", 1);
   };
-  return { act, sweeper, commit };
+  return { act, sweeper, commit, host, lost };
 }
 
 async function sweepsWithin(periods: number, act: { mock: { calls: unknown[] } }): Promise<number> {

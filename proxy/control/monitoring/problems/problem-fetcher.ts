@@ -7,7 +7,7 @@
 import { randomInt } from "node:crypto";
 import { deflateRawSync, inflateRawSync } from "node:zlib";
 import { z } from "zod";
-import { PROBLEM_KINDS } from "#model/conditions/declarations.ts";
+import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
 import { evenPauses, resendQuery } from "../../edge-queries.ts";
 import { firstProblems, type Problem } from "./problem.ts";

@@ -153,7 +153,7 @@ const DECLARATIONS = {
     severity: "problem",
     label: "WAITING",
     kind: "edge-stale",
-    meaning: "A new edge does not accept visitors, because it has never had the cluster's data",
+    meaning: "A new or returning edge does not accept visitors until it has the cluster's data",
     remedy: "Wait for its first sync, and keep another edge running until then",
   },
   "table-full": {

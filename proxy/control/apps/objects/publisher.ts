@@ -9,6 +9,7 @@
  */
 import { isIP } from "node:net";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { clearCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss, lostRulesOf } from "#model/rows/lost-rules.ts";
@@ -99,12 +100,19 @@ export class Publisher {
         this.#inherited.delete(objectKey("apps", id));
         return backend.patchApp(id, ...rest).finally(() => this.#noteEdit("apps", id));
       },
+      act: async (action, ...rest) => {
+        const result = await backend.act(action, ...rest);
+        if (action.kind === "cordon" && !action.isCordoned)
+          clearCondition(options.log, "machine-address-reused", action.id);
+        return result;
+      },
       remove: async (kind, id, ...rest) => {
         this.#inherited.delete(objectKey(kind, id));
         const isDeclared = kind === "machines" && this.#origins.get(objectKey(kind, id))?.claim;
         const machine = isDeclared ? await backend.get("machines", id) : null;
         const result = await backend.remove(kind, id, ...rest);
         if (machine !== null) this.#noteRemoval(machine);
+        if (kind === "machines") clearCondition(options.log, "machine-address-reused", id);
         await this.forget(kind, id);
         return result;
       },

@@ -1,10 +1,11 @@
 /** Tests the limits on app tokens' local addresses, against a real store. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { createLogger } from "#base/logger.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { until } from "../../../../tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../../config/config.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
+import { Publisher } from "../objects/publisher.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
 import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.ts";
 import { AddressGuard } from "./address-guard.ts";
@@ -92,6 +93,33 @@ test("a token's machine is cordoned when another app's container receives its ad
   await until("the second machine is cordoned", () => isCordoned(declared));
   for (const machine of [innocent, ofOperator, other])
     expect(await isCordoned(machine)).toBe(false);
+});
+
+test("the condition of a machine whose address was reused ends when it is uncordoned or deleted", async () => {
+  const conditions = new ConditionsFixture();
+  const { nodeId, resolver, expiredHosts } = host.publisher;
+  const publisher = await Publisher.open({
+    nodeId,
+    resolver,
+    expiredHosts,
+    log: conditions.log,
+    backend: host.base.backend,
+    store: host.base.store,
+    write: () => Promise.reject(new Error("no machine has a DNS name")),
+  });
+  const { guard, put } = start("granted", configOf("granted"), conditions.log);
+  const [first, second] = [
+    machineOf("mine", "198.51.100.2:80"),
+    machineOf("mine", "198.51.100.2:81"),
+  ];
+  for (const machine of [first, second]) await put(machine);
+  guard.setContainers([{ app: "other", ips: ["198.51.100.2"], ports: [] }]);
+  await until("both machines are listed", () => conditions.messages().length === 2);
+  guard.setContainers([{ app: "mine", ips: ["198.51.100.2"], ports: [] }]);
+  await publisher.backend.act({ kind: "cordon", id: first.id, isCordoned: false });
+  expect(conditions.messages()).toEqual([expect.stringContaining(second.id)]);
+  await publisher.backend.remove("machines", second.id);
+  expect(conditions.messages()).toEqual([]);
 });
 
 test.each([
@@ -187,14 +215,18 @@ function strictConfig(written: object): PatinaConfig {
   };
 }
 
-function start(ports: "granted" | "all" | undefined, config = configOf(ports)) {
+function start(
+  ports: "granted" | "all" | undefined,
+  config = configOf(ports),
+  log = new ConditionsFixture().log,
+) {
   const guard = new AddressGuard({
     config,
     targets: targetsOf(config),
     store: host.base.store,
     publisher: host.publisher,
     listTokens: () => [GRANT],
-    log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
+    log,
   });
   onTestFinished(async () => {
     guard.stop();

@@ -4,7 +4,8 @@ import { beforeAll, expect, test } from "vitest";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { Platform } from "../support/enrollment-fixture.ts";
-import { startPatina } from "../support/process-fixture.ts";
+import { type PatinaProcess, startPatina } from "../support/process-fixture.ts";
+import { awaitProblem, followRemedy } from "../support/remedy-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 import { assertInSandbox } from "./lab/sandbox.ts";
 
@@ -91,6 +92,37 @@ test(
     });
   },
 );
+
+test("a worker host and a signer that lose their addresses recover with the commands in their status", async () => {
+  await using platform = new Platform();
+  const running = new Map<string, PatinaProcess>();
+  await using stack = new AsyncDisposableStack();
+  stack.defer(async () => void (await Promise.all([...running.values()].map((one) => one.end()))));
+  const configOf = (host: string): string => platform.path(host, "../patina.toml");
+  const start = (host: string): void => {
+    running.set(host, startPatina(["agent", "--config", configOf(host)], { env: TOLERANT_CONFIG }));
+  };
+  for (const last of [11, 12, 13, 14]) changeAddress("add", `100.64.0.${last}`);
+  await platform.succeed("first", "init", "--role=worker", "--addr=100.64.0.11", "--name=first");
+  start("first");
+  const join = ["join", await platform.token(), "--name=w", "--set=api.addr=127.0.0.1:8091"];
+  await platform.succeed("w", ...join, "--addr=100.64.0.12");
+  start("w");
+  const init = ["init", "--ca", platform.path("first", "ca")];
+  for (const [host, lost, command, problem] of [
+    ["w", 12, [...join, "--addr=100.64.0.14", "--wait=2m"], /lacks its gossip.*patina join again/],
+    ["first", 11, [...init, "--addr=100.64.0.13"], /lacks its gossip.*patina init --ca/],
+  ] as const) {
+    await awaitProblem(configOf(host), /^members .*, 1 alive/m);
+    changeAddress("del", `100.64.0.${lost}`);
+    await followRemedy(configOf(host), problem, async () => {
+      await running.get(host)!.end();
+      await platform.succeed(host, ...command);
+      start(host);
+      await awaitProblem(configOf(host), /^members .*, 1 alive/m);
+    });
+  }
+});
 
 function changeAddress(action: "add" | "del", ip: string): void {
   execFileSync("ip", ["address", action, `${ip}/32`, "dev", "lo"]);

@@ -6,13 +6,13 @@ import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { isObject } from "#model/settings/setting-values.ts";
+import { compareProtection } from "../../../filters/protection-changes.ts";
 import { writePrivately } from "../../hosts/enrollment/record-files.ts";
 import {
   type AppDifferences,
   DEFAULT_SERVICE,
   digestOfValue,
 } from "../../hosts/uplink/app-comparison.ts";
-import { addsProtection } from "./added-protection.ts";
 import type { WantedApp } from "./wanted-apps.ts";
 
 export class ConfirmedRules {
@@ -27,6 +27,8 @@ export class ConfirmedRules {
   readonly loaded: Promise<void>;
   readonly #keysPath: string;
   readonly #approvedPath: string;
+  /** Caches the last comparison for each `rulesKey`, because long rules take a while to compare. */
+  readonly #comparisons = new Map<string, { digest: string; isCovered: boolean }>();
   readonly #savedByPath = new Map<string, string>();
 
   constructor(stateFolder: string, source: string) {
@@ -40,9 +42,17 @@ export class ConfirmedRules {
     if (this.keys.has(rulesKey)) return true;
     const approved = this.approved.get(query.app) ?? new Map<string, unknown>();
     // A missing default service concerns only the named backends.
-    return !rules.some(
-      (path) => path !== DEFAULT_SERVICE && addsProtection(path, values.get(path), approved),
-    );
+    const names = rules.filter((name) => name !== DEFAULT_SERVICE);
+    // An unconfirmed setting may exempt clients from a rule. Routes cannot do that.
+    if (names.some((name) => name !== "routes" && !approved.has(name))) return false;
+    const select = (all: ReadonlyMap<string, unknown>) =>
+      Object.fromEntries(names.map((name) => [name, all.get(name)]));
+    const digest = digestOfValue(select(approved));
+    const cached = this.#comparisons.get(rulesKey);
+    if (cached?.digest === digest) return cached.isCovered;
+    const { tightened } = compareProtection(select(approved), select(values), { appId: query.app });
+    this.#comparisons.set(rulesKey, { digest, isCovered: tightened.length === 0 });
+    return tightened.length === 0;
   }
 
   /** Returns the digests of the confirmed values that a definition has changed or removed, by path. */
@@ -73,6 +83,8 @@ export class ConfirmedRules {
     const rulesKeys = new Set(wanted.map(({ rulesKey }) => rulesKey));
     const apps = new Set(wanted.map(({ query }) => query.app));
     for (const key of this.keys.difference(rulesKeys)) this.keys.delete(key);
+    for (const key of this.#comparisons.keys())
+      if (!rulesKeys.has(key)) this.#comparisons.delete(key);
     for (const app of this.approved.keys()) if (!apps.has(app)) this.approved.delete(app);
   }
 

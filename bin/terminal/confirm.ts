@@ -16,13 +16,17 @@ export async function confirm(plan: string, options: { readonly yes?: boolean })
       "nothing was changed; run the command again with --yes, or from a terminal to confirm it",
     );
   }
+  if (!(await ask("continue?"))) throw new PatinaError("USAGE", "cancelled; nothing was changed");
+}
+
+/** Returns whether the user answers a question at the terminal with yes. */
+export async function ask(question: string): Promise<boolean> {
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
     // Ctrl-C and Ctrl-D reject the promise, which counts as "no".
-    const answer = await terminal.question("continue? [y/N] ").catch(() => "");
-    if (/^y(?:es)?$/i.test(answer.trim())) return;
+    const answer = await terminal.question(`${question} [y/N] `).catch(() => "");
+    return /^y(?:es)?$/i.test(answer.trim());
   } finally {
     terminal.close();
   }
-  throw new PatinaError("USAGE", "cancelled; nothing was changed");
 }

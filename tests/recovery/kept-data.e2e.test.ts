@@ -45,6 +45,14 @@ test("a rebuild saves grants, certificates and checks, and republishes the missi
     (await host.api("POST", "/v1/queries", "SELECT record FROM patina_certificates")).text;
   await put("/v1/machines/m", { ...machine, checks: [check] });
   for (const name of ["a", "b"]) await put(`/v1/grants/hosts/${name}`, { apps: ["shop"] });
+  const added = { has_added_app: true, has_added_grant: true, has_gaps: false };
+  // The record is larger than most request bodies may be.
+  const hostnames = Array.from({ length: 2_000 }, (_, at) => ({
+    id: `n${at}.shop.test`,
+    is_added: true,
+  }));
+  const approval = { ...added, hostnames, values: [] };
+  await put("/v1/grants/hosts/a/approvals/shop", approval);
   await host.api("POST", "/v1/transactions", [[insert, [record]]]);
 
   const file = `${host.databaseFile}.saved-0.json`;
@@ -63,6 +71,9 @@ test("a rebuild saves grants, certificates and checks, and republishes the missi
   expect(await patina("rebuild", "republish", file)).toMatchObject({ code: 0 });
   expect(await read("/v1/grants")).toMatchObject({
     grants: [{ apps: ["shop"] }, { apps: ["blog"] }],
+  });
+  expect(await read("/v1/grants/approvals")).toEqual({
+    approvals: [{ ...approval, app: "shop", host: "a" }],
   });
   expect(await read("/v1/machines/m")).toMatchObject({ checks: [check] });
   expect(await certificates()).toContain(JSON.stringify(record));

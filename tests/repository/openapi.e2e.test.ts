@@ -207,6 +207,10 @@ async function publishObjects(): Promise<object> {
     await call("GET /v1/grants");
     await call(`DELETE ${path}`);
   }
+  const added = { has_added_app: true, has_added_grant: true, has_gaps: false };
+  await call("PUT /v1/grants/hosts/{r}/approvals/{shop}", { ...added, hostnames: [], values: [] });
+  await call("GET /v1/grants/approvals?app=shop&host=r");
+  await call("DELETE /v1/grants/hosts/{r}/approvals/{shop}");
   return machine;
 }
 

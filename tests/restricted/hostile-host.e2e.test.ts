@@ -182,13 +182,14 @@ test("grants approve shows a hostile request as text, warns about it, and change
   expect(stderr).toContain("skipped: the request for invalid is invalid");
   expect(stderr.match(/(?<=^warning: ).*/gm)).toEqual([
     "closed is an existing app, and asker will receive its requests",
-    "this changes the existing app closed, which edge has published",
-    "closed loses the access rule ip_allow",
     "edges will send requests of thief to the app victim (forward_auth)",
     "edges will send requests of thief to the app closed (routes)",
     "thief takes victim.test from the app victim, which serves it",
     'spy can resolve the apps in the DNS group "prod"',
   ]);
+  expect(stderr).toContain("conflict: closed keeps ip_allow");
+  const overridden = await approve("asker", "--override");
+  expect(overridden.stderr).toContain("warning: closed loses the access rule ip_allow");
   expect((await approve("asker", "--yes")).stderr).toContain("--yes needs --app");
   expect((await approve("asker", "--app=thief", "--yes")).stderr).toContain("add --replace");
   await expectOthersUnaffected();
@@ -231,8 +232,10 @@ test("grants approve applies only the named app as it was shown, unless the clus
   expect(await read("/v1/grants?app=wiki")).toMatchObject({
     grants: [{ name: "asker", apps: ["wiki"] }],
   });
-  for (const path of ["hostnames/wiki.test", "apps/wiki", "grants/hosts/asker"])
-    expect((await edge.api("DELETE", `/v1/${path}`)).status).toBe(200);
+  requestsJson = JSON.stringify({ apps: [], reserved: [] });
+  const deleted = await confirmAfter(() => null, ["asker"]);
+  expect(deleted).toMatchObject({ code: 0, stdout: "Deleted unused objects: 3\n" });
+  expect(await read("/v1/grants/approvals")).toEqual({ approvals: [] });
   await expectOthersUnaffected();
 });
 

@@ -48,6 +48,29 @@ test("a site on an outbound-only host opens after one command, and serves while 
   expect(await hosts.platform.succeed("first", ...approve)).toContain("Nothing to approve");
 });
 
+test("an approval lists what a site no longer has, --prune deletes it, and a revocation removes the rest", async () => {
+  const run = (...words: string[]) =>
+    hosts.platform.run("first", "grants", ...words, "outbound", "--app=wiki", "--yes");
+  const listHostnames = () => hosts.platform.succeed("first", "hostnames", "list");
+  const site = { app: "wiki", hostnames: ["wiki.test", "old.test"], backends: await serve("wiki") };
+  writeSite({ ...site, ip_allow: "127.0.0.1" });
+  await expect.poll(() => run("approve"), POLL).toMatchObject({ stdout: "Approved wiki\n" });
+  writeSite({ ...site, ip_allow: "127.0.0.1", hostnames: "wiki.test" });
+  const listed = { code: 0, stderr: expect.stringContaining("delete    the hostname old.test") };
+  await expect.poll(() => run("approve"), POLL).toMatchObject(listed);
+  expect(await listHostnames()).toContain("old.test");
+  expect(await run("approve", "--prune")).toMatchObject(listed);
+  expect(await listHostnames()).not.toContain("old.test");
+  expect((await run("revoke")).stderr.match(/(?<=delete +)the \w+/g)).toEqual([
+    "the hostname",
+    "the grant",
+    "the app",
+    "the record",
+  ]);
+  for (const kind of ["hostnames", "apps", "grants"])
+    expect(await hosts.platform.succeed("first", kind, "list")).not.toContain("wiki");
+});
+
 test("join-token create --app warns about the name of a restricted host, and rejects that of a member", async () => {
   const create = (name: string) =>
     hosts.platform.run(

@@ -137,12 +137,27 @@ export async function extendGrant(
   added: readonly string[],
   options: ObjectOptions,
 ): Promise<string[]> {
-  const before = (await readGrants(options)).find(
-    ({ kind, name }) => kind === key.kind && name === key.name,
-  );
-  const apps = [...new Set([...(before?.apps ?? []), ...itemsOf(added)])];
-  await write(key, { ...options, json: true }, { apps, networks: before?.networks ?? [] }, []);
+  const before = await readGrant(key, options);
+  const apps = [...new Set([...before.apps, ...itemsOf(added)])];
+  await write(key, { ...options, json: true }, { apps, networks: before.networks }, []);
   return apps;
+}
+
+/** Removes apps from a grant without printing anything. A grant that loses its last app is deleted. */
+export async function reduceGrant(
+  key: GrantKey,
+  removed: readonly string[],
+  options: ObjectOptions,
+): Promise<void> {
+  const before = await readGrant(key, options);
+  const apps = before.apps.filter((app) => !removed.includes(app));
+  const grant = apps.length > 0 ? { apps, networks: before.networks } : null;
+  await write(key, { ...options, json: true }, grant, []);
+}
+
+async function readGrant({ kind, name }: GrantKey, options: ObjectOptions): Promise<Grant> {
+  const grant = (await readGrants(options)).find((one) => one.kind === kind && one.name === name);
+  return grant ?? { apps: [], networks: [] };
 }
 
 export async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]> {

@@ -5,6 +5,7 @@ import { append } from "./token-commands.ts";
 
 export function addGrantCommands(patina: Command): void {
   const load = () => import("../cluster/grants.ts");
+  const loadApprovals = () => import("../cluster/approvals/approve.ts");
   const group = addApiGroup(
     patina,
     "grants",
@@ -27,8 +28,21 @@ export function addGrantCommands(patina: Command): void {
     .option("--app <app>", "approve only this app and its auth server")
     .option("--yes", "do not ask for confirmation (needs --app)")
     .option("--replace", "with --yes, also take hostnames that other apps serve")
+    .option("--prune", "also delete what approvals have added and the host no longer asks for")
+    .option("--override", "also replace values that the operator has set")
     .action(async (host: string, _options, command: Command) =>
-      (await import("../cluster/approve.ts")).approve(host, command.optsWithGlobals()),
+      (await loadApprovals()).approve(host, command.optsWithGlobals()),
+    );
+  group
+    .command("revoke")
+    .description(
+      "remove one app from a restricted host's grant, with what its approvals have added",
+    )
+    .argument("<host>", "the restricted host")
+    .requiredOption("--app <app>", "the app, which includes its auth server")
+    .option("--yes", "do not ask for confirmation")
+    .action(async (host: string, _options, command: Command) =>
+      (await loadApprovals()).revoke(host, command.optsWithGlobals()),
     );
   addChange("set", "create or replace the grant of a host or pool")
     .requiredOption("--app <app...>", "apps whose machines it may publish")

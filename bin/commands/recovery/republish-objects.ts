@@ -15,6 +15,10 @@ type Check = SavedObjects["checks"][number]["check"];
 /** Throws `API_REFUSED` if an object is rejected. */
 export async function republishObjects(saved: SavedObjects, api: ApiOptions): Promise<void> {
   print(`published ${await publishGrants(saved, api)} of ${saved.grants.length} grants`);
+  if (saved.approvals.length > 0)
+    print(
+      `published ${await publishApprovals(saved, api)} of ${saved.approvals.length} records of approvals`,
+    );
   const records = await publishCertificates(saved, api);
   print(`published ${records} of ${saved.certificates.length} certificate records`);
   let [checks, failures] = [0, 0];
@@ -54,6 +58,16 @@ async function publishGrants({ grants }: SavedObjects, api: ApiOptions): Promise
     const { apps, networks } = grant;
     await send(api, { method: "PUT", path: pathOf(grant), body: { apps, networks } });
   }
+  return missing.length;
+}
+
+async function publishApprovals({ approvals }: SavedObjects, api: ApiOptions): Promise<number> {
+  const pathOf = ({ host, app }: (typeof approvals)[number]): string =>
+    `/v1/grants/hosts/${encodeURIComponent(host)}/approvals/${encodeURIComponent(app)}`;
+  const current = await send(api, { method: "GET", path: "/v1/grants/approvals" });
+  const existing = new Set((current as Pick<SavedObjects, "approvals">).approvals.map(pathOf));
+  const missing = approvals.filter((one) => !existing.has(pathOf(one)));
+  for (const body of missing) await send(api, { method: "PUT", path: pathOf(body), body });
   return missing.length;
 }
 

@@ -7,10 +7,16 @@ import type Database from "better-sqlite3";
 import { z } from "zod";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#model/rows/grants.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { CERTIFICATES_TABLE, parseRecord } from "../../../proxy/certificates/records.ts";
 import { printCheck } from "../../../proxy/control/apps/objects/documents/print-object.ts";
+import {
+  type Approval,
+  listedApproval,
+  parseApproval,
+} from "../../../proxy/control/hosts/grants/approval-documents.ts";
 import { openSource } from "../../../replica/database/backup.ts";
 import { hasTable } from "../../../replica/database/corrosion-format.ts";
 import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";
@@ -30,6 +36,7 @@ const savedObjects = z.strictObject({
   grants: z
     .array(z.strictObject({ kind: z.enum(["host", "pool"]), name, apps: names, networks: names }))
     .default([]),
+  approvals: z.array(listedApproval).default([]),
   certificates: z
     .array(z.strictObject({ name, kind: z.enum(RECORD_KINDS), record: z.string() }))
     .default([]),
@@ -42,8 +49,11 @@ export type SavedObjects = z.infer<typeof savedObjects>;
 export function saveObjects(path: string, generation: number): string | null {
   if (!existsSync(path)) return null;
   enableCorrosionDialect(sqlDeadlinePath());
+  const approvals = readList(path, "records of approvals", readApprovals);
   const lists = {
     grants: readList(path, "grants", readGrants),
+    // Version 0.7 rejects a file that has this key.
+    ...(approvals.length > 0 && { approvals }),
     certificates: readList(path, "certificates", readCertificates),
     checks: readList(path, "check definitions", readChecks),
   };
@@ -103,6 +113,14 @@ function readGrants(database: Database.Database): SavedObjects["grants"] {
     if ((key?.kind !== "host" && key?.kind !== "pool") || grant === null) return [];
     return [{ kind: key.kind, name: key.name, apps: grant.apps, networks: grant.networks }];
   });
+}
+
+function readApprovals(database: Database.Database): Approval[] {
+  const sql = withNamesInFile(database, "SELECT id, name FROM patina_apps WHERE id GLOB ?");
+  const rows = database
+    .prepare<[string], { id: string; name: unknown }>(sql)
+    .all(`${APPROVAL_PREFIX}*`);
+  return rows.flatMap((row) => parseApproval(row.id, row.name) ?? []);
 }
 
 function readCertificates(database: Database.Database): SavedObjects["certificates"] {

@@ -236,6 +236,7 @@ export class ChangeRecorder {
         return changed("", `${title} ${row.key.name}`, compare);
       }
       case "guard":
+      case "approval":
       case "site":
       case "other":
         return null;

@@ -112,6 +112,7 @@ export class TightenedRows {
       case "blockList":
         return after !== "";
       case "grant":
+      case "approval":
       case "site":
       case "other":
         return false;

@@ -49,7 +49,7 @@ export class BodyReader {
 /** Returns the size limit for a body of a known maximum size, which is far above what it needs. */
 function bytesMaxOf(task: BodyTask): number | undefined {
   if (task.kind === "module") return task.bytesMax;
-  if (task.kind === "json") return SMALL_BYTES_MAX;
+  if (task.kind === "json") return task.bytesMax ?? SMALL_BYTES_MAX;
   return task.kind === "tables" ? TABLES_BYTES_MAX : undefined;
 }
 

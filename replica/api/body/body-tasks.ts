@@ -31,8 +31,8 @@ export type BodyTask =
   | { readonly kind: "query" }
   | { readonly kind: "subscription" }
   | { readonly kind: "tables" }
-  /** Returns the parsed JSON of a small body, for the route to validate. */
-  | { readonly kind: "json" }
+  /** Returns the parsed JSON of a body that is small by default, for the route to validate. */
+  | { readonly kind: "json"; readonly bytesMax?: number }
   | {
       readonly kind: "module";
       /** URL of a `BodyModule`. It is passed by URL, so that a worker thread can load it. */

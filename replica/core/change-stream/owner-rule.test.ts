@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
+import { approvalRowId } from "#model/rows/approvals.ts";
 import { networks } from "#model/settings/network-setting.ts";
 import { SettingsSchema } from "#model/settings/settings-schema.ts";
-import { applyOwnerRule } from "./owner-rule.ts";
+import { applyOwnerRule, hasNoSingleWriter } from "./owner-rule.ts";
 
 const SCHEMA = new SettingsSchema({ ip_allow: networks }, ["ip_allow"]);
 const TAMPERED = {
@@ -36,4 +37,9 @@ test("an app with access rules that another host has modified denies every reque
   const { row } = applyOwnerRule("apps", { id: "a", default_service: "admin", settings }, TAMPERED);
   expect(row?.["default_service"]).toBeNull();
   expect(SCHEMA.readColumn(String(row?.["settings"])).brokenRules).toEqual(["owner_rule"]);
+});
+
+test("any member may write the record of an approval", () => {
+  const key = [approvalRowId({ app: "shop", host: "home" })];
+  expect(hasNoSingleWriter({ table: "apps", key, row: { node_id: "" } })).toBe(true);
 });

@@ -6,6 +6,7 @@
 import { FOREIGN_VALUE } from "#model/rows/foreign-value.ts";
 import type { ActorId, RowChange } from "../../types.ts";
 import { isProtected, protect } from "#model/settings/protected-settings.ts";
+import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { grantKeyOf, restrictedHostOf } from "#model/rows/grants.ts";
 import { idToGuard, isRuleRow } from "#model/rows/route-guards.ts";
 
@@ -73,8 +74,8 @@ export function isRoutedKey({ table, key }: Pick<RowChange, "table" | "key">): b
 }
 
 /**
- * Whether any member may write a row, which is true for grants, the records of access rules, and the
- * machines of restricted hosts. The routing table checks those machines against their grants instead.
+ * Whether any member may write a row, which is true for grants, the records of approvals and access rules,
+ * and the machines of restricted hosts. The routing table checks those machines against their grants instead.
  */
 export function hasNoSingleWriter({
   table,
@@ -82,7 +83,8 @@ export function hasNoSingleWriter({
   row,
 }: Pick<RowChange, "table" | "key" | "row">): boolean {
   const id = String(key[0]);
-  if (table === "apps") return grantKeyOf(id) !== null || isRuleRow(idToGuard(id));
+  if (table === "apps")
+    return grantKeyOf(id) !== null || id.startsWith(APPROVAL_PREFIX) || isRuleRow(idToGuard(id));
   const host = table === "machines" || MACHINE_PARTS.includes(table) ? restrictedHostOf(id) : null;
   return host !== null && row?.["node_id"] === host;
 }

@@ -12,6 +12,7 @@ test.each([
     null,
   ],
   ["settings/@grant/moved/w1", { kind: "grant", key: { kind: "moved", name: "w1" } }, null],
+  ["settings/@approval/shop/w1", { kind: "approval" }, null],
   ["settings/@site/shop/w1", { kind: "site" }, null],
   ["settings/@block/31/platform", { kind: "other" }, null],
   ["settings/@grant/later/w1", { kind: "other" }, null],

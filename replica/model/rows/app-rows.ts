@@ -3,6 +3,7 @@
  * change. Switch on `kind` without a default, so that a new kind needs a decision in each caller.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
+import { APPROVAL_PREFIX } from "./approvals.ts";
 import { BLOCK_LIST_ROWS } from "./block-list.ts";
 import { grantKeyOf, type GrantKey } from "./grants.ts";
 import { idToGuard, type Guard } from "./route-guards.ts";
@@ -13,7 +14,7 @@ type AppRow =
   | { readonly kind: "blockList" }
   | { readonly kind: "guard"; readonly guard: Guard }
   | { readonly kind: "grant"; readonly key: GrantKey }
-  | { readonly kind: "site" }
+  | { readonly kind: "site" | "approval" }
   /** A hidden row of a later version, or one that only a routing table has. */
   | { readonly kind: "other" };
 
@@ -22,6 +23,7 @@ export function parseAppRowId(id: string): AppRow {
   const [, appId = ""] = id.split("/");
   if (!appId.startsWith("@")) return { kind: "longSettings", appId };
   if (id.startsWith(SITE_PREFIX)) return { kind: "site" };
+  if (id.startsWith(APPROVAL_PREFIX)) return { kind: "approval" };
   const guard = idToGuard(id);
   if (guard !== null) return { kind: "guard", guard };
   const key = grantKeyOf(id);

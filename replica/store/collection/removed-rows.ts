@@ -79,6 +79,7 @@ function subjectOf(table: string, id: string): string {
       return row.guard.id === "" || isRuleRow(row.guard) ? row.guard.appId : row.guard.id;
     case "blockList":
       return "@block";
+    case "approval":
     case "grant":
       return "@grant";
     case "site":

@@ -69,6 +69,7 @@ function parentTablesOf(row: SavedRow): string[] {
     case "longSettings":
     case "blockList":
     case "grant":
+    case "approval":
     case "site":
     case "other":
       return ["apps"];

@@ -239,6 +239,7 @@ function objectsOf({ table, pk }: RowName): (readonly [EarlyObjectWrite["kind"],
       return [["blockList", ""]];
     case "guard":
     case "grant":
+    case "approval":
     case "site":
     case "other":
       return [];

@@ -6,6 +6,7 @@
  * changes from other replicas are always merged.
  */
 import type Database from "better-sqlite3";
+import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX } from "#model/rows/grants.ts";
 import { RULE_ROWS_GLOB } from "#model/rows/route-guards.ts";
 import {
@@ -50,11 +51,11 @@ export function isOwnershipViolation({ message }: Error): boolean {
 
 function triggersOf(table: CrrTable): string[] {
   const { name, changeName, keys } = table;
-  // Grants and the records of access rules have no owner.
+  // Grants and the records of approvals and access rules have no owner.
+  const ownerless =
+    changeName === "apps" ? [`${GRANT_PREFIX}*`, `${APPROVAL_PREFIX}*`, RULE_ROWS_GLOB] : [];
   const unlessOwnerless = (row: string): string =>
-    changeName === "apps"
-      ? ` AND ${row}.id NOT GLOB '${GRANT_PREFIX}*' AND ${row}.id NOT GLOB '${RULE_ROWS_GLOB}'`
-      : "";
+    ownerless.map((glob) => ` AND ${row}.id NOT GLOB '${glob}'`).join("");
   const refuse = (row: string, owner: string, verb: string): string =>
     `SELECT RAISE(ABORT, printf('${changeName} %s ${verb} node "%s", not to "%s" ${REFUSAL}',` +
     ` ${row}.${keys[0]?.name}, ${owner}, node)) FROM __patina_writer WHERE ${owner} <> node${unlessOwnerless(row)};`;

@@ -85,7 +85,9 @@ const ALLOWED = {
 const OTHER_PATHS = [
   "/v1/apps/ID/take-over",
   "/v1/certificates/-/reseal",
+  "/v1/grants/approvals",
   "/v1/grants/hosts/ID",
+  "/v1/grants/hosts/ID/approvals/ID",
   "/v1/grants/hosts/ID/requests",
   "/v1/grants/pools/ID",
   "/v1/hostnames/ID/take-over",

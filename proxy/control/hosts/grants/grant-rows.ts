@@ -1,4 +1,5 @@
 /** Reads and writes the rows of `#model/rows/grants.ts`. They have no owner, so any member can change them. */
+import { type ApprovalKey, approvalRowId } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX, grantKeyOf, grantRowId, type GrantKey } from "#model/rows/grants.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { Statement } from "../../../../replica/types.ts";
@@ -34,25 +35,45 @@ export async function readGrantRow({ store }: GrantReplica, key: GrantKey): Prom
 }
 
 /** Replaces a row, or deletes it if `column` is null. Returns the new version, or null if nothing changed. */
-export async function writeGrantRow(
+export function writeGrantRow(
   replica: GrantReplica,
   key: GrantKey,
   column: string | null,
 ): Promise<number | null> {
-  const id = grantRowId(key);
+  return writeRow(replica, grantRowId(key), "settings", column);
+}
+
+/** Like `writeGrantRow`, for the record of an approval. */
+export function writeApprovalRow(
+  replica: GrantReplica,
+  key: ApprovalKey,
+  column: string | null,
+): Promise<number | null> {
+  return writeRow(replica, approvalRowId(key), "name", column);
+}
+
+async function writeRow(
+  replica: GrantReplica,
+  id: string,
+  columnName: "settings" | "name",
+  column: string | null,
+): Promise<number | null> {
   const statement: Statement =
     column === null
       ? { sql: DELETE, params: [id] }
-      : { sql: UPSERT, params: [id, column, BigInt(Date.now())] };
+      : { sql: upsertOf(columnName), params: [id, column, BigInt(Date.now())] };
   const { commit } = await replica.store.transact([statement], replica.stamp());
   if (commit) replica.committed(commit);
   return commit?.version ?? null;
+}
+
+function upsertOf(column: string): string {
+  return `INSERT INTO patina_apps (id, ${column}, updated_at) VALUES (?, ?, ?)
+    ON CONFLICT (id) DO UPDATE SET ${column} = excluded.${column}, updated_at = excluded.updated_at
+    WHERE ${column} IS NOT excluded.${column}`;
 }
 
 const PAGE_ROWS = 200;
 const PAGE = `SELECT id, settings FROM patina_apps WHERE id > ? AND id < ? ORDER BY id LIMIT ${PAGE_ROWS}`;
 const ONE = "SELECT settings FROM patina_apps WHERE id = ?";
 const DELETE = "DELETE FROM patina_apps WHERE id = ?";
-const UPSERT = `INSERT INTO patina_apps (id, settings, updated_at) VALUES (?, ?, ?)
-  ON CONFLICT (id) DO UPDATE SET settings = excluded.settings, updated_at = excluded.updated_at
-  WHERE settings IS NOT excluded.settings`;

@@ -5,6 +5,7 @@
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import type { ApprovalKey } from "#model/rows/approvals.ts";
 import {
   identityColumn,
   isOutboundOnly,
@@ -16,7 +17,7 @@ import {
 import type { Replica } from "../../../../replica/replica.ts";
 import { readEdges } from "../../apps/objects/drain/machine-drains.ts";
 import { edgeNames, EdgePoll } from "./edge-poll.ts";
-import { readGrantRow, writeGrantRow, type GrantReplica } from "./grant-rows.ts";
+import { readGrantRow, writeApprovalRow, writeGrantRow, type GrantReplica } from "./grant-rows.ts";
 import { GrantView, MEMBERS } from "./grant-view.ts";
 
 interface GrantsOptions {
@@ -123,6 +124,12 @@ export class Grants {
     const version = await writeGrantRow(this.replica, key, column);
     if (this.#following !== null) await this.#view.refresh();
     return version;
+  }
+
+  /** Like `write`, for the record of an approval. */
+  async writeApproval(key: ApprovalKey, column: string | null): Promise<number | null> {
+    if (!this.#hasSynced) throw new PatinaError("GRANT_UNSYNCED", UNSYNCED);
+    return await writeApprovalRow(this.replica, key, column);
   }
 
   stop(): void {

@@ -8,6 +8,7 @@ import {
   version,
   WRITE_HEADERS,
 } from "../../apps/openapi/shared-schemas.ts";
+import { approvalDocument, listedApproval } from "./approval-documents.ts";
 import { grantDocument } from "./grant-documents.ts";
 
 const Grant = z.object({
@@ -40,6 +41,23 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     id: "deleteHostGrant",
     summary: "Revoke a restricted host's grant",
     ...write,
+  },
+  "GET /v1/grants/approvals": {
+    id: "listApprovals",
+    summary: "List the records of what approvals have written",
+    query: { app: appFilter, host: z.string().optional().describe("Selects one restricted host.") },
+    response: z.object({ approvals: z.array(listedApproval) }),
+  },
+  "PUT /v1/grants/hosts/{name}/approvals/{app}": {
+    id: "putApproval",
+    summary: "Replace the record of an app's approvals",
+    body: approvalDocument,
+    response: z.object({ version }),
+  },
+  "DELETE /v1/grants/hosts/{name}/approvals/{app}": {
+    id: "deleteApproval",
+    summary: "Delete the record of an app's approvals",
+    response: z.object({ version }),
   },
   "PUT /v1/grants/pools/{name}": {
     id: "putPoolGrant",

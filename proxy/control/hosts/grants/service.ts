@@ -1,11 +1,12 @@
 /** Manages the grants of restricted hosts, and checks those hosts and their machines on a member. */
 import type { ControlService } from "../../service.ts";
+import { APPROVAL_ROUTES } from "./approval-routes.ts";
 import { GRANT_ROUTES, type GrantsState } from "./grant-routes.ts";
 import { Grants } from "./grants.ts";
 
 export const GRANTS_SERVICE: ControlService<GrantsState> = {
   name: "grants",
-  routes: GRANT_ROUTES,
+  routes: [...GRANT_ROUTES, ...APPROVAL_ROUTES],
   needsMembership: true,
   describe: () => import("./operations.ts"),
   start({ config, cluster, mode, replica, synced, log }) {

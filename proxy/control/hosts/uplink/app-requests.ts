@@ -37,6 +37,10 @@ export interface AppRequests {
 export const REQUESTED_APPS_MAX = 100;
 export const REQUESTED_HOSTNAMES_MAX = 1_000;
 
+export function namesOf({ app, hostnames }: AppRequest): ReservedNames {
+  return { app, settings: [], hostnames: hostnames.map(({ id }) => id) };
+}
+
 /** Returns a copy that has only the known fields, or null if the value is malformed or exceeds a limit. */
 export function readAppRequests(value: unknown): AppRequests | null {
   const { apps: sent, reserved, is_partial: isPartial } = isObject(value) ? value : {};
@@ -44,7 +48,11 @@ export function readAppRequests(value: unknown): AppRequests | null {
   const apps = sent.flatMap((one) => readAppRequest(one) ?? []);
   if (new Set(apps.map(({ app }) => app)).size !== sent.length) return null;
   if (apps.flatMap(({ hostnames }) => hostnames).length > REQUESTED_HOSTNAMES_MAX) return null;
-  return { apps, reserved: readReserved(reserved), is_partial: isPartial === true };
+  return {
+    apps,
+    reserved: isPartial === true ? null : readReserved(reserved),
+    is_partial: isPartial === true,
+  };
 }
 
 function readReserved(sent: unknown): ReservedNames[] | null {

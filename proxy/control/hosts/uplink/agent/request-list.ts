@@ -3,6 +3,7 @@ import { authAppOf } from "../../../sources/sites/auth-app.ts";
 import {
   type AppRequest,
   type AppRequests,
+  namesOf,
   REQUESTED_APPS_MAX,
   REQUESTED_HOSTNAMES_MAX,
   type ReservedNames,
@@ -49,11 +50,7 @@ export function listRequests(sources: readonly SourceDefinitions[], only?: strin
   }
   const reserved = [
     ...sources.flatMap((source) => source.reserved ?? []),
-    ...all.flatMap((one) =>
-      isSelected(one)
-        ? []
-        : { app: one.app, settings: [], hostnames: one.hostnames.map(({ id }) => id) },
-    ),
+    ...all.filter((one) => !isSelected(one)).map(namesOf),
   ];
   isComplete &&= Buffer.byteLength(JSON.stringify(reserved)) <= bytesLeft;
   return { apps, reserved: isComplete ? reserved : null, is_partial: isPartial };

@@ -25,6 +25,10 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
       is_partial: z.boolean(),
       problems: z.array(z.string()).describe("The problems that the host reports for its sources."),
       pool: z.string().nullable(),
+      reserved_domains: names.describe("This member's `api.reserved_domains`."),
+      app_defaults: z
+        .record(z.string(), z.unknown())
+        .describe("This member's `proxy.app_defaults`."),
     }),
   },
 };

@@ -7,6 +7,7 @@
 import { randomInt } from "node:crypto";
 import { failure, type Result } from "#base/result.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
 import { evenPauses, resendQuery } from "../../../edge-queries.ts";
 import type { AppRequests } from "../app-requests.ts";
@@ -14,6 +15,13 @@ import type { AppRequests } from "../app-requests.ts";
 export interface HostRequests extends AppRequests {
   /** The problems that the host has reported for its sources, such as a file that it cannot parse. */
   readonly problems: readonly string[];
+}
+
+/** The API's response. It adds the pool in the host's certificate, and the config that the warnings depend on. */
+export interface RequestsResponse extends HostRequests {
+  readonly pool: string | null;
+  readonly reserved_domains: readonly string[];
+  readonly app_defaults: AppSettings;
 }
 
 export type FetchedRequests = Result<HostRequests, string>;

@@ -32,7 +32,7 @@ import type { QueryServer } from "./query-server.ts";
 import { UplinkListener } from "./uplink-listener.ts";
 import { RelayEntrance } from "./relay-entrance.ts";
 import { RelayReach } from "./relay-reach.ts";
-import { type HostRequests, RequestFetcher } from "./request-fetcher.ts";
+import { RequestFetcher, type RequestsResponse } from "./request-fetcher.ts";
 import { SessionPoll } from "./session-poll.ts";
 
 interface Parts {
@@ -162,18 +162,24 @@ export class RestrictedHosts {
     return this.#sessions.collect([...this.view.outboundHosts].toSorted(), sorted);
   }
 
-  /** Fetches a host's requests through its member, and adds its pool. Returns null for an unknown host. */
-  async requestsOf(
-    name: string,
-    app?: string,
-  ): Promise<Result<HostRequests & { pool: string | null }, string> | null> {
+  /** Fetches a host's requests through its member. Returns null for an unknown host. */
+  async requestsOf(name: string, app?: string): Promise<Result<RequestsResponse, string> | null> {
     const column = await readGrantRow(this.#context.replica, { kind: "identity", name });
     const identity = parseIdentity(name, column ?? "");
     if (identity === null) return null;
     const lease = this.view.book.holders.get(name);
     if (lease?.isUp !== true || !this.#isMemberUp(lease.member)) return failure(NOT_CONNECTED);
     const fetched = await this.#requests.fetch(lease.member, name, app);
-    return fetched.ok ? success({ ...fetched.value, pool: identity.pool }) : fetched;
+    if (!fetched.ok) return fetched;
+    const { api, proxy } = this.#context.config;
+    return success({
+      ...fetched.value,
+      // A member of 0.7 omits the field.
+      reserved: fetched.value.reserved ?? null,
+      pool: identity.pool,
+      reserved_domains: api.reserved_domains ?? [],
+      app_defaults: proxy.app_defaults,
+    });
   }
 
   /** Returns the member that carries the restricted host with this actor ID, or null for any other ID. */

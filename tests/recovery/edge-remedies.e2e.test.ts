@@ -103,6 +103,20 @@ test("patina apps unset ends the problem of an access rule without a value", asy
   await followRemedy(worker.configFile, /"patina apps unset blank basic_auth"/, follow(worker));
 });
 
+test.runIf(IS_FULL).each([
+  ["set", "ip_allow=10.0.0.0/8"],
+  ["unset", "ip_allow"],
+])("patina apps %s ends the report of a rule that SQL has removed", async (verb, argument) => {
+  const app = `opened-${verb}`;
+  await worker.put(`/v1/apps/${app}`, { settings: { ip_allow: ["10.0.0.0/8"] } });
+  await worker.put(`/v1/hostnames/${app}.test`, { app });
+  await edge.refuses(`${app}.test`, 403);
+  await succeed(worker, "exec", `UPDATE apps SET settings = '{}' WHERE id = '${app}'`);
+  const problem = new RegExp(`"patina apps ${verb} ${app} ip_allow`);
+  await followRemedy(edge.configFile, problem, () => succeed(worker, "apps", verb, app, argument));
+  await expect.poll(() => succeed(edge, "status"), POLL).not.toMatch(new RegExp(`OPENED.*${app}`));
+});
+
 test("patina apply restores a site that the API has changed", async () => {
   const file = writeSite(worker, "changed.test", { compression: true });
   await edge.routes("changed.test", "app");

@@ -34,6 +34,21 @@ test("an app that SQL has deleted is reported once the record of its rule is rel
   expect([host.events, host.codes()]).toEqual([["app-rules-lost"], ["access-rule-removed"]]);
 });
 
+test("each weakening is logged, and the status lists one that replaces another host's change until the next", () => {
+  const { host, lost } = start();
+  const column = String(APP.row?.["settings"]);
+  const change = (node: string, rules: string[]) => {
+    lost.ruleChanged({ app: "a", node, rules, before: column, column });
+    return host.messages();
+  };
+  expect([change("one", ["ip_allow"]), change("one", ["ip_allow"])]).toEqual([[], []]);
+  expect(change("two", ["ip_allow"])).toEqual([
+    "a change on the host two has weakened ip_allow of the app a",
+  ]);
+  expect(change("two", [])).toEqual([]);
+  expect(host.events).toEqual(Array(3).fill("access-rule-removed"));
+});
+
 function guardRow(id: string): RowChange {
   return settingsRow(protect({}, ["ip_allow"]), id);
 }

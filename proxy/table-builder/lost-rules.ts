@@ -1,11 +1,12 @@
 /**
- * Reports a protected app that has become public because its row was deleted without a guard, as SQL on any
- * host can do. A deleted row has no owner, so the owner rule cannot reject the deletion.
+ * Reports the changes that weaken an app's protection on this edge. One of them is the deletion of the app's row
+ * without a guard, as SQL on any host can do. A deleted row has no owner, so the owner rule cannot reject that.
  */
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { listCondition } from "#model/conditions/conditions.ts";
-import { guardedRulesOf, idToGuard, isRuleRow } from "#model/rows/route-guards.ts";
+import { describeRuleLoss, logRuleLoss, type RuleLoss } from "#model/rows/lost-rules.ts";
+import { guardedRulesOf, idToGuard, isRuleRow, missingRules } from "#model/rows/route-guards.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { ImageRow, RowChange } from "../../routing/types.ts";
@@ -18,10 +19,28 @@ export class LostRules {
   readonly #actorByApp = new Map<string, string>();
   /** The deleted apps that the current batch may have opened. */
   readonly #due = new Set<string>();
+  /** The host that has last changed each recently changed app. */
+  readonly #writerByApp = new Map<string, string>();
 
   constructor(log: Logger, table: () => RoutingTable) {
     this.#table = table;
     this.#log = log;
+  }
+
+  /**
+   * Logs a change if it weakens a rule. The status also lists it if it replaces another host's change, because
+   * the two may have been concurrent. The sweep of guards lists the rules that such a merge drops entirely.
+   */
+  ruleChanged(change: RuleLoss & { readonly before: string }): void {
+    const { app, node, before, column, detail } = change;
+    logRuleLoss(this.#log, change);
+    if (detail !== undefined) return;
+    const dropped = missingRules(guardedRulesOf(before), column);
+    const rules = change.rules.filter((name) => !dropped.includes(name));
+    const isSuspect = rules.length > 0 && (this.#writerByApp.get(app) ?? node) !== node;
+    const text = isSuspect ? describeRuleLoss({ ...change, rules }) : null;
+    listCondition(this.#log, "access-rule-removed", text, { app });
+    remember(this.#writerByApp, app, node);
   }
 
   rowChanged({ table, key, row, actorId }: RowChange, previous: ImageRow | null): void {
@@ -29,10 +48,8 @@ export class LostRules {
     const id = String(key[0]);
     if (row !== null) return void this.#actorByApp.delete(id);
     const guard = idToGuard(id);
-    if (!id.includes("/") && guardedRulesOf(previous?.["settings"]).length > 0) {
-      const [oldest = ""] = this.#actorByApp.set(id, actorId).keys();
-      if (this.#actorByApp.size > APPS_MAX) this.#actorByApp.delete(oldest);
-    }
+    if (!id.includes("/") && guardedRulesOf(previous?.["settings"]).length > 0)
+      remember(this.#actorByApp, id, actorId);
     // The record of a rule keeps the app closed until a sweep releases it.
     const app = guard !== null && isRuleRow(guard) ? guard.appId : id;
     if (!this.#actorByApp.has(app)) return;
@@ -59,5 +76,11 @@ export class LostRules {
   }
 }
 
-/** Number of deletions that are remembered. */
+function remember(valueByApp: Map<string, string>, app: string, value: string): void {
+  valueByApp.delete(app);
+  const [oldest = ""] = valueByApp.set(app, value).keys();
+  if (valueByApp.size > APPS_MAX) valueByApp.delete(oldest);
+}
+
+/** Number of changed apps, and of deleted ones, that are remembered. */
 const APPS_MAX = 1_000;

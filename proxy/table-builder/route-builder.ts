@@ -3,7 +3,6 @@
  * known rows and then follows the change stream (feed of row changes) of each source, that is, the
  * regional and the global replica.
  */
-import { logRuleLoss } from "#model/rows/lost-rules.ts";
 import { fileURLToPath } from "node:url";
 import { raiseCondition } from "#model/conditions/conditions.ts";
 import { assert } from "#base/errors.ts";
@@ -181,7 +180,8 @@ export class RouteBuilder {
     this.history = new ChangeRecorder(this.table, {
       isMirror: config.replica.engine === "corrosion",
       nowMs: Date.now,
-      onRuleLoss: (loss) => logRuleLoss(log, loss),
+      defaults: config.proxy.app_defaults,
+      onRuleChange: (change) => lostRules.ruleChanged(change),
     });
     if (config.global !== undefined) {
       this.#region = new RegionWriter({ region, node, write, table: this.table, log });

@@ -5,13 +5,15 @@
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
 import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#model/rows/cordon.ts";
-import { lostRulesOf, type RuleLoss } from "#model/rows/lost-rules.ts";
+import type { RuleLoss } from "#model/rows/lost-rules.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#model/settings/long-settings.ts";
-import { parseAppRowId } from "#model/rows/app-rows.ts";
+import { appOfRow, parseAppRowId } from "#model/rows/app-rows.ts";
+import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { imageOf } from "../../../routing/table/table-rows.ts";
 import type { ImageRow, RowChange } from "../../../routing/types.ts";
+import { compareProtection, type ProtectionContext } from "../../filters/protection-changes.ts";
 import { truncate } from "../views/setting-text.ts";
 import {
   blockListFields,
@@ -45,8 +47,9 @@ interface ChangeRecorderOptions {
   readonly isMirror: boolean;
   /** Returns the Unix time. */
   readonly nowMs: () => number;
-  /** Called with each recorded change that leaves an app or a hostname without one of its access rules. */
-  readonly onRuleLoss: (loss: RuleLoss) => void;
+  readonly defaults: ProtectionContext["defaults"];
+  /** Called with each recorded change of an app's settings or a hostname's app. Most weaken no rule. */
+  readonly onRuleChange: (change: RuleLoss & { readonly before: string }) => void;
 }
 
 /** The changes of a batch that a `bulk` entry stands for. `change` is null if there are several writers. */
@@ -66,6 +69,8 @@ export class ChangeRecorder {
   #new: { allowed: number; recorded: number; omitted: Omitted | null } | null = null;
   readonly #byWriter = new EntryLimiter({ burst: 500, perSecond: 5 });
   readonly #byApp = new EntryLimiter({ burst: 100, perSecond: 0.5 });
+  /** Large settings take hundreds of milliseconds to compare. Beyond this limit, only absent rules are found. */
+  readonly #comparedKib = new EntryLimiter({ burst: COMPARED_KIB_MAX, perSecond: 64 });
   /** The `bulk` entries that are still being added to, by writer and app. */
   readonly #bulk = new Map<string, { id: number; count: number; entry: NewEntry }>();
   #bulkSinceMs = 0;
@@ -149,26 +154,61 @@ export class ChangeRecorder {
     const formerApp = change.table === REGION_APPS ? undefined : pending.before?.["app_id"];
     if (typeof formerApp !== "string" || app === "" || formerApp === draft.app) {
       this.log.add(entry);
-      if (change.table === "apps" && app === pending.key[0] && pending.after !== null) {
-        const rules = lostRulesOf(columnOf(pending.before), columnOf(pending.after));
-        this.#options.onRuleLoss({ app, rules, node: entry.writer });
+      const isSettings = change.table === "apps" && appOfRow(pending.key[0] ?? "") === app;
+      // A deleted app stays closed, and a new one has no rules to lose.
+      if (isSettings && draft.action !== "removed") {
+        const after = this.#settingsOf(app, "after", batch, pending);
+        const before =
+          pending.before === null ? after : this.#settingsOf(app, "before", batch, pending);
+        this.#compare({ app, node: entry.writer }, before, after);
       }
       return null;
     }
     // The object has moved between apps, and neither app's history may name the other.
     const moved = { ...entry, fields: [] };
-    const settingsOf = (id: string) => columnOf(this.#table.row({ table: "apps", key: [id] }));
+    const former = truncate(formerApp, ID_LENGTH_MAX);
     const rules =
-      draft.kind === "hostname" ? lostRulesOf(settingsOf(formerApp), settingsOf(draft.app)) : [];
+      draft.kind === "hostname"
+        ? this.#compare(
+            { app: former, node: entry.writer, detail: `${object} has moved to another app` },
+            this.#settingsOf(formerApp, "before", batch),
+            this.#settingsOf(draft.app, "after", batch),
+          )
+        : [];
     const lost = rules
       .slice(0, FIELDS_MAX)
       .map((name) => ({ name: truncate(name, ID_LENGTH_MAX), old: "set", new: null }));
-    const former = truncate(formerApp, ID_LENGTH_MAX);
     this.log.add({ ...moved, app: former, action: "removed", fields: lost });
-    const detail = `${object} has moved to an app without it`;
-    this.#options.onRuleLoss({ app: former, rules, node: entry.writer, detail });
     this.log.add({ ...moved, action: "added" });
     return null;
+  }
+
+  /** Reports a change between two `settings` columns, and returns the settings that it weakens. */
+  #compare(
+    change: Omit<RuleLoss, "rules" | "column">,
+    before: string,
+    column: string,
+  ): readonly string[] {
+    const { defaults, nowMs, onRuleChange } = this.#options;
+    const sizeKib = Math.min(Math.ceil((before.length + column.length) / 1_024), COMPARED_KIB_MAX);
+    const isAffordable = this.#comparedKib.tokens("", nowMs()) >= sizeKib;
+    if (isAffordable && before !== column) this.#comparedKib.spend("", nowMs(), sizeKib);
+    const rules = isAffordable
+      ? compareProtection(before, column, { defaults, appId: change.app }).weakened
+      : missingRules(guardedRulesOf(before), column);
+    onRuleChange({ ...change, rules, before, column });
+    return rules;
+  }
+
+  /** Returns an app's complete `settings` column before or after a batch, or one of its changes. */
+  #settingsOf(id: string, state: keyof RowStates, batch: Batch, one?: Pending): string {
+    const read = (rowId: string): string => {
+      const changed = one?.key[0] === rowId ? one : batch.get(`apps ${rowId}`)?.[0];
+      return columnOf(changed ? changed[state] : this.#table.row({ table: "apps", key: [rowId] }));
+    };
+    const column = read(id);
+    const longId = longRowOf(column);
+    return (longId.startsWith(`${LONG_ROW_PREFIX}${id}/`) && read(longId)) || column;
   }
 
   /** Returns null for a row that is described as part of another row's entry. */
@@ -244,14 +284,8 @@ export class ChangeRecorder {
   }
 
   #appDraft(id: string, pending: Pending, batch: Batch): Draft {
-    const complete = (state: keyof RowStates): string => {
-      const column = columnOf(pending[state]);
-      const longId = longRowOf(column);
-      if (!longId.startsWith(`${LONG_ROW_PREFIX}${id}/`)) return column;
-      const changed = batch.get(`apps ${longId}`)?.[0];
-      const row = changed ? changed[state] : this.#table.row({ table: "apps", key: [longId] });
-      return columnOf(row) || column;
-    };
+    const complete = (state: keyof RowStates): string =>
+      this.#settingsOf(id, state, batch, pending);
     const fields = () => [
       ...columnFields(pending),
       ...settingFields(complete("before"), complete("after")),
@@ -353,6 +387,7 @@ const GRANT_ENTRIES = {
   displaced: ["lost addresses of host", settingFields],
   moved: ["former addresses of host", settingFields],
 } as const;
+const COMPARED_KIB_MAX = 512;
 const BULK_PERIOD_MS = 60_000;
 /** The length of the longest hostname. Only SQL can write longer IDs. */
 const ID_LENGTH_MAX = 253;

@@ -32,7 +32,8 @@ class Edge {
   readonly recorder: ChangeRecorder = new ChangeRecorder(this.table, {
     isMirror: false,
     nowMs: () => this.nowMs,
-    onRuleLoss: ({ app, rules, node }) =>
+    defaults: { ip_deny: ["192.0.2.9"] },
+    onRuleChange: ({ app, rules, node }) =>
       void this.losses.push(...rules.map((name) => `${node} ${app} ${name}`)),
   });
 
@@ -70,6 +71,33 @@ test("the loss of an access rule names the writer, also if a hostname moves to a
   edge.apply(rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" }));
   expect(edge.losses).toEqual(["worker-1 b ip_allow", "worker-1 a ip_allow"]);
   expect(edge.lines({ app: "a" })).toEqual(["a: hostname a.test removed ip_allow=set>null"]);
+});
+
+test("a wider network, a lost blocking rule and an overridden default are losses, but a rule for a backend is not", () => {
+  const edge = new Edge([settingsRow({ ip_allow: ["10.0.0.0/16"] })]);
+  const match = { path_prefix: "/admin" };
+  const ip_allow = ["10.0.0.0/8"];
+  edge.apply(settingsRow({ ip_allow, routes: [{ match, respond: { status: 403 } }] }));
+  edge.apply(settingsRow({ ip_allow, routes: [{ match, to: { service: "admin" } }] }));
+  edge.apply(settingsRow({ ip_allow }));
+  edge.apply(settingsRow({ ip_allow, ip_deny: ["192.0.2.1"] }));
+  expect(edge.losses).toEqual(
+    ["ip_allow", "routes", "ip_deny"].map((name) => `worker-1 a ${name}`),
+  );
+});
+
+test("a burst of large settings is compared only in part, but a removed rule is still a loss", () => {
+  const large = (bits: number) =>
+    settingsRow({
+      required_regions: ["needs:ip_allow"],
+      ip_allow: Array(250).fill(`2001:db8:1000:1000::/${bits}`),
+    });
+  const edge = new Edge([large(120)]);
+  for (let bits = 119; bits >= 64; bits--) edge.apply(large(bits));
+  const compared = edge.losses.length;
+  expect([compared > 0, compared < 56]).toEqual([true, true]);
+  edge.apply(settingsRow({ compression: true }));
+  expect(edge.losses).toHaveLength(compared + 1);
 });
 
 test("the history has the old and new values and the writer of each change, but not the initial rows", () => {

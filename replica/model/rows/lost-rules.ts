@@ -1,11 +1,6 @@
-/** Detects and logs that an app has lost an access rule. */
+/** Describes and logs that an app has lost an access rule. */
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf, missingRules } from "./route-guards.ts";
-
-/** Compares two `settings` columns. It ignores `routes`, which most apps use only to choose a backend. */
-export function lostRulesOf(before: unknown, after: unknown): string[] {
-  return missingRules(guardedRulesOf(before), after).filter((name) => name !== "routes");
-}
+import { missingRules } from "./route-guards.ts";
 
 /** An access rule that an app lacks, although no writer is known to have removed it. */
 export interface LostRule {
@@ -17,17 +12,27 @@ export interface LostRule {
   readonly isClosed: boolean;
 }
 
+/** A change that has weakened an app's protection. */
 export interface RuleLoss {
   readonly app: string;
+  /** The settings that `compareProtection` reports as weakened. */
   readonly rules: readonly string[];
+  /** The `settings` column after the change. */
+  readonly column: string | null | undefined;
   /** The host that has written the change. */
   readonly node: string;
   /** Names the file or the hostname, if that is known. */
   readonly detail?: string | undefined;
 }
 
-export function logRuleLoss(log: Logger, { app, rules, node, detail }: RuleLoss): void {
-  if (rules.length === 0) return;
-  const text = `a change on the host ${node} has removed ${rules.join(" and ")} from the app ${app}`;
-  log.warn?.("access-rule-removed", detail ? `${text} (${detail})` : text, { app, node });
+export function logRuleLoss(log: Logger, loss: RuleLoss): void {
+  const { app, rules, node } = loss;
+  if (rules.length > 0) log.warn?.("access-rule-removed", describeRuleLoss(loss), { app, node });
+}
+
+export function describeRuleLoss({ app, rules, column, node, detail }: RuleLoss): string {
+  const names = rules.join(" and ");
+  const isRemoved = missingRules(rules, column).length === rules.length;
+  const effect = isRemoved ? `removed ${names} from` : `weakened ${names} of`;
+  return `a change on the host ${node} has ${effect} the app ${app}${detail ? ` (${detail})` : ""}`;
 }

@@ -12,7 +12,7 @@ import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { clearCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
-import { logRuleLoss, lostRulesOf } from "#model/rows/lost-rules.ts";
+import { logRuleLoss } from "#model/rows/lost-rules.ts";
 import { joinVia, socketPathOf } from "#model/rows/service-via.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
@@ -169,7 +169,7 @@ export class Publisher {
       const text = `this host declares ${key}, and has taken it over from the expired host ${owner}`;
       this.#options.log.info?.("object-inherited", text, { object: key, node: owner });
     });
-    const before = "settings" in document ? await backend.get("apps", document.id) : null;
+    const before = kind === "apps" ? await backend.get("apps", document.id) : null;
     const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
     await this.#put(kind, document, claim, (ready) => backend.put(kind, ready));
     if (route !== null && "appId" in document && route.appId !== document.appId) {
@@ -177,8 +177,10 @@ export class Publisher {
       const text = `${claim.unit} has moved ${document.id} from the app ${route.appId} to the app ${document.appId}`;
       this.#options.log.warn?.("hostname-reassigned", text, fields);
     }
-    const rules = lostRulesOf(before?.settings, "settings" in document ? document.settings : null);
-    const loss = { app: document.id, rules, node: this.nodeId, detail: claim.unit };
+    if (before === null) return;
+    const column = "settings" in document ? document.settings : null;
+    const { weakened: rules } = this.compareProtection(document.id, before.settings, column);
+    const loss = { app: document.id, rules, column, node: this.nodeId, detail: claim.unit };
     logRuleLoss(this.#options.log, loss);
   }
 

@@ -9,7 +9,7 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import type { Place } from "../../routing/types.ts";
 import type { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { ReadBuffers } from "../sockets/read-buffers.ts";
-import type { Sockets } from "../sockets/types.ts";
+import type { SocketHandle, Sockets } from "../sockets/types.ts";
 import { upstreamTlsOfApp } from "../tls/upstream-tls.ts";
 import type { Upstream } from "../upstream/types.ts";
 import { UpstreamConnection } from "../upstream/upstream-connection.ts";
@@ -73,13 +73,10 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
   const via = { name, relay: setup.hasFaultyPath ? await listen(path.server) : address };
   const closeSpies: MockInstance[] = [];
   const countOpenSessions = () => closeSpies.filter(({ mock }) => mock.calls.length === 0).length;
-  const stop = sockets.accept(server, {
-    onConnection: (handle) => {
-      counts.relay += 1;
-      closeSpies.push(vi.spyOn(handle, "close"));
-      relay.accept(handle);
-    },
-    onAcceptError: (errno) => expect.fail(`accept failed with ${errno}`),
+  const stop = acceptFrom(server, sockets, (handle) => {
+    counts.relay += 1;
+    closeSpies.push(vi.spyOn(handle, "close"));
+    relay.accept(handle);
   });
   const config = platform.config(edge);
   const windows = FairLimit.own(4_096, 1 / 2);
@@ -105,6 +102,18 @@ export async function setUpRelay(platform: Platform, sockets: Sockets, setup: Re
     openLink(platform, { sockets, hosts }, { ...UPSTREAM, ...service, via, ...options });
   const parts = { relay, hosts, peers, counts, conditions, metrics, windows, path };
   return { ...parts, open, publish, stop, service, address, stateFolder, countOpenSessions };
+}
+
+/** Passes a listening server's connections to `onConnection`, until the returned function is called. */
+export function acceptFrom(
+  server: Server,
+  sockets: Sockets,
+  onConnection: (handle: SocketHandle) => void,
+): () => void {
+  return sockets.accept(server, {
+    onConnection,
+    onAcceptError: (errno) => expect.fail(`accept failed with ${errno}`),
+  });
 }
 
 /** Forwards TCP connections, and applies faults to those that exist at the time. */
@@ -208,8 +217,8 @@ async function openLink(
   return { connection, result, received, relayDraining, exchange, ending: ending.promise };
 }
 
-export async function listen(server: Server): Promise<Place> {
-  await once(server.listen({ host: "127.0.0.1", port: 0, backlog: 4_096 }), "listening");
+export async function listen(server: Server, port = 0): Promise<Place> {
+  await once(server.listen({ host: "127.0.0.1", port, backlog: 4_096 }), "listening");
   return { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
 }
 

@@ -1,5 +1,6 @@
 /** Connects the edge's dialer to a relay in one thread, with certificates from a real signer. */
 import { randomBytes, X509Certificate } from "node:crypto";
+import { createServer } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
@@ -13,8 +14,9 @@ import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
+import type { UpstreamConnection } from "../upstream/upstream-connection.ts";
 import { probeSession } from "./edge/relay-probe.ts";
-import { type RelaySetup, setUpRelay } from "./relay-fixture.ts";
+import { acceptFrom, listen, type RelaySetup, setUpRelay } from "./relay-fixture.ts";
 import { RelayPeers } from "./relay-peers.ts";
 
 let platform: Platform;
@@ -94,8 +96,40 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     await untilTrue(() => received.join("") === "last");
     connection.destroy();
     await drained;
-    expect((await open()).result).toBe("RELAY_UNREACHABLE");
+    expect((await open({ hasAlternative: true })).result).toBe("RELAY_UNREACHABLE");
   });
+
+  test("while a relay is replaced, only the connections without another host wait for it", async () => {
+    const { open, relay, stop, address, counts } = await setUp(sockets);
+    stop();
+    const dials: UpstreamConnection[] = [];
+    const waiting = open({ onDial: (dial) => dials.push(dial) });
+    void open({ onDial: (dial) => dials.push(dial) });
+    expect((await open({ hasAlternative: true })).result).toBe("RELAY_UNREACHABLE");
+    expect(dials.map((dial) => dial.mayBeLate())).toEqual([true, true]);
+    dials[1]?.destroy();
+    const server = createServer();
+    await listen(server, address.port);
+    onTestFinished(acceptFrom(server, sockets, (handle) => relay.accept(handle)));
+    expect(await (await waiting).exchange("hello")).toBe("hello");
+    expect(counts.app).toBe(1);
+  });
+});
+
+test("connections stop waiting for a relay that has refused them for five seconds", async () => {
+  const { open, stop, conditions } = await setUp(TEST_SOCKETS);
+  let nowMs = performance.now();
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs);
+  onTestFinished(() => clock.mockRestore());
+  stop();
+  const waiting = open();
+  for (const stepMs of [3_000, 3_000]) {
+    await open({ hasAlternative: true });
+    nowMs += stepMs;
+  }
+  expect((await waiting).result).toBe("RELAY_UNREACHABLE");
+  expect((await open()).result).toBe("RELAY_UNREACHABLE");
+  expect(conditions.codes()).toEqual(["relay-unreachable"]);
 });
 
 test("the relay rejects a request that differs from the published service, or whose service was withdrawn", async () => {

@@ -22,7 +22,7 @@ export interface HostDial {
   cancel?: () => void;
   /**
    * Set by the dialer. Returns whether the host's response may only be late, because it waits behind the
-   * host's other data, or because the host has not yet dialled an edge that is starting.
+   * host's other data, its relay is being replaced, or it has not yet dialled an edge that is starting.
    */
   mayBeLate?: () => boolean;
   /** Returns whether the request can use another host instead of waiting for this one to connect. */

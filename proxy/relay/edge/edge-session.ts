@@ -15,6 +15,8 @@ export interface EdgeSessionOwner {
   dialEnded(dial: ServiceDial, code: string): void;
   /** The session accepts no more dials. `isLost` means that the host's other sessions may be dead too. */
   sessionRetired(session: EdgeSession, isLost: boolean): void;
+  /** Called when the host has refused the TCP connection, before the session's dials end. */
+  connectRefused(): void;
   /** Called after each read that is too large to hold only control frames. */
   dataReceived(): void;
 }
@@ -52,7 +54,10 @@ export class EdgeSession {
     const connection =
       "relay" in route ? new RelayConnection(route, start) : new HubConnection(route, start);
     this.#connection = connection;
-    connection.onFailure = (code) => this.#handleLoss(this.isReady ? "RELAY_CLOSED" : code);
+    connection.onFailure = (code) => {
+      if (connection instanceof RelayConnection && connection.isRefused) owner.connectRefused();
+      this.#handleLoss(this.isReady ? "RELAY_CLOSED" : code);
+    };
     if (connection instanceof HubConnection) connection.onAbsent = () => this.#handleAbsentHost();
   }
 

@@ -86,6 +86,11 @@ export class RelayConnection {
     return this.#state === "greeted";
   }
 
+  /** Whether the host has responded that nothing listens on the port. */
+  get isRefused(): boolean {
+    return this.#cause === "ECONNREFUSED";
+  }
+
   /** The failure to report if the host has not accepted this edge in time. */
   get timeoutCode(): string {
     return this.isConnecting ? "RELAY_UNREACHABLE" : "RELAY_STALLED";

@@ -4,6 +4,9 @@
  * The streams of a session share a congestion window, and a lost packet delays all of them. Each lane therefore
  * gets a dedicated session until `SESSIONS_MAX` are in use. One more session is kept ready, so that opening a
  * service takes one round trip, like a TCP connect.
+ *
+ * A host refuses connections while its supervisor replaces a crashed relay. Dials that have no other host wait
+ * for the new relay. If the refusals continue, the host is probably stopped, and dials fail immediately.
  */
 import { EdgeSession, type EdgeSessionOwner } from "./edge-session.ts";
 import { isHostSending } from "../outbound/hub-client.ts";
@@ -28,6 +31,12 @@ export class SessionPool implements EdgeSessionOwner {
   #dataAtMs = -Infinity;
   #hubCheckedAtMs = -Infinity;
   #isCheckingHub = false;
+  #refusedAtMs = -Infinity;
+  /** End of the wait for a new relay. Null if a dial has succeeded since the last refusal. */
+  #relayDueAtMs: number | null = null;
+  /** The dials that wait for a new relay. They retry together, so that they share their connections. */
+  readonly #waiting = new Set<ServiceDial>();
+  #isRetryDue = false;
 
   constructor(options: SessionPoolOptions) {
     this.#options = options;
@@ -56,6 +65,8 @@ export class SessionPool implements EdgeSessionOwner {
   }
 
   dialEnded(dial: ServiceDial, code: string): void {
+    if (code === "OK") this.#relayDueAtMs = null;
+    else if (this.#shouldAwaitRelay(dial, code)) return this.#retryLater(dial);
     // The service has received nothing, and the relay's successor may already be listening.
     if (code === "RELAY_CLOSED" && dial.redialsLeft > 0) {
       dial.redialsLeft -= 1;
@@ -64,6 +75,13 @@ export class SessionPool implements EdgeSessionOwner {
     dial.report(code);
     if (code === "OK") this.#refill();
     else dial.events.onFailure(code);
+  }
+
+  connectRefused(): void {
+    const nowMs = performance.now();
+    if (this.#relayDueAtMs === null || nowMs - this.#refusedAtMs > RESTART_MS)
+      this.#relayDueAtMs = nowMs + RESTART_MS;
+    this.#refusedAtMs = nowMs;
   }
 
   dataReceived(): void {
@@ -79,12 +97,32 @@ export class SessionPool implements EdgeSessionOwner {
     for (const other of this.#sessions) if (other.load === 0) other.retire();
   }
 
+  /** A starting relay also closes connections, while it checks that its port is free. */
+  #shouldAwaitRelay({ events }: ServiceDial, code: string): boolean {
+    if (code !== "RELAY_UNREACHABLE" && code !== "RELAY_CLOSED") return false;
+    return performance.now() < (this.#relayDueAtMs ?? -Infinity) && !events.hasAlternative();
+  }
+
+  #retryLater(dial: ServiceDial): void {
+    this.#waiting.add(dial);
+    dial.events.cancel = () => void this.#waiting.delete(dial);
+    if (this.#isRetryDue) return;
+    this.#isRetryDue = true;
+    setTimeout(() => {
+      this.#isRetryDue = false;
+      const dials = [...this.#waiting];
+      this.#waiting.clear();
+      for (const one of dials) this.open(one);
+    }, RETRY_MS).unref();
+  }
+
   /** Only the hub sees the data of other threads. Until it has replied, the host is assumed to be sending. */
   readonly #mayBeLate = (): boolean => {
     const { route } = this.#options;
     const nowMs = performance.now();
     const isSending = nowMs - this.#dataAtMs < SENDING.gapMs;
-    if (isSending || "relay" in route) return isSending;
+    if (isSending) return true;
+    if ("relay" in route) return nowMs - this.#refusedAtMs < RESTART_MS;
     if (route.isEdgeStarting()) return true;
     if (nowMs - this.#hubCheckedAtMs < HUB_CHECK_MS) return false;
     if (!this.#isCheckingHub) void this.#checkHub(route);
@@ -163,5 +201,8 @@ const SESSIONS_MAX = 16;
 const SPREAD_STREAMS = 12;
 /** Time without new idle sessions after a failure, so that a full or stopped relay gets few handshakes. */
 const REFILL_PAUSE_MS = 1_000;
+/** Time allowed for replacing a relay, which takes about a second on an idle host. */
+const RESTART_MS = 5_000;
+const RETRY_MS = 100;
 const HUB_CHECK_MS = 1_000;
 const IDLE_MS = 300_000;

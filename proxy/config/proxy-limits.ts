@@ -149,7 +149,7 @@ export const draining = {
     .max(86_400_000, "at most a day")
     .default(1_000)
     .describe(
-      "Grace period at the start of a shutdown, during which new connections are still" +
+      "Grace period at the start of a shutdown, during which new TCP connections are still" +
         " accepted, idle ones stay open, and responses have `Connection: close`. It is skipped" +
         " if no connection is open. Set it longer than your load balancer needs to notice a" +
         " failing readiness probe, or clients will run into closed connections.",

@@ -319,7 +319,11 @@ export class DataPlane {
     this.#isDraining = true;
     // A client that reconnects after a GOAWAY must reach the successor, because it retries only a few times.
     if (this.#hasSuccessor) this.#stopAccepting();
-    else this.#waker.stop();
+    else {
+      this.#waker.stop();
+      // A browser would otherwise return over QUIC after each GOAWAY. It can still use TCP.
+      this.#http3?.stop({ refuses: true });
+    }
     const endMs = performance.now() + deadlineMs;
     const waitMs = Math.min(this.#options.config.proxy.drain_wait_ms, deadlineMs);
     // The engine does not count the connections that are still in their TLS handshake.

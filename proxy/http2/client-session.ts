@@ -14,7 +14,7 @@ import { ReadTarget } from "../sockets/read-buffers.ts";
 import { ClientStream, type StreamConnection } from "./client-stream.ts";
 import { isFromChromium } from "./core/chromium-request.ts";
 import { HTTP2_ERROR } from "./core/frames.ts";
-import { BROWSER_LAG_MS_MAX, GoAwaySchedule } from "./core/goaway-schedule.ts";
+import { BROWSER_LAG_MS_MAX, GoAwaySchedule, QUIET_MS } from "./core/goaway-schedule.ts";
 import type { FieldBlock } from "./core/hpack/field-block.ts";
 import type { SessionLimits, SessionOwner } from "./core/session-types.ts";
 import { Session } from "./core/session.ts";
@@ -66,6 +66,9 @@ export class ClientSession
   #schedule: GoAwaySchedule | null = null;
   /** The last stream that is served, while later ones are held. */
   #heldAfterId: number | null = null;
+  #wasHeldInDrain = false;
+  /** Time at which the connection opened, or its latest request ended. */
+  #activeAtMs: number;
 
   /** `isNew` is true if the socket has no event listeners yet. */
   constructor(
@@ -98,6 +101,7 @@ export class ClientSession
     this.#streamsMax = limits.streamsMax;
     this.#output = new SessionSocket({ session: this.session, socket, isTls: share.isTls });
     this.deadlineMs = this.#idleUntilMs = share.parts.deadlines.nowMs + times.requestHeadMs;
+    this.#activeAtMs = share.parts.deadlines.nowMs;
     if (isNew) useSocket(socket, this);
     else handOver(socket, this);
     this.session.start();
@@ -106,7 +110,10 @@ export class ClientSession
   // ------------------------------------------------------------ called by the engine
 
   drain(): void {
-    this.#retire();
+    const { deadlines, keepsIdle } = this.share.parts;
+    const isIdle = this.session.streamCount === 0 && deadlines.nowMs >= this.#activeAtMs + QUIET_MS;
+    if (isIdle && !keepsIdle && this.#schedule === null) this.leave();
+    else this.#retire();
     if (this.#schedule?.isHolding !== false) this.#drainStreams();
   }
 
@@ -201,7 +208,8 @@ export class ClientSession
     this.#streams.remove(request);
     if (request.isConnect) this.#tunnelCount -= 1;
     this.#saturatedUntilMs = Infinity;
-    this.#schedule?.recordActivity(this.share.parts.deadlines.nowMs);
+    this.#activeAtMs = this.share.parts.deadlines.nowMs;
+    this.#schedule?.recordActivity(this.#activeAtMs);
     if (this.session.streamCount > 0) return;
     if (this.#schedule !== null) this.deadlineMoved(this.share.parts.deadlines.nowMs);
     if (this.#state === "open") this.#setIdle(this.share.parts.settings.times.clientIdleMs);
@@ -271,12 +279,11 @@ export class ClientSession
     if (schedule?.isHolding === false) this.#drainStreams();
   }
 
-  /** Like `leave`, but waits for a safe moment if the client may be Chromium and can reconnect. */
+  /** Like `leave`, but waits for a safe moment if the client may be Chromium. */
   #retire(): void {
     if (this.#state !== "open") return;
-    const { deadlines, isDraining, keepsIdle } = this.share.parts;
-    const isOtherClient = this.#requestCount > 0 && !this.#isChromium;
-    if ((isDraining && !keepsIdle) || isOtherClient) return this.leave();
+    if (this.#requestCount > 0 && !this.#isChromium) return this.leave();
+    const { deadlines } = this.share.parts;
     this.#schedule ??= new GoAwaySchedule(deadlines.nowMs);
     this.#schedule.recordActivity(deadlines.nowMs);
     this.deadlineMoved(this.#schedule.deadlineMs);
@@ -290,6 +297,7 @@ export class ClientSession
     const action = schedule.step(nowMs);
     if (action === "hold" && this.#isChromium) {
       this.#heldAfterId = this.session.holdStreams();
+      this.#wasHeldInDrain = this.share.parts.isDraining;
       this.#drainStreams();
     }
     if (action === "goAway" || (schedule.isHolding && this.session.streamCount === 0)) this.leave();
@@ -333,7 +341,7 @@ export class ClientSession
     this.session.close(HTTP2_ERROR.cancel);
     this.#output.writeLast();
     // A write to a destroyed socket makes Chromium repeat the requests whose responses it has yet to read.
-    const mayLag = this.#isChromium && this.share.parts.keepsIdle;
+    const mayLag = this.#wasHeldInDrain || (this.#isChromium && this.share.parts.keepsIdle);
     this.#setIdle(times.lingerMs + (mayLag ? BROWSER_LAG_MS_MAX : 0));
     this.#socket.end();
   }

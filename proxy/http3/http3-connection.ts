@@ -15,7 +15,7 @@
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
 import { clientFacts, type ListenerShare } from "../exchange/listener-share.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
-import { GoAwaySchedule } from "../http2/core/goaway-schedule.ts";
+import { GoAwaySchedule, QUIET_MS } from "../http2/core/goaway-schedule.ts";
 import type { StreamTools } from "../http2/stream-tools.ts";
 import type { CaBundle } from "../sockets/core/client-tls.ts";
 import type { NativeHandshake, TlsHandshake } from "../sockets/types.ts";
@@ -118,7 +118,11 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   drain(): void {
     if (this.#state === "handshake") this.#stepAfter(DRAINED_HANDSHAKE_MS);
     else if (this.isLingering) this.#stepAfter(0);
-    this.#retire();
+    const { deadlines, keepsIdle } = this.share.parts;
+    const isIdle = this.session.streamCount === 0 && deadlines.nowMs >= this.#activeAtMs + QUIET_MS;
+    // The schedule would make a stop wait for the PINGs to every browser that has left the network.
+    if (isIdle && !keepsIdle && this.#schedule === null && this.session.isChromium) this.leave();
+    else this.#retire();
     this.session.drain();
   }
 
@@ -215,16 +219,16 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.#endpoint.migrations.add();
   }
 
-  /** Like `leave`, but waits for a safe moment if the client may be Chromium and can reconnect. */
+  /** Like `leave`, but waits for a safe moment if the client may be Chromium. */
   #retire(): void {
     if (this.#state !== "open") return;
-    const { deadlines, isDraining, keepsIdle } = this.share.parts;
+    const { deadlines, isDraining } = this.share.parts;
     const { isChromium, requestCount } = this.session;
-    if ((isDraining && !keepsIdle) || (requestCount > 0 && !isChromium)) return this.leave();
+    if (requestCount > 0 && !isChromium) return this.leave();
     const schedule = (this.#schedule ??= new GoAwaySchedule(deadlines.nowMs, { canPing: true }));
     schedule.recordActivity(deadlines.nowMs);
     // Holding does not silence a page that starts its requests from a timer, but `Alt-Svc: clear` does.
-    this.peer.shouldLeaveHttp3 = keepsIdle && schedule.isBusy(deadlines.nowMs);
+    this.peer.shouldLeaveHttp3 = isDraining && schedule.isBusy(deadlines.nowMs);
     this.#stepAfter(schedule.deadlineMs - deadlines.nowMs);
   }
 

@@ -149,10 +149,14 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
   async function openSite(
     name: BrowserName,
     machine: BrowserMachine,
-    { version = 3, ...options }: { userAgent?: string; version?: number } = {},
+    {
+      version = 3,
+      on = edge,
+      ...options
+    }: { userAgent?: string; version?: number; on?: Http3Edge } = {},
   ): Promise<Browser> {
-    edge.listener = (request, response) => void machine.respond(request, response);
-    await edge.publish(hostnameOf("site", version), { http3: version === 3 });
+    on.listener = (request, response) => void machine.respond(request, response);
+    await on.publish(hostnameOf("site", version), { http3: version === 3 });
     await using stack = new AsyncDisposableStack();
     const files = {
       caFile: certificates.files("ca").cert_file,
@@ -161,7 +165,7 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
     const browser = stack.use(
       await startBrowser(name, { ...files, hostnames: hostnamesOf(version), ...options }),
     );
-    await browser.open(`https://${hostnameOf("site", version)}:${edge.port}/open/page`);
+    await browser.open(`https://${hostnameOf("site", version)}:${on.port}/open/page`);
     await untilVersion(browser, "site", version);
     stack.move();
     return browser;
@@ -185,6 +189,28 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
       await untilVersion(browser, "site", version);
     },
   );
+
+  test("chromium loses and repeats no request of a busy page while a stop moves it off HTTP/3", async () => {
+    // The edge still accepts TCP during this wait, and so stands in for the hostname's other edges.
+    await using stopping = await Http3Edge.start({
+      certificates: [await certificates.write("stopping", hostnamesOf(3))],
+      proxy: { via: "edge", threads: 1, drain_wait_ms: 100_000 },
+    });
+    const machine = new BrowserMachine();
+    await using browser = await openSite("chromium", machine, { on: stopping });
+    await browser.evaluate(START_REQUESTS);
+    stopping.host.signal("SIGTERM");
+    await until(
+      "the page uses TCP",
+      async () => (await browser.evaluate(`versionOf("site")`)) === "2.0",
+    );
+    // Both phases of the GOAWAY schedule take about three seconds.
+    await sleep(3_500);
+    expect(await browser.evaluate("stopRequests()")).toEqual([]);
+    expect([...machine.counts].filter(([path, n]) => path.startsWith("/busy") && n > 1)).toEqual(
+      [],
+    );
+  });
 
   test.each(BROWSERS)(
     "%s does not retry a POST whose response the machine aborts",

@@ -79,6 +79,6 @@ export class GoAwaySchedule {
 /** Time for which an old process waits for a browser that has fallen behind. */
 export const BROWSER_LAG_MS_MAX = 6_000;
 /** Time for a page on a busy computer to react to a response. */
-const QUIET_MS = 300;
+export const QUIET_MS = 300;
 /** Bounds the time for which a client that keeps up is served by an old process, or has its requests held. */
 const PHASE_MS_MAX = 1_000;

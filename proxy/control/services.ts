@@ -9,7 +9,7 @@ import { ACME_DECLARATIONS } from "./certificates/acme/declarations.ts";
 import { CERTIFICATES_DECLARATIONS } from "./certificates/stored/declarations.ts";
 import { CHECKS_DECLARATIONS } from "./apps/checks/declarations.ts";
 import { CORROSION_DECLARATIONS } from "./sources/corrosion/declarations.ts";
-import { DEPLOYS_DECLARATIONS } from "./apps/deploys/declarations.ts";
+import { DEPLOYS_DECLARATIONS } from "./deploys/declarations.ts";
 import { ENROLLMENT_DECLARATIONS } from "./hosts/enrollment/declarations.ts";
 import { GRANTS_DECLARATIONS } from "./hosts/grants/declarations.ts";
 import { OBJECTS_DECLARATIONS } from "./apps/objects/declarations.ts";
@@ -65,10 +65,10 @@ export const SERVICES: readonly ServiceEntry[] = [
     load: async () => (await import("./monitoring/usage/service.ts")).USAGE_SERVICE,
   },
   { load: async () => (await import("./monitoring/requests/service.ts")).REQUESTS_SERVICE },
-  { load: async () => (await import("./sources/handover-route.ts")).HANDOVER_SERVICE },
+  { load: async () => (await import("./deploys/handover-route.ts")).HANDOVER_SERVICE },
   {
     ...DEPLOYS_DECLARATIONS,
-    load: async () => (await import("./apps/deploys/service.ts")).DEPLOYS_SERVICE,
+    load: async () => (await import("./deploys/service.ts")).DEPLOYS_SERVICE,
   },
   { load: async () => (await import("./apps/regions/service.ts")).REGIONS_SERVICE },
   { load: async () => (await import("./monitoring/problems/service.ts")).PROBLEMS_SERVICE },

@@ -5,7 +5,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import type { FileObject } from "../../../proxy/control/sources/files/document-file.ts";
-import type { AppHandover } from "../../../proxy/control/sources/handover-route.ts";
+import type { AppHandover } from "../../../proxy/control/deploys/handover-route.ts";
 import { changesOnlyHosts } from "../../../proxy/control/sources/machine-retirement.ts";
 import {
   type Backend,

@@ -1,7 +1,7 @@
 /** Describes the machines that one source publishes or replaces for an app, for `handover-route.ts`. */
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
-import { type AppHandover, type SourceMachine, STARTING } from "./handover-route.ts";
+import { type AppHandover, type SourceMachine, STARTING } from "../deploys/handover-route.ts";
 import type { KeptMachine } from "./machine-handover.ts";
 import { authAppOf } from "./sites/auth-app.ts";
 import type { SourceError, SourceName, UnreadUnit, Wanted } from "./source-update.ts";

@@ -6,7 +6,7 @@ import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import { PROBLEMS_SERVICE } from "../monitoring/problems/service.ts";
 import type { ControlService } from "../service.ts";
 import { UPLINK_SERVICE } from "../hosts/uplink/agent/service.ts";
-import { HANDOVER_SERVICE } from "./handover-route.ts";
+import { HANDOVER_SERVICE } from "../deploys/handover-route.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",

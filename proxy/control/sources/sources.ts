@@ -5,7 +5,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { AppHolds } from "./app-holds.ts";
-import type { AppHandover, HandoverReader } from "./handover-route.ts";
+import type { AppHandover, HandoverReader } from "../deploys/handover-route.ts";
 import { describeHandover } from "./handover-state.ts";
 import type { MachineProbes } from "./machine-retirement.ts";
 import { Reconciler } from "./reconciler.ts";

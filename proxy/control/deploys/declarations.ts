@@ -1,5 +1,5 @@
 /** Declares the errors of a deploy. */
-import type { ServiceDeclarations } from "../../service-declarations.ts";
+import type { ServiceDeclarations } from "../service-declarations.ts";
 
 export const DEPLOYS_DECLARATIONS: ServiceDeclarations = {
   errors: {

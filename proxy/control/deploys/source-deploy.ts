@@ -1,8 +1,8 @@
 /** Implements the deploys that write nothing, and only wait for a change that a source or the client has made. */
 import { PatinaError } from "#base/errors.ts";
-import { HIDDEN_PROBLEM } from "../../sources/handover-route.ts";
-import { isServing } from "../../sources/machine-handover.ts";
-import { objectKey, usesDashboard } from "../objects/publisher.ts";
+import { HIDDEN_PROBLEM } from "./handover-route.ts";
+import { isServing } from "../sources/machine-handover.ts";
+import { objectKey, usesDashboard } from "../apps/objects/publisher.ts";
 import {
   type Deploy,
   findHealthProblem,

@@ -5,14 +5,14 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
-import { readTimeout } from "../../../../replica/api/routes/wait-route.ts";
-import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
-import { scopeError } from "../../../../replica/api/server/route-access.ts";
-import type { ControlService, ServiceRequest } from "../../service.ts";
-import { HANDOVER_SERVICE } from "../../sources/handover-route.ts";
-import { CHECKS_SERVICE } from "../checks/service.ts";
-import { parse } from "../objects/documents/validation.ts";
-import { backendFor, type Objects, OBJECTS_SERVICE } from "../objects/service.ts";
+import { readTimeout } from "../../../replica/api/routes/wait-route.ts";
+import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
+import { scopeError } from "../../../replica/api/server/route-access.ts";
+import type { ControlService, ServiceRequest } from "../service.ts";
+import { HANDOVER_SERVICE } from "./handover-route.ts";
+import { CHECKS_SERVICE } from "../apps/checks/service.ts";
+import { parse } from "../apps/objects/documents/validation.ts";
+import { backendFor, type Objects, OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import type { Deploy, DeployHost } from "./deploy.ts";
 import type { DeployEvent } from "./operations.ts";
 

@@ -2,7 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
-import type { SourceName } from "./source-update.ts";
+import type { SourceName } from "../sources/source-update.ts";
 
 export interface SourceMachine {
   readonly id: string;
@@ -52,7 +52,7 @@ const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
 export const HANDOVER_SERVICE: ControlService<HandoverState> = {
   name: "handover",
   routes: [HANDOVER_ROUTE],
-  describe: () => import("./operations.ts"),
+  describe: () => import("./handover-operations.ts"),
   start({ config: { sources }, cluster }) {
     const hasSources = cluster !== "global" && (sources.files ?? sources.docker ?? sources.consul);
     const handover = { ...STARTING, pending: Boolean(hasSources) };

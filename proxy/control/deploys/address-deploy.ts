@@ -3,8 +3,8 @@
  * service, and the machines' rows show how far a deploy has come, so repeating it resumes it.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
-import { assertServicesGranted } from "../tokens/app-limits.ts";
+import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import { assertServicesGranted } from "../apps/tokens/app-limits.ts";
 import { type AddressRequest, type DeployPlan, planDeploy, STARTING_CHECK } from "./deploy-plan.ts";
 import {
   type Deploy,

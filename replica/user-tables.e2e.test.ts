@@ -127,7 +127,7 @@ async function startHost(
     settings: new SettingsSchema({}),
     store: replica.store,
     versions: replica.versions,
-    drain: () => Promise.reject(new Error("this test drains no machine")),
+    awaitEdges: () => Promise.reject(new Error("this test drains no machine")),
     isProtectedOwner: () => false,
     onCommit: (commit) => replica.committed(commit),
     stamp: () => replica.stamp(),

@@ -334,7 +334,7 @@ export class RoutingTable {
    * Counts the requests in flight to a machine that is cordoned (closed to new requests), or with
    * `isRemoved` to one that was deleted. Returns null if the count is unknown.
    */
-  requestsInFlight(machineId: string, { isRemoved = false } = {}): number | null {
+  requestsInFlight(machineId: string, { isRemoved = false } = {}): InFlight | null {
     const machine = this.#rows.machines.find(machineId);
     if (isRemoved ? machine !== 0 : !this.#rows.checks.hasCordon(machine)) return null;
     const parts = { memory: this.#memory, rows: this.#rows, cells: this.#services };
@@ -517,6 +517,12 @@ const SMALL = {
   readers: 1,
   salt: [0, 0],
 } as const;
+export interface InFlight {
+  readonly inFlight: number;
+  /** Number of WebSockets and event streams among those requests. */
+  readonly streams: number;
+}
+
 /** Placeholder change stream position that belongs to no database. */
 const NO_WATERMARK: Watermark = { databaseId: "", dbVersion: 0 };
 
@@ -528,7 +534,7 @@ function requestsInFlight(
   parts: { readonly memory: TableMemory; readonly rows: Rows; readonly cells: ServiceCells },
   machineId: string,
   allocator: CellAllocator,
-): number | null {
+): InFlight | null {
   const { words } = parts.memory;
   const { cells } = parts.cells;
   const { machines, services } = parts.rows;
@@ -537,12 +543,14 @@ function requestsInFlight(
   const slots = new Set(allocator.releasedBy(machineId));
   for (let service = services.first(machine); service !== 0; service = services.next(service))
     slots.add(words[service + SERVICE.cell] as number);
-  let count = 0;
+  const count = { inFlight: 0, streams: 0 };
   for (const cell of slots) {
     if (cell === 0) continue;
     // Read the slot version first, because a request is counted before it checks the version.
     if (takesTraffic(Atomics.load(cells, cell * 2 + 1))) return null;
-    count += Atomics.load(cells, cell * 2);
+    count.inFlight += Atomics.load(cells, cell * 2);
+    // This is read second, so that a stream which ends in between cannot hide another request.
+    count.streams += parts.cells.endless(cell);
   }
   return count;
 }

@@ -15,6 +15,7 @@ import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode, Cluster } from "../config/host-role.ts";
 import type { HostUpdate } from "../data-plane/updates.ts";
+import type { InFlight } from "../../routing/routing-table.ts";
 import type { EdgeQuery } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
 import type { TokenInfo } from "./apps/tokens/token-documents.ts";
@@ -67,9 +68,12 @@ export interface ControlContext {
   readonly shared: SharedMemory;
   /** Queries the routing table or the quarantine. Resolves with null if there is no routing table. */
   readonly queryEdge: (query: EdgeQuery) => Promise<unknown>;
-  /** See `MachineDrainsOptions.countInFlight`. */
+  /**
+   * Counts this edge's requests to a cordoned or removed machine, after the routing table has caught up with the
+   * database. Returns null if the count is unknown. Undefined on a worker host.
+   */
   readonly countInFlight:
-    | ((machineId: string, isRemoved: boolean) => Promise<number | null>)
+    | ((machineId: string, isRemoved: boolean) => Promise<InFlight | null>)
     | undefined;
   /** Reports that the database is current, on a host whose data source is not the replica's peers. */
   readonly reportCurrent: () => void;

@@ -31,7 +31,7 @@ export type EdgeQuery =
   | { readonly kind: "usage"; readonly machineIds: readonly string[] }
   /**
    * Counts the requests in flight to a cordoned machine (one that is closed to new requests), or with
-   * `isRemoved` to a deleted machine. Returns null if the count is unknown.
+   * `isRemoved` to a deleted machine. Returns `InFlight`, or null if the count is unknown.
    */
   | { readonly kind: "inFlight"; readonly machineId: string; readonly isRemoved: boolean }
   /** Returns a `RoutingObstacle`, or null while the routing table is being built. */

@@ -126,7 +126,7 @@ export class ApiFixture {
         ...common,
         log,
         settings: APP_SETTINGS,
-        drain: () => Promise.resolve({ isDrained: true, edges: [] }),
+        awaitEdges: () => Promise.resolve({ isDrained: true, edges: [] }),
         isProtectedOwner: parts.options.isProtectedOwner ?? (() => false),
       }),
     };

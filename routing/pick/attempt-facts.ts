@@ -38,6 +38,8 @@ export interface AttemptFacts {
   hedgeAfterMs: number;
   /** How the response continues after its head, once that has been reported. */
   open: "" | "stream" | "tunnel";
+  /** Whether the open response is a WebSocket or an event stream, which need never finish. */
+  isEndless: boolean;
   /** The periods in which a stream was last counted as active, and last received bytes. The router sets them. */
   countedPeriod: number;
   bytesPeriod: number;
@@ -63,6 +65,7 @@ export function createAttemptFacts(): AttemptFacts {
     endpointStarts: 0,
     hedgeAfterMs: -1,
     open: "",
+    isEndless: false,
     countedPeriod: 0,
     bytesPeriod: 0,
     evidence: "none",

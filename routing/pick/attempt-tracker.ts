@@ -60,7 +60,7 @@ export class AttemptTracker {
 
   /** Records a response head that a stream or a tunnel follows, as specified by `facts.open`. */
   open(upstream: Candidate, facts: AttemptFacts, nowMs: number): void {
-    this.#table.cells.countOpen(upstream.cell, facts.open === "tunnel", 1);
+    this.#table.cells.countOpen(upstream.cell, facts, 1);
     const at = this.#recordOf(facts);
     if (at === 0) return;
     this.#endWait(at, upstream, facts, nowMs);
@@ -80,7 +80,7 @@ export class AttemptTracker {
   }
 
   end(upstream: Candidate, facts: AttemptFacts, nowMs: number): void {
-    if (facts.open !== "") this.#table.cells.countOpen(upstream.cell, facts.open === "tunnel", -1);
+    if (facts.open !== "") this.#table.cells.countOpen(upstream.cell, facts, -1);
     const at = this.#recordOf(facts);
     if (at === 0) return;
     if (facts.open === "") this.#endWait(at, upstream, facts, nowMs);

@@ -48,14 +48,14 @@ afterAll(async () => {
 });
 
 test("a deploy copies the old machine's limits and check, and repeating it changes nothing", async () => {
-  await publish("copy", { soft_limit: 7 }, [
+  const { port } = await publish("copy", { soft_limit: 7 }, [
     { service: "web", name: "up", type: "http", path: "/up" },
   ]);
   const next = await startApp("new");
   const first = await patina(worker, `deploy copy --to ${next.port}`);
   expect(first).toMatchObject({
     code: 0,
-    stdout: expect.stringContaining("copy-1: drained on 1 edge"),
+    stdout: expect.stringContaining(`127.0.0.1:${port}: drained on 1 edge`),
   });
   const machines = await machinesOf("copy");
   expect(machines).toMatchObject([{ services: [{ soft_limit: 7 }], checks: [{ path: "/up" }] }]);
@@ -104,25 +104,6 @@ test("after a drain timeout, both machines stay, and a deploy to the old address
   expect((await edge.request("held.test")).text).toBe("old");
   old.release();
   expect((await held).status).toBe(200);
-});
-
-test("the old machine returns to service if the new one fails during the drain", async () => {
-  const old = await publish("crash");
-  const held = edge.request("crash.test", "/hold");
-  await old.holds();
-  const next = await startApp("new");
-  const deploying = patina(worker, `deploy crash --to ${next.port}`);
-  await until("the drain starts", async () =>
-    (await machinesOf("crash")).some((one) => "cordoned_at" in one),
-  );
-  next.close();
-  expect(await deploying).toMatchObject({
-    code: 12,
-    stderr: expect.stringContaining("failed during the drain"),
-  });
-  await edge.routes("crash.test", "old");
-  old.release();
-  await held;
 });
 
 test("an app token deploys a site without backends, but no other app and no other network", async () => {
@@ -317,8 +298,28 @@ test.each(["--to", "an edit"])(
   },
 );
 
+test(
+  "an edit without a check sends no request to a Gunicorn whose app fails to load",
+  needs("gunicorn"),
+  async () => {
+    const site = { hostnames: "unchecked.test", app: "unchecked" };
+    writeSite(worker, { ...site, backends: (await startApp("old")).port });
+    await edge.routes(site.hostnames, "old");
+    const request = {
+      host: edge.ip,
+      port: edge.httpPort,
+      method: "POST",
+      headers: { host: site.hostnames },
+    };
+    using traffic = new Traffic((agent) => tryRequest({ ...request, agent }, Buffer.from("x")));
+    writeSite(worker, { ...site, backends: (await startGunicorn("unloadable")).port });
+    await untilFails(() => patina(worker, "deploy unchecked --timeout 4s"), /ECONNREFUSED/);
+    expect(await traffic.stop()).toEqual([]);
+  },
+);
+
 test.runIf(IS_FULL)(
-  "a worker host and a restricted host deploy through an edge of 0.6, and resume after a crash",
+  "a worker host and a restricted host deploy through an edge of the previous release, and resume after a crash",
   async (t) => {
     const code = await earlierTree(PREVIOUS_RELEASE);
     if (!code.ok) return t.skip(code.error);
@@ -352,11 +353,16 @@ test.runIf(IS_FULL)(
       process.kill(host.edgePid(), "SIGKILL");
       expect((await interrupted).stderr).toContain("closed the connection");
       await host.ready();
-      expect(await patina(host, line)).toMatchObject({
-        code: 0,
-        stderr: expect.stringContaining("runs an earlier version"),
-      });
+      expect(await patina(host, line)).toMatchObject({ code: 0, stderr: "" });
       expect((await old.request(`${name}.test`)).text).toBe("new");
+    }
+    // An earlier host cannot run the handover of `apply`, so the command takes its steps.
+    const path = join(directory, "mixed.json");
+    for (const text of ["first", "second"]) {
+      const backends = `127.0.0.1:${(await startApp(text)).port}`;
+      writeFileSync(path, JSON.stringify({ sites: [{ hostnames: "mixed.test", backends }] }));
+      expect(await patina(old, `apply ${path}`)).toMatchObject({ code: 0 });
+      await old.routes("mixed.test", text);
     }
   },
 );
@@ -441,7 +447,7 @@ async function startGunicorn(version: string): Promise<{ port: number; kill: () 
   const child = spawn("gunicorn", args, { cwd: directory, env, stdio: "ignore", detached: true });
   let isKilled = false;
   const kill = (): void => {
-    if (!isKilled) process.kill(-child.pid!, "SIGKILL");
+    if (!isKilled && child.exitCode === null) process.kill(-child.pid!, "SIGKILL");
     isKilled = true;
   };
   onTestFinished(kill);
@@ -454,6 +460,7 @@ const WSGI_APP = `
 import os, time
 time.sleep(1.5)
 VERSION = os.environ["VERSION"]
+assert VERSION != "unloadable"
 
 def app(environ, start_response):
     environ["wsgi.input"].read()

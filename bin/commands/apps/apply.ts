@@ -24,11 +24,13 @@ import {
   type AppliedSites,
   awaitReplacement,
   type Handover,
+  handOver,
   matchBackends,
 } from "./applied-sites.ts";
+import type { DeployLimits } from "./deploy.ts";
 import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts";
 
-interface ApplyOptions {
+interface ApplyOptions extends DeployLimits {
   readonly dryRun?: boolean;
   /** Called only if the files have a site, because other objects need no config. */
   readonly readSiteDefaults?: () => SiteDefaults;
@@ -41,7 +43,7 @@ interface ApplyOptions {
 export async function apply(
   path: string,
   api: ApiOptions,
-  { dryRun = false, readSiteDefaults = () => ({}) }: ApplyOptions,
+  { dryRun = false, readSiteDefaults = () => ({}), ...limits }: ApplyOptions,
 ): Promise<void> {
   const { objects, handovers } = await loadObjects(path, api, readSiteDefaults);
   const counts = { created: 0, changed: 0, unchanged: 0 };
@@ -67,20 +69,22 @@ export async function apply(
       ...(dryRun ? lines.map((line) => `    ${line}`) : []),
     ]);
   };
-  const removeOld = async ({ old }: Handover): Promise<void> => {
+  const removeOld = async ({ old }: Handover, isDone = false): Promise<void> => {
     progress.clear();
     for (const id of old) {
       const request = { method: "DELETE", path: objectPath("machines", id) } as const;
-      if (!dryRun) await requireSuccess(await callApi(api, request));
+      if (!dryRun && !isDone) await requireSuccess(await callApi(api, request));
       print(`- machine ${id}`);
     }
   };
   for (const one of handovers) if (one.order === "evict") await removeOld(one);
-  const delayed = new Set(handovers.flatMap(({ app, order }) => (order === "delay" ? app : [])));
+  const gradual = handovers.filter(({ order }) => order !== "evict");
+  const added = new Set(gradual.flatMap((one) => one.added));
+  const delayed = new Set(gradual.flatMap(({ app, order }) => (order === "normal" ? [] : app)));
   const { first = [], last = [] } = Object.groupBy(objects, ({ declaration: { kind, document } }) =>
     kind === "apps" && delayed.has(document.id) ? "last" : "first",
   );
-  for (const batch of batchesOf(first)) {
+  for (const batch of batchesOf(first.filter((one) => !added.has(one)))) {
     const results = await Promise.allSettled(batch.map((object) => applyObject(object, run)));
     for (const [at, result] of results.entries())
       if (result.status === "fulfilled") record(batch[at] as FileObject, result.value);
@@ -92,9 +96,12 @@ export async function apply(
     }
   }
   progress.clear();
-  for (const one of handovers.filter(({ order }) => order !== "evict")) {
-    if (!dryRun) await awaitReplacement(api, one);
-    await removeOld(one);
+  for (const one of gradual) {
+    const isDone = !dryRun && (await handOver(api, one, limits));
+    for (const object of one.added)
+      record(object, isDone ? CREATED : await applyObject(object, run));
+    if (!dryRun && !isDone) await awaitReplacement(api, one, limits);
+    await removeOld(one, isDone);
   }
   for (const object of last) record(object, await applyObject(object, run));
   progress.clear();
@@ -259,6 +266,7 @@ async function nodeOf(api: ApiOptions): Promise<string> {
   );
 }
 
+const CREATED: Outcome = { result: "created", lines: [], warnings: [] };
 /** Up to this many objects are sent one by one, so that nothing is written after a rejected object. */
 const SEQUENTIAL_OBJECTS_MAX = 100;
 /** Number of concurrent requests, each of which uses one of the API's connections. */

@@ -9,27 +9,47 @@ import type {
   DeployResult,
 } from "../../../proxy/control/deploys/operations.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
-import { callApi } from "../client/api-client.ts";
+import { type ApiOptions, callApi } from "../client/api-client.ts";
 import { type ObjectOptions, objectPath, requireSupported } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
+
+export interface DeployLimits {
+  readonly timeout?: string;
+  readonly drainTimeout?: string;
+}
 
 /** It needs no signal handler, because the host rolls back when the connection closes. */
 export async function deploy(
   app: string,
-  options: ObjectOptions & DeployRequest & { readonly timeout: string },
+  options: ObjectOptions & DeployRequest & DeployLimits,
 ): Promise<void> {
-  const { to, check, service, timeout, json } = options;
-  if (to === undefined && (check ?? service) !== undefined)
-    throw new PatinaError("USAGE", "--check and --service need --to; a site has its own check");
-  const response = await callApi(apiTarget(options), {
-    method: "POST",
-    path: `${objectPath("apps", app)}/deploy?timeout=${encodeURIComponent(timeout)}`,
-    body: { to, check, service },
-    isLong: true,
+  const { to, check, service, json } = options;
+  try {
+    if (to === undefined && (check ?? service) !== undefined)
+      throw new PatinaError("USAGE", "--check and --service need --to; a site has its own check");
+    const response = await requestDeploy(apiTarget(options), app, { to, check, service }, options);
+    const result = await followDeploy(response, json === true ? remark : print);
+    if (json === true) printJson({ ...result, may_stop_old: true });
+    else print(`${app}: deployed`);
+  } catch (error) {
+    if (json === true && error instanceof PatinaError)
+      printJson({ may_stop_old: false, reason: error.message, code: error.code });
+    throw error;
+  }
+}
+
+export function requestDeploy(
+  api: ApiOptions,
+  app: string,
+  body: DeployRequest,
+  { timeout = "60s", drainTimeout }: DeployLimits,
+): ReturnType<typeof callApi> {
+  const query = new URLSearchParams({
+    timeout,
+    ...(drainTimeout && { drain_timeout: drainTimeout }),
   });
-  const result = await followDeploy(response, json === true ? remark : print);
-  if (json === true) printJson(result);
-  else print(`${app}: deployed`);
+  const path = `${objectPath("apps", app)}/deploy?${query.toString()}`;
+  return callApi(api, { method: "POST", path, body, isLong: true });
 }
 
 /** Passes a deploy's progress to `report`, and returns its result. Throws the deploy's error. */
@@ -44,6 +64,10 @@ export async function followDeploy(
     if (warning !== undefined) remark(`warning: ${warning}`);
     if (error !== undefined)
       throw new PatinaError(OWN_CODES.has(code) ? code : "API_REFUSED", visibleText(error));
+    if (result?.streams)
+      report(
+        `WebSockets and event streams that end when you stop the old process: ${result.streams}`,
+      );
     if (result !== undefined) return result;
   }
   throw new PatinaError(

@@ -46,8 +46,12 @@ function addDeployCommand(patina: Command): void {
     .option("--service <name>", "the service to replace, if the app has several")
     .option(
       "--timeout <duration>",
-      "how long to wait for the new machine, and again for the drain, up to 10m",
+      "how long to wait until the new machine serves on every edge, up to 10m",
       "60s",
+    )
+    .option(
+      "--drain-timeout <duration>",
+      "how long to wait for the old machine's requests; defaults to --timeout",
     )
     .action(async (app: string, _options, command: Command) =>
       (await import("../apps/deploy.ts")).deploy(app, command.optsWithGlobals()),

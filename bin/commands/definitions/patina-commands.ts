@@ -31,6 +31,11 @@ export function addPatinaCommands(patina: Command): void {
     .description("validate and publish the sites and other objects in files")
     .argument("<path>", "a TOML, YAML or JSON file, or a directory of such files")
     .option("--dry-run", "show what would change, without writing anything")
+    .option("--timeout <duration>", "how long to wait for a site's new backend, up to 10m", "60s")
+    .option(
+      "--drain-timeout <duration>",
+      "how long to wait for the old backend's requests; defaults to --timeout",
+    )
     .option("--token <token>", "bearer token for the replica's API")
     .action(async (path: string, options: { dryRun?: boolean }, command: Command) => {
       const { apply } = await import("../apps/apply.ts");

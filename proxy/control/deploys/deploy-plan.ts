@@ -1,36 +1,30 @@
-/** Decides which machines a deploy to an address replaces, and builds the new machine from them. */
+/** Decides which machines a deploy replaces. For a deploy to an address, it builds the new machine from them. */
 import { randomBytes } from "node:crypto";
+import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { closestName, didYouMean } from "#base/text/did-you-mean.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import { socketPathOf } from "#model/rows/service-via.ts";
-import type { MachineDocument, ServiceDocument } from "../../../replica/store/write/objects.ts";
+import type { ServiceDocument } from "../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../routing/pick/service-choice.ts";
-import { isServing } from "../sources/machine-handover.ts";
-import { useOf } from "../sources/sites/coordination/service-use.ts";
-import { servicesOf } from "../sources/sites/site-backends.ts";
-import { MAIN_SERVICE } from "../sources/sites/site-types.ts";
 import { readDocument } from "../apps/objects/documents/documents.ts";
 import { printTarget } from "../apps/objects/documents/hostname-target.ts";
 import { printCheck } from "../apps/objects/documents/print-object.ts";
-import { readServiceAddress } from "../apps/objects/documents/service-address.ts";
+import {
+  expandBackend,
+  readServiceAddress,
+  SERVICE_ADDRESS_FORM,
+  type ServiceAddress,
+} from "../apps/objects/documents/service-address.ts";
+import { useOf } from "../apps/objects/documents/service-use.ts";
+import { assertServicesGranted } from "../apps/tokens/app-limits.ts";
 import { objectKey } from "../apps/objects/publisher.ts";
-import { type Deploy, listOwnMachines, type Machine, rejectedError } from "./deploy.ts";
+import { type Deploy, type DeployPlan, listOwnMachines, rejectedError } from "./deploy.ts";
+import { isServing, type Machine, STARTING_CHECK } from "./machine-health.ts";
 import type { DeployRequest } from "./operations.ts";
 
-export type AddressRequest = DeployRequest & { readonly to: string };
-
-export interface DeployPlan {
-  /** The machine at the new address, as it will be published once it is healthy. */
-  readonly machine: MachineDocument;
-  /** False if the machine was published before, other than by an unfinished deploy. */
-  readonly isNew: boolean;
-  readonly old: readonly Machine[];
-}
-
-/** Keeps requests away from a new machine until the deploy has seen it healthy. */
-export const STARTING_CHECK = { service: "", name: "patina-deploy", status: "critical" };
+type AddressRequest = DeployRequest & { readonly to: string };
 
 /** Throws `DEPLOY_REJECTED` if the deploy would be unsafe or ambiguous. */
 export async function planDeploy(deploy: Deploy, request: AddressRequest): Promise<DeployPlan> {
@@ -43,11 +37,16 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
   const hasService = ({ services }: Machine) => services.some((one) => one.name === name);
   const current = own.filter(hasService);
   for (const { id } of current) assertNotDeclared(deploy, id);
-  const [written = {}] = servicesOf([request.to], name);
+  const written = expandBackend(request.to.trim());
   // App tokens cannot publish DNS names.
-  const to = String(written["address"]).replace(/^localhost:/, grant ? "127.0.0.1:" : "$&");
+  const to = grant ? withIp(written.address) : written.address;
+  const parsed = readServiceAddress(to);
+  if (parsed === null)
+    throw rejectedError(
+      `the new machine is invalid: its address must be a port, ${SERVICE_ADDRESS_FORM}`,
+    );
   const isTarget = ({ services }: Machine) =>
-    services.some((one) => one.name === name && isAt(one, readServiceAddress(to)?.address ?? to));
+    services.some((one) => one.name === name && isAt(one, parsed.address));
   const byRank = current.toSorted(
     (a, b) => rankOf(b, name) - rankOf(a, name) || b.updatedAtMs - a.updatedAtMs,
   );
@@ -62,7 +61,7 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
       ...(service && printService(service)),
       name,
       address: to,
-      protocol: written["protocol"] ?? protocolOf(to, service),
+      protocol: written.protocol ?? protocolOf(parsed, service),
     },
   ];
   const prefix = grant?.machine_prefix || `${app.slice(0, ID_PREFIX_MAX)}-`;
@@ -72,10 +71,48 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
     state: "started",
     version: model?.version,
     services,
-    checks: checksOf({ model, name, to, isKept: existing !== undefined }, request.check),
+    checks: checksOf(
+      { model, name, to: parsed.address, isKept: existing !== undefined },
+      request.check,
+    ),
   });
   if (!read.ok) throw rejectedError(`the new machine is invalid: ${read.error.join("; ")}`);
-  return { machine: read.value.document, isNew: existing === undefined, old };
+  const machine = read.value.document;
+  if (grant !== null) assertServicesGranted(grant, machine);
+  return { next: [{ machine, isNew: existing === undefined, isAdmitted: false }], old };
+}
+
+/** Plans the deploy of `patina apply`, which names the old machines and the ones that stay, and sends the new ones. */
+export async function planReplacement(deploy: Deploy, request: DeployRequest): Promise<DeployPlan> {
+  const { wait_for: kept = [], publish = [], replace = [] } = request;
+  const own = await listOwnMachines(deploy);
+  const added = publish.map(({ id, ...body }) => {
+    const read = readDocument("machines", id, body);
+    if (!read.ok) throw rejectedError(`the machine ${id} is invalid: ${read.error.join("; ")}`);
+    if (
+      read.value.document.appId !== deploy.app ||
+      own.some((one) => one.id === id && !isStarting(one))
+    )
+      throw rejectedError(`${id} is not a new machine of ${deploy.app}`);
+    return { machine: read.value.document, isNew: true, isAdmitted: false };
+  });
+  const next = [
+    ...added,
+    // A machine that an earlier deploy has cordoned returns to service, but one that the operator has cordoned does not.
+    ...own
+      .filter(({ id }) => kept.includes(id))
+      .map((machine) => ({
+        machine,
+        isNew: false,
+        isAdmitted: !request.replace || !deploy.publisher.cordonOwners.has(machine.id),
+      })),
+  ];
+  if (next.length === 0) throw new PatinaError("DEPLOY_FAILED", "the machines are not published");
+  const old = own.filter(
+    ({ id }) => replace.includes(id) && !next.some(({ machine }) => machine.id === id),
+  );
+  for (const { id } of old) assertNotDeclared(deploy, id);
+  return { next, old };
 }
 
 /**
@@ -113,7 +150,7 @@ async function chooseService(
       `${app} has no service ${requested}${didYouMean(requested, lists.flat()) || "."} To add the service, ${fix}`,
     );
   }
-  const [name = MAIN_SERVICE, ...others] = new Set(lists.find((list) => list.length > 0));
+  const [name = "web", ...others] = new Set(lists.find((list) => list.length > 0));
   if (others.length === 0) return name;
   throw rejectedError(
     `${app} has the services ${[name, ...others].join(", ")}; select one with --service`,
@@ -200,8 +237,10 @@ function printService({
 }
 
 /** Returns the old protocol, unless the scheme of a URL replaces it. `https://` keeps a variant such as `h2`. */
-function protocolOf(to: string, old: ServiceDocument | undefined): string | undefined {
-  const scheme = readServiceAddress(to)?.scheme ?? null;
+function protocolOf(
+  { scheme }: ServiceAddress,
+  old: ServiceDocument | undefined,
+): string | undefined {
   const isTls = HTTP_PROTOCOLS.get(old?.protocol ?? "")?.isTls === true;
   return scheme === null || (scheme === "https" && isTls) ? old?.protocol : undefined;
 }
@@ -218,7 +257,7 @@ function checksOf(
 ): unknown[] {
   const hostOf = (address: string) =>
     socketPathOf(address) === null ? splitHostPort(withIp(address)).host : null;
-  const host = hostOf(readServiceAddress(to)?.address ?? "localhost:1");
+  const host = hostOf(to);
   // On the same IP address, a check with its own port would probe the old process.
   const keepsPorts = host !== null && model?.services.every((one) => hostOf(one.address) !== host);
   const checks = (model?.checks ?? []).filter(

@@ -1,25 +1,16 @@
-/** Defines a deploy in progress, and the waits that both kinds of deploy share. */
-import { addAbortListener } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
+/** Defines a deploy that a client has requested, and runs its handover. */
 import { PatinaError } from "#base/errors.ts";
-import { printDuration } from "#base/text/duration.ts";
-import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
-import { PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
-import type { StoredObject } from "../../../replica/store/write/objects.ts";
-import type { HandoverReader } from "./handover-route.ts";
-import type { CheckRunner } from "../apps/checks/check-runner.ts";
-import type { EdgeGoal } from "../apps/objects/drain/drain-message.ts";
-import { describeWaitingEdges } from "../apps/objects/drain/edge-reasons.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import type { AppGrant } from "../apps/tokens/token-documents.ts";
-import type { DeployEvent } from "./operations.ts";
-
-export type Machine = StoredObject<"machines">;
+import type { HandoverReader } from "./handover-route.ts";
+import { Handover, type HandoverOptions, INTERRUPTED } from "./handover.ts";
+import { addressOf, type Machine, type MachineProbes, STARTING_CHECK } from "./machine-health.ts";
+import type { DeployEvent, DeployResult } from "./operations.ts";
 
 export interface DeployHost {
   readonly publisher: Publisher;
-  readonly checks: Pick<CheckRunner, "tryCheck" | "checkPort">;
+  readonly probes: MachineProbes;
   readonly handover: { readonly sources: HandoverReader };
   readonly region: string;
   readonly isRestricted: boolean;
@@ -29,56 +20,62 @@ export interface DeployHost {
 
 export interface Deploy extends DeployHost {
   readonly app: string;
-  /** The limit for the new machines to serve, and again for the drain. */
-  readonly timeoutMs: number;
+  /** The limits for the new machines to serve, and for the drain. */
+  readonly startMs: number;
+  readonly drainMs: number;
   /** The backend with the permissions of the request's token. */
   readonly backend: ObjectBackend;
   readonly grant: AppGrant | null;
   /** Aborts when the client disconnects or the replica stops. */
-  readonly signal: AbortSignal;
+  readonly interruption: AbortSignal;
   readonly send: (event: DeployEvent) => void;
 }
 
-/** A part of a deploy that has its own timeout. */
-export class Phase {
-  readonly #deploy: Deploy;
-  readonly #code: string;
-  readonly #deadlineMs: number;
-  #reason = "";
+export type DeployPlan = Pick<HandoverOptions, "next" | "old" | "removed">;
 
-  /** `code` is the error code of a timeout. */
-  constructor(deploy: Deploy, code: "DEPLOY_FAILED" | "DRAIN_TIMEOUT") {
-    this.#deploy = deploy;
-    this.#code = code;
-    this.#deadlineMs = performance.now() + deploy.timeoutMs;
-  }
-
-  /** Repeats `attempt` until it returns null instead of a reason to wait. Each new reason is sent as progress. */
-  async until(attempt: () => Promise<string | null>): Promise<void> {
-    const { signal, send, timeoutMs } = this.#deploy;
-    for (;;) {
-      if (signal.aborted) throw new PatinaError(this.#code, INTERRUPTED);
-      const reason = await this.#limit(attempt());
-      if (reason === null) return;
-      if (performance.now() >= this.#deadlineMs)
-        throw new PatinaError(this.#code, `timed out after ${printDuration(timeoutMs)}: ${reason}`);
-      if (reason !== this.#reason) send({ progress: `waiting: ${reason}` });
-      this.#reason = reason;
-      await sleep(PAUSE_MS);
+/**
+ * Publishes the machines that are not admitted yet, and hands over to them. The machines' rows show how far a
+ * deploy has come, so repeating it resumes it. Throws the cause of a failure, followed by its outcome.
+ */
+export async function runDeploy(deploy: Deploy, plan: DeployPlan): Promise<DeployResult> {
+  const { backend, startMs, drainMs, send } = deploy;
+  const { next, old } = plan;
+  const added = next.flatMap(({ machine, isNew, isAdmitted }) =>
+    isNew && !isAdmitted ? machine : [],
+  );
+  const put = async (machine: (typeof added)[number]): Promise<void> => {
+    const { warnings = [] } = await backend.put("machines", machine);
+    for (const warning of warnings) send({ warning });
+  };
+  try {
+    for (const machine of added) {
+      await put({ ...machine, checks: [STARTING_CHECK] });
+      send({ progress: `${addressOf(machine)}: published as ${machine.id}` });
     }
+  } catch (error) {
+    const removals = await Promise.all(added.map(({ id }) => withdraw(deploy, id)));
+    if (!(error instanceof PatinaError) || !removals.includes(true)) throw error;
+    throw new PatinaError(error.code, `${error.message}. The new machine was removed`, {
+      cause: error,
+    });
   }
-
-  /** Abandons an attempt after an interruption or the timeout, because a check's own timeout can be a day. */
-  async #limit(attempt: Promise<string | null>): Promise<string | null> {
-    const { promise, resolve } = Promise.withResolvers<string>();
-    const abandon = (): void => resolve(this.#reason || "a check has not finished");
-    using _timer = setTimeout(
-      abandon,
-      Math.max(this.#deadlineMs - performance.now(), 0) + GRACE_MS,
-    );
-    using _listener = addAbortListener(this.#deploy.signal, abandon);
-    return await Promise.race([attempt, promise]);
-  }
+  const handover = new Handover({
+    ...deploy,
+    ...plan,
+    rules: { startMs, drainMs, patienceMs: Infinity, isUnattended: false, mayRollBack: true },
+    async onAction(action) {
+      for (const { id } of action.kind === "withdraw" ? added : []) await withdraw(deploy, id);
+      const admitted = action.kind === "admit" && next.find((one) => one.machine.id === action.id);
+      if (!admitted) return;
+      if (!("nodeId" in admitted.machine)) await put(admitted.machine);
+      if (!admitted.isNew) await backend.act({ kind: "cordon", id: action.id, isCordoned: false });
+    },
+  });
+  const { error } = await handover.finished;
+  if (handover.machine.state !== "done" || error !== undefined)
+    throw errorOf(handover, error, old.length > 0);
+  const [machines, removed] = [next.map(({ machine }) => machine.id), old.map(({ id }) => id)];
+  return { machines, removed, streams: handover.machine.streams };
 }
 
 /** Returns this host's machines of the app. */
@@ -87,106 +84,43 @@ export function listOwnMachines({ backend, app, publisher }: Deploy): Promise<re
   return backend.list("machines", { ...filter, after: "", limit: MACHINES_MAX });
 }
 
-/**
- * Returns why a machine is not healthy, or null. It probes the machine, because a stored status can be half a
- * minute old. A service without a check must respond.
- */
-export async function findHealthProblem(deploy: Deploy, machine: Machine): Promise<string | null> {
-  const { services, checks } = machine;
-  for (const stored of services) {
-    const service = { ...stored, address: stored.resolvedAddress ?? stored.address };
-    const own = checks.filter(({ service: name }) => name === service.name || name === "");
-    const defined = own.flatMap(({ definition }) => definition ?? []);
-    // One probe runs at a time, because a customer's machine can have 1,000 checks.
-    for (const definition of defined.length > 0 ? defined : [RESPONSE_CHECK]) {
-      if (deploy.signal.aborted) return INTERRUPTED;
-      const failure = await deploy.checks.tryCheck(deploy.app, service, definition);
-      const path = definition.type === "http" ? `${definition.path} on ` : "";
-      if (failure !== null) return `the check of ${path}${stored.address} fails: ${failure}`;
-    }
-  }
-  return findStoredProblem(machine);
-}
-
-/**
- * Returns why a machine that was healthy cannot serve any more, or null. Its server need only be running,
- * because its workers may now be too busy to respond in time.
- */
-export async function findFailure(deploy: Deploy, id: string): Promise<string | null> {
-  const { app, backend, checks } = deploy;
-  const machine = await backend.get("machines", id);
-  if (machine === null) return `${id} was removed`;
-  if (machine.cordonedAtMs !== undefined) return `${id} is cordoned`;
-  for (const stored of machine.services) {
-    const service = { ...stored, address: stored.resolvedAddress ?? stored.address };
-    const failure = await (HTTP_PROTOCOLS.has(service.protocol)
-      ? checks.checkPort(service, RESPONSE_CHECK.timeoutMs)
-      : checks.tryCheck(app, service, RESPONSE_CHECK));
-    if (failure !== null) return `${stored.address} is not running: ${failure}`;
-  }
-  return findStoredProblem(machine);
-}
-
-function findStoredProblem({ id, state, checks }: Machine): string | null {
-  const critical = checks.find(({ status }) => status === "critical");
-  if (critical !== undefined) return `the check ${critical.name} of ${id} is critical`;
-  return state === "started" ? null : `the state of ${id} is ${state}`;
-}
-
-/** Polls the edges briefly. Returns null once the machine is drained or has reached `goal`, and otherwise the reason. */
-export async function pollEdges(
-  deploy: Deploy,
-  id: string,
-  goal?: EdgeGoal,
-): Promise<string | null> {
-  const { publisher, signal, send, timeoutMs } = deploy;
-  const round = new AbortController();
-  using _limit = setTimeout(() => round.abort(), Math.min(POLL_MS, timeoutMs));
-  const ending = AbortSignal.any([signal, round.signal]);
-  const { isDrained, edges } = await publisher.backend.drain(id, ending, goal);
-  const state = goal === "routed" ? "has not reached every edge" : "is not drained";
-  if (!isDrained) return `${id} ${state}: ${describeWaitingEdges(edges)}`;
-  for (const { node, state: edgeState, reason, isOutdated } of edges) {
-    if (isOutdated)
-      send({ warning: `${node} runs an earlier version, and cannot report on ${id}` });
-    else if (edgeState === "down")
-      send({ warning: `edge ${node} was skipped for ${id}: ${reason ?? "it is down"}` });
-  }
-  if (edges.some(({ isOutdated }) => isOutdated)) await sleep(OUTDATED_EDGE_MS);
-  const count = edges.filter((edge) => edge.state === "drained").length;
-  const verb = goal === "routed" ? "in service" : "drained";
-  send({ progress: `${id}: ${verb} on ${count} ${count === 1 ? "edge" : "edges"}` });
-  return null;
-}
-
-/** Polls the edges for each machine in `pending`, and deletes the drained ones from it. */
-export async function pollDrains(
-  deploy: Deploy,
-  pending: Set<string>,
-  goal?: "removed",
-): Promise<string | null> {
-  const polls = [...pending].slice(0, DRAINS_MAX).map(async (id) => {
-    const reason = await pollEdges(deploy, id, goal);
-    if (reason === null) pending.delete(id);
-    return reason;
-  });
-  const reason = (await Promise.all(polls)).find((one) => one !== null);
-  return reason ?? (pending.size > 0 ? `${pending.size} more machines are not drained` : null);
-}
-
 export function rejectedError(text: string): PatinaError {
   return new PatinaError("DEPLOY_REJECTED", text);
 }
 
-export const INTERRUPTED = "the deploy was interrupted";
-/** Number of machines whose drains are polled concurrently, which a restricted host's member limits too. */
-const DRAINS_MAX = 16;
-const PAUSE_MS = 250;
-/** Duration of one round of polls. It covers a retry to the farthest edge. */
-const POLL_MS = 2_000;
-/** Time for a change to reach an edge that cannot confirm it. */
-const OUTDATED_EDGE_MS = 2_000;
-/** Time after a timeout in which the last attempt can still finish, so that the error has its reason. */
-const GRACE_MS = 10_000;
-const RESPONSE_CHECK = { ...PORT_CHECK, timeoutMs: 2_000 };
+/** Removes a new machine after a short drain, because some edges may have used it. Returns false if it is absent. */
+async function withdraw({ backend, send }: Deploy, id: string): Promise<boolean> {
+  const stored = await backend.get("machines", id);
+  if (stored === null) return false;
+  try {
+    if (!stored.checks.some(({ name }) => name === STARTING_CHECK.name)) {
+      await backend.act({ kind: "cordon", id, isCordoned: true });
+      await backend.awaitEdges(id, AbortSignal.timeout(WITHDRAWAL_MS));
+    }
+  } finally {
+    await backend.remove("machines", id);
+  }
+  send({ progress: `${addressOf(stored)}: removed again, because the deploy has failed` });
+  return true;
+}
+
+function errorOf({ machine, performed }: Handover, cause: unknown, hasOld: boolean): unknown {
+  if (cause !== undefined && !(cause instanceof PatinaError)) return cause;
+  const isDrain = performed.has("cordon") && !machine.isFailing;
+  const code = cause?.code ?? (isDrain ? "DRAIN_TIMEOUT" : "DEPLOY_FAILED");
+  let outcome = "The old machines are unchanged";
+  if (cause !== undefined && performed.has("cordon"))
+    outcome = "Keep the old process running, and repeat the deploy";
+  else if (isDrain)
+    outcome =
+      "The new version stays in service. Keep the old process running, and repeat the deploy";
+  else if (performed.has("restore")) outcome = "The old machines were returned to service";
+  else if (performed.has("cordon"))
+    outcome = "No old machine could return to service; to roll back, deploy the old address";
+  const text =
+    cause?.message ?? machine.failure ?? `${INTERRUPTED}, because the host is restarting`;
+  return new PatinaError(code, hasOld || isDrain ? `${text}. ${outcome}` : text, { cause });
+}
+
+const WITHDRAWAL_MS = 5_000;
 const MACHINES_MAX = 10_000;

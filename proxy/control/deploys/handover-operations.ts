@@ -3,7 +3,7 @@ import { z } from "zod";
 import type { ApiDescription } from "../../../replica/api/api-description.ts";
 
 const Handover = z.object({
-  pending: z.boolean().describe("True until every machine has the state `declared`."),
+  pending: z.boolean().describe("True until the change is complete."),
   machines: z.array(
     z.object({
       id: z.string(),

@@ -2,25 +2,35 @@
 import { PatinaError } from "#base/errors.ts";
 import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
-import type { SourceName } from "../sources/source-update.ts";
+import type { Handover } from "./handover.ts";
 
 export interface SourceMachine {
   readonly id: string;
-  readonly source: SourceName;
+  readonly source: "files" | "docker" | "consul";
   readonly unit: string;
   readonly state: "declared" | "unpublished" | "waiting" | "draining";
   readonly reason?: string | undefined;
+  /** Set once the machine's replacement has failed. */
+  readonly failure?: string | undefined;
+  /** The handover that is draining the machine. */
+  readonly handover?: Handover | undefined;
 }
 
 export interface AppHandover {
   readonly pending: boolean;
   readonly machines: readonly SourceMachine[];
   readonly problems: readonly string[];
+  /** Why a change that does not replace one of `machines` is incomplete. */
+  readonly reason?: string | undefined;
+  /** The parts of a change that wait for other hosts. */
+  readonly warnings: readonly string[];
 }
 
 export interface HandoverReader {
   /** Waits until the watched directory has been read again. */
   readHandover(appId: string): Promise<AppHandover>;
+  /** Starts the app's handovers again if they have been rolled back. */
+  retryHandover(appId: string): Promise<void>;
 }
 
 /** The sources start after the API, and then replace `sources`. */
@@ -39,13 +49,20 @@ const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
     const appId = pathParameter(request, "id", "the id");
     if (token?.scope === "app" && token.app !== appId)
       throw new PatinaError("TOKEN_SCOPE", `the token can only read the app ${token.app}`);
-    const handover = await sources.readHandover(appId);
+    const { pending, machines, ...handover } = await sources.readHandover(appId);
     // The messages can quote other apps' parts of the operator's files.
     const problems =
       token?.scope === "app"
         ? handover.problems.slice(0, 1).map(() => HIDDEN_PROBLEM)
         : handover.problems;
-    sendJson(response, 200, { ...handover, problems });
+    const listed = machines.map(({ id, source, unit, state, reason }) => ({
+      id,
+      source,
+      unit,
+      state,
+      reason,
+    }));
+    sendJson(response, 200, { pending, machines: listed, problems });
   },
 };
 
@@ -56,10 +73,12 @@ export const HANDOVER_SERVICE: ControlService<HandoverState> = {
   start({ config: { sources }, cluster }) {
     const hasSources = cluster !== "global" && (sources.files ?? sources.docker ?? sources.consul);
     const handover = { ...STARTING, pending: Boolean(hasSources) };
-    return { sources: { readHandover: () => Promise.resolve(handover) } };
+    return {
+      sources: { readHandover: async () => handover, retryHandover: async () => undefined },
+    };
   },
 };
 
-export const STARTING: AppHandover = { pending: true, machines: [], problems: [] };
+export const STARTING: AppHandover = { pending: true, machines: [], problems: [], warnings: [] };
 export const HIDDEN_PROBLEM =
   "a source of this app has a problem, which patina status shows to the operator";

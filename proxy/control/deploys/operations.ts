@@ -14,20 +14,45 @@ export const DeployRequest = z
       .array(z.string())
       .min(1)
       .optional()
-      .describe("Only waits until one of these machines of this host is in service."),
+      .describe("Waits until one of these machines of this host is in service."),
+    publish: z
+      .array(z.looseObject({ id: z.string() }))
+      .max(1_000)
+      .optional()
+      .describe(
+        "New machines, each of which receives traffic once it is healthy. Needs the admin token.",
+      ),
+    replace: z
+      .array(z.string())
+      .optional()
+      .describe(
+        "The machines that those in `publish` and `wait_for` replace. Needs the admin token.",
+      ),
   })
-  .refine((body) => !(body.to && body.wait_for), 'only one of "to" and "wait_for"')
+  .refine(
+    (body) => !(body.to && (body.wait_for ?? body.publish ?? body.replace)),
+    '"to" only without "wait_for", "publish" and "replace"',
+  )
   .refine(
     ({ to, check, service }) => to !== undefined || (check ?? service) === undefined,
     '"check" and "service" only together with "to"',
   );
-export type DeployRequest = JsonOf<typeof DeployRequest>;
+export type DeployRequest = z.infer<typeof DeployRequest>;
 
 const DeployEvent = z.object({
   progress: z.string().optional(),
   warning: z.string().optional(),
   result: z
-    .object({ machines: z.array(z.string()), removed: z.array(z.string()) })
+    .object({
+      machines: z.array(z.string()),
+      removed: z.array(z.string()),
+      streams: z
+        .number()
+        .optional()
+        .describe(
+          "Number of WebSockets and event streams that are still open to the old machines.",
+        ),
+    })
     .optional()
     .describe("The last line of a successful deploy."),
   error: z.string().optional().describe("The last line of a failed deploy, with `code`."),
@@ -42,7 +67,13 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "POST /v1/apps/{id}/deploy": {
     id: "deployApp",
     summary: "Replace this host's machines of an app without failing requests",
-    query: { timeout: timeoutParameter("60s") },
+    query: {
+      timeout: timeoutParameter("60s"),
+      drain_timeout: z
+        .string()
+        .optional()
+        .describe("The limit for the drain. It defaults to `timeout`."),
+    },
     body: DeployRequest,
     response: { line: DeployEvent },
   },

@@ -14,12 +14,12 @@ import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { parse } from "../apps/objects/documents/validation.ts";
 import { backendFor, type Objects, OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import type { Deploy, DeployHost } from "./deploy.ts";
-import type { DeployEvent } from "./operations.ts";
+import type { DeployEvent, DeployRequest, DeployResult } from "./operations.ts";
 
 interface Deploys {
   readonly host: DeployHost;
   readonly objects: Objects;
-  /** The deploy to an address that is in progress for each app. */
+  /** The deploy that is changing machines for each app. */
   readonly running: Map<string, { readonly signal: AbortSignal; readonly done: Promise<void> }>;
 }
 
@@ -31,7 +31,7 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
     {
       method: "POST",
       path: "/v1/apps/{id}/deploy",
-      allow: { app: ["timeout"] },
+      allow: { app: ["timeout", "drain_timeout"] },
       pool: "apps/deploy",
       handle,
     },
@@ -46,7 +46,7 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
     const stopping = new AbortController();
     const host = {
       publisher: objects.publisher,
-      checks,
+      probes: checks,
       handover,
       region: config.replica.region,
       isRestricted: config.uplink !== undefined,
@@ -61,7 +61,9 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
   const app = pathParameter(request, "id", "the id");
   if (token?.scope === "app" && token.app !== app)
     throw scopeError(`the token is for the app ${token.app}, not ${app}`);
-  const timeoutMs = readTimeout(url.searchParams.get("timeout") ?? "60s");
+  const timeout = url.searchParams.get("timeout") ?? "60s";
+  const startMs = readTimeout(timeout);
+  const drainMs = readTimeout(url.searchParams.get("drain_timeout") ?? timeout);
   const { value } = await bodies.read(message, { kind: "json" });
   const body = parse((await loadOperations()).DeployRequest, value);
   if (!body.ok)
@@ -79,22 +81,15 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
   const deploy: Deploy = {
     ...state.host,
     app,
-    timeoutMs,
+    startMs,
+    drainMs,
     backend: backendFor(token, state.objects),
     grant: token?.scope === "app" ? token : null,
-    signal: AbortSignal.any([closed.signal, state.host.stopping]),
+    interruption: AbortSignal.any([closed.signal, state.host.stopping]),
     send,
   };
-  const { to, wait_for: ids, ...options } = body.value;
   try {
-    if (to === undefined) {
-      const { awaitAnyMachine, awaitSourceChange } = await import("./source-deploy.ts");
-      send({ result: await (ids ? awaitAnyMachine(deploy, ids) : awaitSourceChange(deploy)) });
-    } else {
-      using _lock = await lockApp(state, deploy);
-      const { deployAddress } = await import("./address-deploy.ts");
-      send({ result: await deployAddress(deploy, { to, ...options }) });
-    }
+    send({ result: await run(state, deploy, body.value) });
   } catch (error) {
     isFinished ||= !response.headersSent;
     if (!(error instanceof PatinaError) || !response.headersSent) throw error;
@@ -103,11 +98,31 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
   response.end();
 }
 
+async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Promise<DeployResult> {
+  const { to, wait_for: kept, publish, replace } = request;
+  if (deploy.grant !== null && (publish ?? replace))
+    throw scopeError('an app token cannot use "publish" or "replace"; deploy with "to"');
+  if ((to ?? kept ?? publish ?? replace) === undefined)
+    return await (await import("./source-deploy.ts")).awaitSourceChange(deploy);
+  using _lock = (to ?? publish ?? replace) ? await lockApp(state, deploy) : null;
+  const { planDeploy, planReplacement } = await import("./deploy-plan.ts");
+  const plan = await (to
+    ? planDeploy(deploy, { ...request, to })
+    : planReplacement(deploy, request));
+  const result = await (await import("./deploy.ts")).runDeploy(deploy, plan);
+  if (to && plan.old.length === 0)
+    deploy.send({ progress: "this host has no old machine to remove" });
+  return result;
+}
+
 /**
  * Rejects a second deploy instead of queueing it, because the first one's script is about to stop a process
  * that the second may need. It waits only for the rollback of an interrupted deploy.
  */
-async function lockApp({ running }: Deploys, { app, signal }: Deploy): Promise<Disposable> {
+async function lockApp(
+  { running }: Deploys,
+  { app, interruption: signal }: Deploy,
+): Promise<Disposable> {
   for (let other = running.get(app); other !== undefined; other = running.get(app)) {
     const text = `another deploy of ${app} is in progress on this host; retry when it has finished`;
     if (!other.signal.aborted) throw new PatinaError("DEPLOY_BUSY", text);

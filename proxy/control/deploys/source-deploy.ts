@@ -1,53 +1,28 @@
-/** Implements the deploys that write nothing, and only wait for a change that a source or the client has made. */
+/** Implements the deploy that writes nothing, and waits for a change to a file, a container or a Consul service. */
+import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
+import { objectKey } from "../apps/objects/publisher.ts";
+import { timeoutText } from "./core/handover-machine.ts";
+import { type Deploy, listOwnMachines, rejectedError, runDeploy } from "./deploy.ts";
 import { HIDDEN_PROBLEM } from "./handover-route.ts";
-import { isServing } from "../sources/machine-handover.ts";
-import { objectKey, usesDashboard } from "../apps/objects/publisher.ts";
-import {
-  type Deploy,
-  findHealthProblem,
-  listOwnMachines,
-  type Machine,
-  Phase,
-  pollDrains,
-  pollEdges,
-  rejectedError,
-} from "./deploy.ts";
+import { INTERRUPTED } from "./handover.ts";
+import { addressOf, isServing, type Machine } from "./machine-health.ts";
 import type { DeployResult } from "./operations.ts";
 
-/** Waits until a change to a file, a container or a Consul service has been handed over and drained. */
+/**
+ * Follows the source's own handovers, and then confirms their result with one that has nothing left to write.
+ * That one also drains the machines that a source has removed without a handover, such as a stopped container's.
+ */
 export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
   const { app, publisher, send } = deploy;
-  const starting = new Phase(deploy, "DEPLOY_FAILED");
-  let declared: Machine[] = [];
-  await starting.until(async () => {
-    const progress = await readProgress(deploy);
-    declared = progress.declared;
-    // A failing check is the cause of a pending handover, so it is the better reason.
-    const probed = declared.filter((one) => !usesDashboard(one));
-    const problems = await Promise.all(probed.map((one) => findHealthProblem(deploy, one)));
-    const reason = problems.find((one) => one !== null) ?? progress.waiting;
-    // An earlier edit's handover continues after a later edit has been rejected.
-    if (reason === null || !progress.problem || reason === progress.problem) return reason;
-    return `${reason}; the latest change may not have been applied: ${progress.problem}`;
-  });
-  for (const { id } of declared) await starting.until(() => pollEdges(deploy, id, "routed"));
-  const draining = new Phase(deploy, "DRAIN_TIMEOUT");
-  await draining.until(async () => {
-    const progress = await readProgress(deploy);
-    const ids = new Set(progress.declared.map(({ id }) => id));
-    if (declared.some(({ id }) => !ids.has(id)))
-      throw new PatinaError(
-        "DEPLOY_FAILED",
-        "the app's machines were changed again during the deploy",
-      );
-    return progress.waiting ?? progress.draining;
-  });
-  // A source removes some machines without a drain, such as a backend that has no replacement.
+  await deploy.handover.sources.retryHandover(app);
+  const { declared, leftMs, released, streams } = await followSources(deploy);
   const own = await listOwnMachines(deploy);
-  const present = new Set(own.map(({ id }) => id));
-  const removed = [...publisher.removedMachines].flatMap(([id, appId]) =>
-    appId === app && !present.has(id) ? id : [],
+  const removed = [...publisher.removedMachines.values()].filter(
+    ({ id, appId }) =>
+      appId === app &&
+      !publisher.origins.has(objectKey("machines", id)) &&
+      !own.some((one) => one.id === id),
   );
   if (declared.length + removed.length === 0)
     throw rejectedError(
@@ -56,34 +31,72 @@ export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
   if (removed.length === 0) assertNoUndeclared(deploy, own, declared);
   if (declared.length === 0)
     send({ warning: `this host's sources no longer declare a running machine of ${app}` });
-  const pending = new Set(removed);
-  await draining.until(() => pollDrains(deploy, pending, "removed"));
-  for (const id of removed) publisher.removedMachines.delete(id);
+  const result = await runDeploy(
+    { ...deploy, ...leftMs },
+    {
+      next: declared.map((machine) => ({ machine, isNew: true, isAdmitted: true })),
+      old: [],
+      removed: removed.filter(({ id }) => !released.has(id)),
+    },
+  );
+  for (const { id } of removed) publisher.removedMachines.delete(id);
   if (removed.length === 0) send({ progress: "this host has no old machine to drain" });
-  return { machines: declared.map(({ id }) => id), removed };
+  return {
+    ...result,
+    removed: removed.map(({ id }) => id),
+    streams: streams + (result.streams ?? 0),
+  };
 }
 
-/** Waits until one of this host's machines in `ids` is healthy and the edges have it. */
-export async function awaitAnyMachine(
-  deploy: Deploy,
-  ids: readonly string[],
-): Promise<DeployResult> {
-  const phase = new Phase(deploy, "DEPLOY_FAILED");
-  let readyId = "";
-  await phase.until(async () => {
-    const machines = (await listOwnMachines(deploy)).filter(
-      ({ id, cordonedAtMs }) => ids.includes(id) && cordonedAtMs === undefined,
-    );
-    let problem: string | null = "the machines are cordoned or not published";
-    for (const one of machines) {
-      problem = usesDashboard(one) ? null : await findHealthProblem(deploy, one);
-      readyId = one.id;
-      if (problem === null) break;
+/** Returns the declared machines, the rest of the limits, and the old machines that only streams were using. */
+async function followSources(deploy: Deploy) {
+  const { interruption, send } = deploy;
+  const leftMs = { startMs: deploy.startMs, drainMs: deploy.drainMs };
+  const released = new Set<string>();
+  let streams = 0;
+  let switched: readonly Machine[] | undefined;
+  let lastReason = "";
+  for (let lastMs = performance.now(); ; await sleep(PAUSE_MS)) {
+    const { declared, waiting, draining, warnings } = await readProgress(deploy);
+    if (switched?.some(({ id }) => !declared.some((one) => one.id === id)))
+      throw new PatinaError(
+        "DEPLOY_FAILED",
+        "the app's machines were changed again during the deploy",
+      );
+    const reason = waiting ?? draining[0]?.reason;
+    if (reason === undefined) {
+      for (const warning of warnings) send({ warning });
+      // The final confirmation needs some time even if the source has used up a limit.
+      for (const limit of ["startMs", "drainMs"] as const)
+        leftMs[limit] = Math.min(
+          deploy[limit],
+          Math.max(Math.ceil(leftMs[limit] / 1_000) * 1_000, CONFIRMATION_MS),
+        );
+      return { declared, leftMs, released, streams };
     }
-    return problem;
-  });
-  await phase.until(() => pollEdges(deploy, readyId, "routed"));
-  return { machines: [readyId], removed: [] };
+    const limit = waiting === null ? "drainMs" : "startMs";
+    const code = waiting === null ? "DRAIN_TIMEOUT" : "DEPLOY_FAILED";
+    if (waiting === null) switched ??= declared;
+    if (interruption.aborted) throw new PatinaError(code, INTERRUPTED);
+    leftMs[limit] -= performance.now() - lastMs;
+    lastMs = performance.now();
+    if (reason !== lastReason) send({ progress: `waiting: ${reason}` });
+    lastReason = reason;
+    const drains = [
+      ...new Set(waiting === null ? draining.flatMap((one) => one.handover ?? []) : []),
+    ];
+    // A drain has no reason while its edges are about to report.
+    const graceMs = drains.some(({ machine }) => machine.reason === null) ? CONFIRMATION_MS : 0;
+    if (leftMs[limit] + graceMs > 0) continue;
+    if (drains.length === 0 || drains.some(({ machine }) => machine.streams === 0))
+      throw new PatinaError(code, timeoutText(deploy[limit], reason));
+    for (const { id } of draining) released.add(id);
+    for (const { machine, finished } of drains) {
+      streams += machine.streams;
+      machine.release();
+      await finished;
+    }
+  }
 }
 
 /** Throws if the old version comes from the API, because no source removes it before the script stops it. */
@@ -101,26 +114,36 @@ function assertNoUndeclared(
   if (old === undefined) return;
   throw new PatinaError(
     "DEPLOY_FAILED",
-    `${old.id} still serves, because no file or container declares it; run "patina machines drain ${old.id}" and "patina machines rm ${old.id}"`,
+    `${old.id} still serves at ${addressOf(old)}, because no file or container declares it; run "patina machines drain ${old.id}" and "patina machines rm ${old.id}"`,
   );
 }
 
 /** Returns the declared machines that are meant to serve, and the reasons why the handover has not finished. */
 async function readProgress(deploy: Deploy) {
   const { app, handover, grant } = deploy;
-  const { pending, machines, problems } = await handover.sources.readHandover(app);
+  const { pending, reason, machines, problems, warnings } =
+    await handover.sources.readHandover(app);
   // A problem can quote other apps' parts of the operator's files.
   const problem = problems[0] && (grant ? HIDDEN_PROBLEM : problems[0]);
   if (problem && !pending) throw rejectedError(`the change may not have been applied: ${problem}`);
+  const failure = machines.find((one) => one.failure)?.failure;
+  if (failure) throw new PatinaError("DEPLOY_FAILED", failure);
   const ids = new Set(machines.filter(({ state }) => state === "declared").map(({ id }) => id));
   const declared = (await listOwnMachines(deploy)).filter(
     ({ id, state, cordonedAtMs }) =>
       ids.has(id) && state === "started" && cordonedAtMs === undefined,
   );
   const open = machines.find(({ state }) => state === "unpublished" || state === "waiting");
-  const closing = machines.find(({ state }) => state === "draining");
-  let waiting = pending && closing === undefined ? "the host is reading its sources" : null;
+  const draining = machines.filter(({ state }) => state === "draining");
+  let waiting =
+    reason ?? (pending && draining.length === 0 ? "the host is reading its sources" : null);
   if (open?.state === "unpublished") waiting = problem ?? `${open.id} is not published yet`;
   else if (open) waiting = open.reason ?? `${open.id} has not been replaced yet`;
-  return { declared, problem, waiting, draining: closing ? `${closing.id} is not drained` : null };
+  // An earlier edit's handover continues after a later edit has been rejected.
+  if (waiting && problem && waiting !== problem)
+    waiting += `; the latest change may not have been applied: ${problem}`;
+  return { declared, waiting, draining, warnings };
 }
+
+const PAUSE_MS = 100;
+const CONFIRMATION_MS = 5_000;

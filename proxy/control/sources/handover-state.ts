@@ -2,8 +2,8 @@
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import { type AppHandover, type SourceMachine, STARTING } from "../deploys/handover-route.ts";
-import type { KeptMachine } from "./machine-handover.ts";
 import { authAppOf } from "./sites/auth-app.ts";
+import { describeReplacement, type Replacement } from "./source-handovers.ts";
 import type { SourceError, SourceName, UnreadUnit, Wanted } from "./source-update.ts";
 
 /** The state of a source after a pass of its reconciler. */
@@ -13,7 +13,10 @@ export interface PassResult {
   readonly unpublished: ReadonlySet<Wanted>;
   /** See `StaleEdits`. */
   readonly frozen: ReadonlySet<string> | undefined;
-  readonly kept: ReadonlyMap<string, KeptMachine> | null;
+  readonly kept: ReadonlyMap<string, Replacement>;
+  /** See `SiteWaits.reasons` and `SitesReview.warnings`. */
+  readonly waits: ReadonlyMap<string, () => string>;
+  readonly warnings: ReadonlyMap<string, string> | undefined;
   /** See `RetirementPlan`. */
   readonly weakened: ReadonlySet<string>;
   readonly unread: readonly UnreadUnit[] | null;
@@ -32,6 +35,7 @@ export async function describeHandover(
 ): Promise<AppHandover> {
   if (pass === null) return STARTING;
   const apps = [appId, authAppOf(appId)];
+  const reason = pass.waits.get(appId)?.();
   const machines = new Map<string, SourceMachine>();
   for (const one of pass.machines) {
     const { id, appId: owner } = one.document as MachineDocument;
@@ -45,9 +49,10 @@ export async function describeHandover(
       const claim = publisher.origins.get(key)?.claim;
       if (claim?.source !== source || machines.has(id)) continue;
       // After a rejected edit, as after an invalid one, no handover is in progress.
-      const { state = pass.frozen?.has(key) ? "declared" : "waiting", reason } =
-        pass.kept?.get(id) ?? {};
-      machines.set(id, { id, source, unit: claim.unit, state, reason });
+      const state = pass.frozen?.has(key) ? "declared" : "waiting";
+      const replacement = pass.kept.get(id);
+      const progress = replacement ? describeReplacement(replacement) : { reason };
+      machines.set(id, { id, source, unit: claim.unit, state, ...progress });
     }
   }
   const units = [...new Set(machines.values().map(({ unit }) => unit))];
@@ -58,7 +63,9 @@ export async function describeHandover(
   const errors = pass.errors.filter((one) => one.apps?.includes(appId) ?? true);
   const unreadable = (pass.unread ?? []).flatMap((one) => (one.apps ? [] : (one.reason ?? [])));
   return {
-    pending: machines.values().some(({ state }) => state !== "declared"),
+    reason,
+    warnings: [pass.warnings?.get(appId) ?? []].flat(),
+    pending: reason !== undefined || machines.values().some(({ state }) => state !== "declared"),
     machines: [...machines.values()],
     problems: [...errors.map(({ text }) => text).filter(isRelevant), ...unreadable],
   };

@@ -1,40 +1,25 @@
 /**
- * Carries out the removal of a source's obsolete machines. `MachineHandover` decides how long each one serves.
- * This class probes the replacements, drains the old machines, and orders their removal relative to changes
- * of their apps. The reconciler calls `begin` before it writes anything in a pass, and `review` afterwards.
+ * Orders the removal of a source's obsolete machines relative to changes of their apps. The reconciler calls
+ * `begin` before it writes anything in a pass.
  */
-import { errorText } from "#base/errors.ts";
-import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import type {
   AppDocument,
   MachineDocument,
-  ServiceDocument,
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
-import { type Handovers, MachineHandover } from "./machine-handover.ts";
-import { isSiteMachine } from "./sites/site-machines.ts";
+import { objectKey } from "../apps/objects/publisher.ts";
+import {
+  type Replacement,
+  SourceHandovers,
+  type SourceHandoversOptions,
+} from "./source-handovers.ts";
 import type { DeclarationsByUnit } from "./source-policy.ts";
-import type { SourceName, Wanted } from "./source-update.ts";
+import type { Wanted } from "./source-update.ts";
 
-/** Finds out why a published machine cannot serve, apart from its checks. */
-export interface MachineProbes {
-  /** Returns null if a server accepts connections, and otherwise the reason. Never rejects. */
-  readonly checkPort: (service: ServiceDocument) => Promise<string | null>;
-  /** Returns why the cluster has rejected a restricted host's machine. */
-  readonly rejectionOf?: (id: string) => string | undefined;
-}
-
-interface RetirementOptions {
-  readonly source: SourceName;
-  readonly publisher: Publisher;
-  readonly probes: MachineProbes;
+interface RetirementOptions extends SourceHandoversOptions {
   readonly isRestrictedHost: boolean;
-  readonly warn: (text: string) => void;
-  /** Requests another pass. */
-  readonly onChange: () => void;
 }
 
 interface RetirementPass {
@@ -59,39 +44,25 @@ export interface RetirementPlan extends RetirementPass {
   readonly delayed: ReadonlySet<string>;
   /** The apps that send another `Host` to their new origin. They are written when that origin takes over. */
   readonly switched: ReadonlySet<string>;
-  /** The declared machines that already had their addresses before this pass. */
-  readonly settled: ReadonlySet<string>;
+  /** The obsolete machines that must stay for now. */
+  readonly kept: ReadonlyMap<string, Replacement>;
+  readonly problems: readonly string[];
 }
 
 export class MachineRetirement {
+  readonly handovers: SourceHandovers;
   readonly #options: RetirementOptions;
-  readonly #handover: MachineHandover;
-  /** The last result for each replacement without a check. Null means that it has accepted a connection. */
-  #ports = new Map<string, { failure: string | null; isRunning: boolean }>();
-  readonly #drains = new Map<string, { readonly abort: () => void; isDone: boolean }>();
   /** The settings that a restricted host declared in the previous pass, by app. */
   #unwritten = new Map<string, AppDocument["settings"]>();
-  #timer: NodeJS.Timeout | undefined;
 
   constructor(options: RetirementOptions) {
     this.#options = options;
-    this.#handover = new MachineHandover({
-      source: options.source,
-      read: (id) => options.publisher.backend.get("machines", id),
-      obstacleOf: (machine, name) => this.#obstacleOf(machine, name),
-      nowMs: () => performance.now(),
-    });
+    this.handovers = new SourceHandovers(options);
   }
 
-  /** Rejects if the store fails. */
+  /** The plan's `machines` replace the declared ones. Rejects if the store fails. */
   async begin(pass: RetirementPass): Promise<RetirementPlan> {
     const { backend, nodeId } = this.#options.publisher;
-    const settled = new Set<string>();
-    for (const { document, digest, site } of pass.machines) {
-      const claim = this.#originOf(document.id)?.claim;
-      if (claim && (site !== undefined || claim.digest === digest)) settled.add(document.id);
-      if (claim?.isDraining === true) await this.#revive(document.id);
-    }
     const old: StoredObject<"machines">[] = [];
     for (const id of pass.obsolete) {
       const stored = await backend.get("machines", id);
@@ -117,13 +88,14 @@ export class MachineRetirement {
       if (hasOrigin && changesOnlyHosts(stored.settings, settings)) switched.add(id);
       if (weakened.has(id) || switched.has(id)) delayed.add(id);
     }
-    // A replacement that never accepted a connection must not receive requests if a server later uses its port.
-    const hasFailed = (id: string): boolean =>
-      ![undefined, null, NO_RESULT].includes(this.#ports.get(id)?.failure);
-    const evicted = new Set(
-      old.filter(({ id, appId }) => exposed.has(appId) || hasFailed(id)).map(({ id }) => id),
-    );
-    return { ...pass, evicted, oldByApp, weakened, delayed, switched, settled };
+    const evicted = new Set(old.flatMap(({ id, appId }) => (exposed.has(appId) ? id : [])));
+    const handovers = await this.handovers.update({
+      machines: pass.machines,
+      old: old.filter(({ id, nodeId: owner }) => owner === nodeId && !evicted.has(id)),
+      weakened,
+      switched,
+    });
+    return { ...pass, ...handovers, evicted, oldByApp, weakened, delayed, switched };
   }
 
   /** Returns false while a machine that needs the app's previous settings can receive requests. */
@@ -133,42 +105,6 @@ export class MachineRetirement {
     );
     if (weakened.has(document.id)) return claims.length === 0;
     return !switched.has(document.id) || claims.every(({ isDraining }) => isDraining);
-  }
-
-  /** Returns the obsolete machines that must stay, including those that are draining. Rejects if the store fails. */
-  async review(plan: RetirementPlan): Promise<Handovers> {
-    const declared = plan.machines.map(({ document }) => document as MachineDocument);
-    const { publisher, source } = this.#options;
-    const { settled, switched, obsolete } = plan;
-    const result = await this.#handover.review(declared, obsolete, { settled, switched });
-    for (const id of obsolete) {
-      const isDue = result.replaced.has(id) && source === "files";
-      if (!isDue && this.#originOf(id)?.claim?.isDraining !== true) continue;
-      const stored = await publisher.backend.get("machines", id);
-      if (stored?.nodeId !== publisher.nodeId) continue;
-      const { appId } = stored;
-      if (!this.#drains.has(id) && this.#drains.size < DRAINS_MAX)
-        await this.#drain(id, plan.weakened.has(appId) ? SHORT_DRAIN_MS : DRAIN_MS);
-      if (this.#drains.get(id)?.isDone === true) continue;
-      result.kept.set(id, { appId, state: this.#drains.has(id) ? "draining" : "waiting" });
-    }
-    const current = new Set(obsolete);
-    for (const id of this.#drains.keys()) if (!current.has(id)) this.#endDrain(id);
-    // A result is valid for one handover, because a later one can return to an address whose server has stopped.
-    const waiting = new Set(
-      result.kept.values().flatMap(({ appId, state }) => (state === "waiting" ? [appId] : [])),
-    );
-    const probed = new Set(declared.flatMap(({ id, appId }) => (waiting.has(appId) ? id : [])));
-    this.#ports = new Map(this.#ports.entries().filter(([id]) => probed.has(id)));
-    clearTimeout(this.#timer);
-    if (result.isStarting || this.#drains.size >= DRAINS_MAX)
-      this.#timer = setTimeout(this.#options.onChange, POLL_MS).unref();
-    return result;
-  }
-
-  stop(): void {
-    clearTimeout(this.#timer);
-    for (const id of this.#drains.keys()) this.#endDrain(id);
   }
 
   /** Returns the apps whose rules a restricted host's edit weakens. An admin can apply that change at any time. */
@@ -185,72 +121,6 @@ export class MachineRetirement {
     return new Set(before.keys().filter(isWeakened));
   }
 
-  /** Starts a probe if one is needed. A site's backend without a check must accept a connection. */
-  #obstacleOf({ id, services, checks }: StoredObject<"machines">, name: string): string | null {
-    const { probes } = this.#options;
-    const rejection = probes.rejectionOf?.(id);
-    if (rejection !== undefined) return `is rejected by the cluster: ${rejection}`;
-    const service = services.find((one) => one.name === name && HTTP_PROTOCOLS.has(one.protocol));
-    if (!service || checks.length > 0 || !isSiteMachine({ kind: "machines", id })) return null;
-    const port = this.#ports.getOrInsert(id, { failure: NO_RESULT, isRunning: false });
-    if (port.failure === null) return null;
-    if (!port.isRunning) {
-      port.isRunning = true;
-      const address = service.resolvedAddress ?? service.address;
-      void probes.checkPort({ ...service, address }).then((failure) => {
-        Object.assign(port, { failure, isRunning: false });
-        if (failure === null) this.#options.onChange();
-      });
-    }
-    return `accepts no connection: ${port.failure}`;
-  }
-
-  /** The claim is marked first, so that the cordon is known to be this source's even after a crash. */
-  async #drain(id: string, limitMs: number): Promise<void> {
-    const { publisher, warn, onChange } = this.#options;
-    await this.#mark(id, true);
-    await publisher.backend.act({ kind: "cordon", id, isCordoned: true });
-    const controller = new AbortController();
-    const drain = { abort: () => controller.abort(), isDone: false };
-    const timer = setTimeout(drain.abort, limitMs).unref();
-    this.#drains.set(id, drain);
-    const finish = (failure: string | null): void => {
-      clearTimeout(timer);
-      if (this.#drains.get(id) !== drain) return;
-      if (failure !== null) warn(`machines/${id} is removed without a complete drain: ${failure}`);
-      drain.isDone = true;
-      onChange();
-    };
-    publisher.backend.drain(id, controller.signal).then(
-      ({ isDrained }) => finish(isDrained ? null : `it timed out after ${limitMs / 1_000} seconds`),
-      (error: unknown) => finish(errorText(error)),
-    );
-  }
-
-  /** Returns a draining machine to service, because the edit that replaced it was reverted. */
-  async #revive(id: string): Promise<void> {
-    this.#endDrain(id);
-    this.#handover.forget(id);
-    const { backend, nodeId } = this.#options.publisher;
-    if ((await backend.get("machines", id))?.nodeId === nodeId)
-      await backend.act({ kind: "cordon", id, isCordoned: false });
-    await this.#mark(id, undefined);
-  }
-
-  #endDrain(id: string): void {
-    this.#drains.get(id)?.abort();
-    this.#drains.delete(id);
-  }
-
-  async #mark(id: string, isDraining: true | undefined): Promise<void> {
-    const origin = this.#originOf(id);
-    if (origin?.claim)
-      await this.#options.publisher.saveOrigin({
-        ...origin,
-        claim: { ...origin.claim, isDraining },
-      });
-  }
-
   #originOf(id: string) {
     return this.#options.publisher.origins.get(objectKey("machines", id));
   }
@@ -265,13 +135,3 @@ export function changesOnlyHosts(...columns: AppDocument["settings"][]): boolean
   });
   return before?.hosts !== after?.hosts && before?.tls === after?.tls;
 }
-
-const NO_RESULT = "no result yet";
-/** Equals the time that a site gives a slow response. */
-const DRAIN_MS = 600_000;
-/** Limits the time for which an open WebSocket delays a change of the app's settings. */
-const SHORT_DRAIN_MS = 30_000;
-/** Each drain polls every edge. Further machines keep serving until a drain has finished. */
-const DRAINS_MAX = 64;
-/** Interval between passes while a replacement is starting. */
-const POLL_MS = 250;

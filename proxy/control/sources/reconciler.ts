@@ -19,21 +19,18 @@ import type {
 } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
 import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import type { MachineProbes } from "../deploys/machine-health.ts";
 import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, protectsRoutes } from "./app-holds.ts";
 import type { PassResult } from "./handover-state.ts";
 import { hasFieldsOf } from "./document-equality.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
-import type { Handovers } from "./machine-handover.ts";
-import {
-  type MachineProbes,
-  MachineRetirement,
-  type RetirementPlan,
-} from "./machine-retirement.ts";
+import { MachineRetirement } from "./machine-retirement.ts";
 import { mergeUnits } from "./merge-units.ts";
 import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
 import type { SharedSites } from "./sites/coordination/shared-sites.ts";
+import { SiteWaits } from "./sites/coordination/site-waits.ts";
 import { SiteMachines } from "./sites/site-machines.ts";
 import { rejectStaleEdits } from "./sites/stale-edits.ts";
 import type {
@@ -61,7 +58,7 @@ interface ReconcilerOptions {
   readonly policies: SourcePolicies;
   readonly publisher: Publisher;
   readonly holds: AppHolds;
-  readonly probes: MachineProbes;
+  readonly probes: MachineProbes | null;
   readonly isRestrictedHost: boolean;
   /** Present for the file source of a cluster member. */
   readonly sites?: SharedSites | undefined;
@@ -106,8 +103,7 @@ export class Reconciler {
   readonly #siteMachines: SiteMachines;
   readonly #policy: SourcePolicy;
   readonly #audit: ObjectAudit | null;
-  /** The time at which a delayed write or removal needs another pass. */
-  #passDueMs = Infinity;
+  readonly #siteWaits: SiteWaits;
   #counts = { published: 0, removed: 0 };
   #running: Promise<void> | null = null;
   #isDirty = false;
@@ -122,7 +118,11 @@ export class Reconciler {
     this.#policy = options.policies[options.source];
     const warn = (text: string) =>
       options.log.warn?.("source-warning", text, { source: options.source });
-    const onChange = () => void (this.#isStopped || this.#schedule());
+    const onChange = (removed = 0): void => {
+      this.#counts.removed += removed;
+      if (!this.#isStopped) void this.#schedule();
+    };
+    this.#siteWaits = new SiteWaits({ ...options, warn, onChange });
     this.#retirement = new MachineRetirement({ ...options, warn, onChange });
     this.#unusedRules = new UnusedRuleLog(options.publisher.backend, warn);
     this.#siteMachines = new SiteMachines(options.publisher);
@@ -180,11 +180,17 @@ export class Reconciler {
     return this.#schedule();
   }
 
+  /** See `HandoverReader.retryHandover`. */
+  async retryHandover(appId: string): Promise<void> {
+    if (this.#retirement.handovers.retry(appId)) await this.#schedule();
+  }
+
   /** Resolves when the writes in progress have finished. Published objects stay. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#running;
-    this.#retirement.stop();
+    this.#siteWaits.stop();
+    await this.#retirement.handovers.stop();
   }
 
   #schedule(): Promise<void> {
@@ -196,13 +202,12 @@ export class Reconciler {
     do {
       // Each pass visits all objects, so combine updates and DNS answers that arrive together.
       await sleep(COALESCE_MS);
-      if (!this.#isDirty && performance.now() < this.#passDueMs) continue;
-      [this.#isDirty, this.#passDueMs] = [false, Infinity];
+      this.#isDirty = false;
       await this.#pass().catch((error: unknown) => {
         this.#delays = [`the published objects could not be read: ${errorText(error)}`];
         if (!this.#isStopped) this.#report(this.#claimed().length, []);
       });
-    } while ((this.#isDirty || this.#passDueMs < Infinity) && !this.#isStopped);
+    } while (this.#isDirty && !this.#isStopped);
     this.#running = null;
   }
 
@@ -226,7 +231,7 @@ export class Reconciler {
     const machines = [...wanted.values()].filter(({ kind }) => kind === "machines");
     this.#delays = [...(admission?.problems ?? [])];
     const shared = { wanted, ambiguous: ignoredApps, unread };
-    const { obsolete, skippedApps } = await this.#shareSites(shared, () =>
+    const { obsolete, skippedApps, warnings } = await this.#shareSites(shared, () =>
       this.#obsolete(wanted, declarations, units).filter(
         ({ kind, id }) => !stale?.frozen.has(objectKey(kind, id)) && !admission?.retained?.has(id),
       ),
@@ -251,6 +256,11 @@ export class Reconciler {
       declarations: declared,
       obsolete: obsoleteOf("machines").map(({ id }) => id),
     });
+    this.#delays.push(...plan.problems);
+    for (const one of plan.machines) {
+      const key = objectKey("machines", one.document.id);
+      if (wanted.has(key)) wanted.set(key, one);
+    }
     await remove(obsoleteOf("machines").filter(({ id }) => plan.evicted.has(id)));
     const undelayed = () =>
       changed("apps").filter(({ document }) => !plan.delayed.has(document.id));
@@ -264,13 +274,10 @@ export class Reconciler {
     await publish(changed("machines"));
     await publish(changed("hostnames"));
     await remove(obsoleteOf("hostnames"), retention);
-    const kept = await this.#findReplaced(plan);
-    if (kept !== null) {
-      await remove(obsoleteOf("machines").filter(({ id }) => !kept.has(id)));
-      await publish(
-        plan.apps.filter((one) => !this.#has(one) && this.#retirement.mayWrite(plan, one)),
-      );
-    }
+    await remove(obsoleteOf("machines").filter(({ id }) => !plan.kept.has(id)));
+    await publish(
+      plan.apps.filter((one) => !this.#has(one) && this.#retirement.mayWrite(plan, one)),
+    );
     await remove(obsoleteOf("apps"));
     await this.#options.publisher.settleInherited().catch((error: unknown) => {
       this.#delays.push(`an expired host's objects could not be checked: ${errorText(error)}`);
@@ -284,14 +291,18 @@ export class Reconciler {
     if (this.#counts.published + this.#counts.removed > 0)
       await this.#unusedRules.update(wanted.values());
     if (this.#isStopped) return;
+    // These writes may allow the next step of a site's change.
+    this.#isDirty ||= this.#counts.published > 0 && this.#siteWaits.reasons.size > 0;
     const messages = this.#report(objects, conflicts, admission);
-    const unpublished = new Set(machines.filter((one) => !this.#has(one)));
+    const unpublished = new Set(plan.machines.filter((one) => !this.#has(one)));
     this.lastPass = {
       ...messages,
-      machines,
+      machines: plan.machines,
       unpublished,
       frozen: stale?.frozen,
-      kept,
+      kept: plan.kept,
+      waits: this.#siteWaits.reasons,
+      warnings,
       unread,
       weakened: plan.weakened,
     };
@@ -317,12 +328,18 @@ export class Reconciler {
       unread: readonly UnreadUnit[] | null;
     },
     findObsolete: () => Origin[],
-  ): Promise<{ obsolete: Origin[]; skippedApps: Wanted[] }> {
+  ): Promise<{ obsolete: Origin[]; skippedApps: Wanted[]; warnings?: Map<string, string> }> {
     const [{ sites }, { wanted, unread }] = [this.#options, pass];
     if (sites === undefined) return { obsolete: findObsolete(), skippedApps: [] };
     const isRead = unread?.every(({ apps }) => apps !== null) === true;
-    const { skipped, problems, dueMs } = await sites.review({ ...pass, isRead, findObsolete });
-    this.#passDueMs = dueMs;
+    const waits = this.#siteWaits;
+    waits.sweep();
+    const { skipped, problems, warnings } = await sites.review({
+      ...pass,
+      isRead,
+      findObsolete,
+      waits,
+    });
     this.#delays = this.#delays.concat(problems);
     // The review has claimed the objects that it took over.
     const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
@@ -330,7 +347,7 @@ export class Reconciler {
       .flatMap((key) => wanted.get(key) ?? [])
       .filter((one) => one.kind === "apps" && !this.#has(one));
     for (const key of skipped) wanted.delete(key);
-    return { obsolete, skippedApps };
+    return { obsolete, skippedApps, warnings };
   }
 
   /** Removes this source's machines of these apps. They are published again once the hold ends. */
@@ -348,19 +365,6 @@ export class Reconciler {
         return "done";
       });
     });
-  }
-
-  /** Returns `Handovers.kept`, or null if it is unknown which machines can be removed. */
-  async #findReplaced(plan: RetirementPlan): Promise<Handovers["kept"] | null> {
-    try {
-      const { kept, problems, dueMs } = await this.#retirement.review(plan);
-      this.#delays = this.#delays.concat(problems);
-      this.#passDueMs = Math.min(this.#passDueMs, dueMs);
-      return kept;
-    } catch (error) {
-      this.#delays.push(`machines could not be read, so none was removed: ${errorText(error)}`);
-      return null;
-    }
   }
 
   /** Returns the objects of this source whose unit is gone, or was read and lacks them. */

@@ -27,7 +27,7 @@ export const SOURCES_SERVICE: ControlService = {
     const certifiedIp = config.uplink?.outbound_only
       ? "127.0.0.1"
       : find(UPLINK_SERVICE)?.identity?.ip;
-    const runner = find(CHECKS_SERVICE)?.runner;
+    const probes = find(CHECKS_SERVICE)?.runner ?? null;
     const sources = await startSources({
       config,
       stateFolder,
@@ -38,10 +38,7 @@ export const SOURCES_SERVICE: ControlService = {
       queries: find(UPLINK_SERVICE)?.apps,
       synced,
       publisher,
-      probes: {
-        checkPort: async (service) => (await runner?.checkPort(service, CONNECT_MS)) ?? null,
-        rejectionOf: (id) => find(UPLINK_SERVICE)?.rejectionOf(id),
-      },
+      probes,
       board,
       log,
       metrics,
@@ -51,6 +48,3 @@ export const SOURCES_SERVICE: ControlService = {
     return sources;
   },
 };
-
-/** Time in which a replacement must accept a connection. It allows for a lost SYN. */
-const CONNECT_MS = 2_000;

@@ -7,7 +7,7 @@ import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { AppHolds } from "./app-holds.ts";
 import type { AppHandover, HandoverReader } from "../deploys/handover-route.ts";
 import { describeHandover } from "./handover-state.ts";
-import type { MachineProbes } from "./machine-retirement.ts";
+import type { MachineProbes } from "../deploys/machine-health.ts";
 import { Reconciler } from "./reconciler.ts";
 import { MemberApps } from "./restricted/member-apps.ts";
 import { SharedSites } from "./sites/coordination/shared-sites.ts";
@@ -43,7 +43,7 @@ export interface SourcesOptions {
   /** Resolves when the replica has first caught up with its peers. */
   readonly synced: Promise<void>;
   readonly publisher: Publisher;
-  readonly probes: MachineProbes;
+  readonly probes: MachineProbes | null;
   readonly board: Pick<ProblemBoard, "setSource">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
@@ -94,12 +94,16 @@ export async function startSources(options: SourcesOptions): Promise<RunningSour
   if (sources.docker) await checked.promise;
   return {
     stop: async () => void (await Promise.all(running.map((one) => one.stop()))),
+    retryHandover: async (appId) =>
+      void (await Promise.all(running.map((one) => one.retryHandover(appId)))),
     async readHandover(appId) {
       const parts = await Promise.all(running.map((one) => one.readHandover(appId)));
       return {
         pending: parts.some(({ pending }) => pending),
         machines: parts.flatMap(({ machines }) => machines),
         problems: parts.flatMap(({ problems }) => problems),
+        reason: parts.find(({ reason }) => reason)?.reason,
+        warnings: parts.flatMap(({ warnings }) => warnings),
       };
     },
   };
@@ -173,6 +177,7 @@ function startSource(
       endRestarts();
       await Promise.all([worker?.terminate(), reconciler.stop()]);
     },
+    retryHandover: (appId) => reconciler.retryHandover(appId),
     readHandover: (appId) => readHandover(appId, { source, worker, reconciler, publisher }),
   };
 }

@@ -64,12 +64,13 @@ export class AttemptEvidence {
   }
 
   /** Reports a response head that a stream or a tunnel follows. */
-  open(hasBodyBytes: boolean): void {
+  open(hasBodyBytes: boolean, isEndless = false): void {
     this.#describeResponse();
     // A streaming server may send its head before the request waits in its queue.
     this.#awaitsBody = !hasBodyBytes && this.#facts.latencyMs >= 0;
     if (this.#awaitsBody) this.#facts.latencyMs = -1;
     this.#facts.open = this.#record.status === 101 ? "tunnel" : "stream";
+    this.#facts.isEndless = isEndless;
     // The kernel accepts a TCP connection even if the app then resets it, so only its end is evidence.
     if (this.#record.isTcp) this.#facts.evidence = "none";
     this.#router.recordOpen(this.#record.upstream as Upstream, this.#facts);

@@ -296,8 +296,8 @@ export class Attempts {
   }
 
   /** Records that the response continues as a stream or a tunnel, unless writing its head has ended it. */
-  responseOpened(hasBodyBytes: boolean): void {
-    if (this.#exchange.connection !== null) this.evidence.open(hasBodyBytes);
+  responseOpened(hasBodyBytes: boolean, isEndless: boolean): void {
+    if (this.#exchange.connection !== null) this.evidence.open(hasBodyBytes, isEndless);
   }
 
   /** Records that the current attempt could not connect, and returns its result. */

@@ -225,7 +225,10 @@ export class UpstreamEvents implements UpstreamOwner {
         break;
       case "begun":
         this.#exchange.phase = "answering";
-        this.#attempts.responseOpened(this.#exchange.forwarder.beganWithBody);
+        this.#attempts.responseOpened(
+          this.#exchange.forwarder.beganWithBody,
+          this.#exchange.forwarder.isEndless,
+        );
         // The request cannot be retried once the response has begun.
         this.#upload.release();
         break;
@@ -253,11 +256,12 @@ export class UpstreamEvents implements UpstreamOwner {
    */
   #startTunnel({ bytes, start, end }: Window): void {
     this.#exchange.phase = "tunnel";
-    this.#attempts.responseOpened(false);
     const { isTcp } = this.#exchange.record;
+    const isWebSocket = !isTcp && this.#exchange.forwarder.isWebSocket;
+    this.#attempts.responseOpened(false, isWebSocket);
     if (isTcp) this.#prepareTcp();
     this.#exchange.meter?.upgraded();
-    this.#tunnel.start(!isTcp && this.#exchange.forwarder.isWebSocket);
+    this.#tunnel.start(isWebSocket);
     if (end > start) this.#tunnel.fromMachine(bytes, start, end);
     const { parts, connection } = this.#exchange;
     if (parts.isClosing || (connection !== null && connection === this.#stoppingConnection))

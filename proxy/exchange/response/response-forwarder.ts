@@ -70,7 +70,7 @@ export class ResponseForwarder {
   isClientPersistent = false;
   /** Whether a 101 response switched to the WebSocket protocol. */
   isWebSocket = false;
-  /** Whether the body in progress comes through a relay, and has a media type of streams without an end. */
+  /** Whether the body in progress has a media type of streams without an end. */
   isEndless = false;
 
   readonly #context: ExchangeContext;
@@ -356,7 +356,7 @@ export class ResponseForwarder {
     if (this.#tap !== null && transform === null)
       this.#tapBody({ bytes: window.bytes, start: bodyAt, end: stop }, isWhole);
     this.#writeHead(head, window, this.#connectionValue());
-    if (!isWhole) this.isEndless = record.upstream?.via !== undefined && isEndless(head, window);
+    if (!isWhole) this.isEndless = isEndless(head, window);
     this.#giveHead();
     if (transform !== null)
       this.#feed(transform, { bytes: window.bytes, start: bodyAt, end: stop });

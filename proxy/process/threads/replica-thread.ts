@@ -9,6 +9,7 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { isStorageFailure } from "../../../replica/store/errors.ts";
 import { startReplica, type Replica, type ReplicaOptions } from "../../../replica/replica.ts";
 import type { Statement } from "../../../replica/types.ts";
+import type { InFlight } from "../../../routing/routing-table.ts";
 import type { MachineUsage } from "../../../routing/autostart/autostart-message.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
@@ -246,10 +247,14 @@ async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<u
   return usages?.map((one) => ({ ...one, idleMs: Math.min(one.idleMs, idleMsMax) })) ?? null;
 }
 
-/** See `MachineDrainsOptions.countInFlight`. */
-async function countInFlight(machineId: string, isRemoved: boolean): Promise<number | null> {
+/** See `ControlContext.countInFlight`. */
+async function countInFlight(machineId: string, isRemoved: boolean): Promise<InFlight | null> {
   if ((await questions.awaitTable()) === null) return null;
-  const count = (await questions.ask({ kind: "inFlight", machineId, isRemoved })) as number | null;
+  const count = (await questions.ask({
+    kind: "inFlight",
+    machineId,
+    isRemoved,
+  })) as InFlight | null;
   // This check is last, because the standby may have served while the table thread was stalled.
   return (await hasRetiredProcess()) ? null : count;
 }

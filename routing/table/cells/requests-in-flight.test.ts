@@ -13,10 +13,10 @@ test("requestsInFlight reports a machine's requests only once it is cordoned (cl
   expect([table.requestsInFlight("m"), table.requestsInFlight("unknown")]).toEqual([null, null]);
   table.apply(rowsEvent([CORDON]));
   expect(table.started(candidate)).toBe(false);
-  expect(table.requestsInFlight("m")).toBe(1);
+  expect(table.requestsInFlight("m")?.inFlight).toBe(1);
   expect(table.requestsInFlight("m", { isRemoved: true })).toBeNull();
   table.finished(candidate);
-  expect(table.requestsInFlight("m")).toBe(0);
+  expect(table.requestsInFlight("m")?.inFlight).toBe(0);
 });
 
 test.each([
@@ -29,9 +29,9 @@ test.each([
   expect(table.started(candidate)).toBe(true);
   table.apply(rowsEvent(rows));
   table.apply(rowsEvent([...machineRows("other"), cordonOf("other"), CORDON]));
-  expect([table.requestsInFlight("m"), table.requestsInFlight("other")]).toEqual([1, 0]);
+  expect(["m", "other"].map((id) => table.requestsInFlight(id)?.inFlight)).toEqual([1, 0]);
   table.finished(candidate);
-  expect(table.requestsInFlight("m")).toBe(0);
+  expect(table.requestsInFlight("m")?.inFlight).toBe(0);
 });
 
 test("requestsInFlight ignores a machine's former slot after another machine has reused it", () => {
@@ -42,7 +42,7 @@ test("requestsInFlight ignores a machine's former slot after another machine has
   table.apply(rowsEvent(machineRows("other")));
   const { candidate } = table.explain("a.test", 0).candidates[0]!;
   expect([candidate.cell, table.started(candidate)]).toEqual([cell, true]);
-  expect(table.requestsInFlight("m")).toBe(0);
+  expect(table.requestsInFlight("m")?.inFlight).toBe(0);
 });
 
 test("a cordoned machine (one that is closed to new requests) is not a candidate for autostart", () => {

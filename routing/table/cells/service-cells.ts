@@ -28,7 +28,10 @@ export interface ServiceCellsPlan {
   readonly cells: SharedArrayBuffer;
   /** This thread's in-flight requests per slot. */
   readonly share: SharedArrayBuffer;
-  /** Two words per slot, for all threads and for this one: the `[streams | tunnels]` that are in flight. */
+  /**
+   * Three words per slot, for all threads and for this one: the `[streams | tunnels | endless]` that are in
+   * flight. The last word counts the WebSockets and event streams among the other two.
+   */
   readonly open: SharedArrayBuffer;
   readonly openShare: SharedArrayBuffer;
   /**
@@ -85,8 +88,8 @@ export class ServiceCells {
     return {
       cells: buffer(8),
       share: buffer(4),
-      open: buffer(8),
-      openShare: buffer(8),
+      open: buffer(12),
+      openShare: buffer(12),
       avoidedUntil: buffer(8),
       failures: buffer(4),
       releasedBy: buffer(4),
@@ -128,17 +131,26 @@ export class ServiceCells {
   awaiting(cell: number): number {
     const inFlight = this.inFlight(cell);
     if (inFlight === 0) return 0;
-    return Math.max(0, inFlight - this.streams(cell) - (this.#open[cell * 2 + 1] as number));
+    return Math.max(0, inFlight - this.streams(cell) - (this.#open[cell * 3 + 1] as number));
   }
 
   /** Returns the number of response bodies that a service is sending. */
   streams(cell: number): number {
-    return this.#open[cell * 2] as number;
+    return this.#open[cell * 3] as number;
+  }
+
+  /** Returns the number of a service's open WebSockets and event streams. */
+  endless(cell: number): number {
+    return Atomics.load(this.#open, cell * 3 + 2);
   }
 
   /** Counts the start or the end of a stream or tunnel, between the request's `start` and `finish`. */
-  countOpen(cell: number, isTunnel: boolean, change: 1 | -1): void {
-    const at = cell * 2 + Number(isTunnel);
+  countOpen(cell: number, { open, isEndless }: OpenResponse, change: 1 | -1): void {
+    this.#addOpen(cell * 3 + Number(open === "tunnel"), change);
+    if (isEndless) this.#addOpen(cell * 3 + 2, change);
+  }
+
+  #addOpen(at: number, change: number): void {
     (this.#openShare[at] as number) += change;
     Atomics.add(this.#open, at, change);
   }
@@ -224,7 +236,7 @@ export class ServiceCells {
       const count = own[cell] as number;
       if (count === 0) continue;
       this.autostart.used(cell);
-      for (const at of [cell * 2, cell * 2 + 1])
+      for (const at of [cell * 3, cell * 3 + 1, cell * 3 + 2])
         Atomics.sub(this.#open, at, Atomics.exchange(ownOpen, at, 0));
       Atomics.sub(this.cells, cell * 2, count);
       own[cell] = 0;
@@ -279,6 +291,12 @@ export class ServiceCells {
   isAvoided(cell: number, nowMs: number): boolean {
     return cell !== 0 && nowMs < (this.#avoidedUntil[cell] as number);
   }
+}
+
+/** See `AttemptFacts`. */
+interface OpenResponse {
+  readonly open: "" | "stream" | "tunnel";
+  readonly isEndless: boolean;
 }
 
 /** Identifies the slot, and the slot version, in which a request is counted. */

@@ -121,7 +121,7 @@ export class VirtualHost {
       settings: APP_SETTINGS,
       store: replica.store,
       versions: replica.versions,
-      drain: () => Promise.reject(new Error("the explorer has no machines")),
+      awaitEdges: () => Promise.reject(new Error("the explorer has no machines")),
       isProtectedOwner: () => false,
       onCommit: (commit) => replica.committed(commit),
       stamp: () => replica.stamp(),

@@ -76,7 +76,7 @@ async function act(
   response.setHeader(VERSION_HEADER, versionHeader(request, version));
   if (timeoutMs === null) return sendJson(response, 200, { version, warnings });
   const { isDrained, edges } = await withTimeout(request, timeoutMs, (signal) =>
-    backend.drain(id, signal),
+    backend.awaitEdges(id, signal),
   );
   const body = {
     version,

@@ -64,10 +64,10 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
   /** Returns the access rules that apps have lost, as far as the sweep of guards has found them. */
   readLostRules(): Promise<readonly LostRule[]>;
   /**
-   * Waits for the requests to a cordoned machine (one that is closed to new requests) to finish.
+   * Waits until the edges have reached `goal`, or without one, until they have drained a cordoned machine.
    * See `MachineDrains.wait`.
    */
-  drain(machineId: string, signal: AbortSignal, goal?: EdgeGoal): Promise<DrainResult>;
+  awaitEdges(machineId: string, signal: AbortSignal, goal?: EdgeGoal): Promise<DrainResult>;
   get<Kind extends ObjectKind>(kind: Kind, id: string): Promise<StoredObject<Kind> | null>;
   list<Kind extends ObjectKind>(
     kind: Kind,
@@ -75,7 +75,7 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
   ): Promise<readonly StoredObject<Kind>[]>;
 }
 
-interface ObjectBackendOptions extends Pick<ObjectBackend, "settings" | "versions" | "drain"> {
+interface ObjectBackendOptions extends Pick<ObjectBackend, "settings" | "versions" | "awaitEdges"> {
   readonly store: StoreClient;
   /** Returns whether this host must not take over the objects of the host with this actor ID. */
   readonly isProtectedOwner: (actorId: ActorId) => boolean;
@@ -111,7 +111,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
   return {
     actorId: store.actorId,
     versions: options.versions,
-    drain: options.drain,
+    awaitEdges: options.awaitEdges,
     act: async (action, conditions) => {
       if (conditions?.takeOverFrom !== undefined && conditions.isReleased !== true)
         await checkTakeOver(conditions.takeOverFrom);

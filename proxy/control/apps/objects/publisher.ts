@@ -67,8 +67,10 @@ export class Publisher {
   readonly appDefaults: AppSettings;
   /** Called after the record of a machine's local services has changed. */
   onLocalChange: (id: string) => void = () => undefined;
-  /** The app of each recently removed machine of a source, which may still have requests in flight. */
-  readonly removedMachines = new Map<string, string>();
+  /** The recently removed machines of sources, which may still have requests in flight, by ID. */
+  readonly removedMachines = new Map<string, MachineDocument>();
+  /** The handover that has cordoned each machine, until anything else cordons or uncordons it. */
+  readonly cordonOwners = new Map<string, object>();
   readonly #options: PublisherOptions;
   /** The last origin of each object whose save has not finished. */
   readonly #saving = new Map<string, Origin>();
@@ -101,6 +103,7 @@ export class Publisher {
         return backend.patchApp(id, ...rest).finally(() => this.#noteEdit("apps", id));
       },
       act: async (action, ...rest) => {
+        if (action.kind === "cordon") this.cordonOwners.delete(action.id);
         const result = await backend.act(action, ...rest);
         if (action.kind === "cordon" && !action.isCordoned)
           clearCondition(options.log, "machine-address-reused", action.id);
@@ -111,7 +114,9 @@ export class Publisher {
         const isDeclared = kind === "machines" && this.#origins.get(objectKey(kind, id))?.claim;
         const machine = isDeclared ? await backend.get("machines", id) : null;
         const result = await backend.remove(kind, id, ...rest);
-        if (machine !== null) this.#noteRemoval(machine);
+        if (machine !== null && !this.removedMachines.has(id))
+          this.noteRemoval(this.#withNames("machines", machine));
+        if (kind === "machines") this.cordonOwners.delete(id);
         if (kind === "machines") clearCondition(options.log, "machine-address-reused", id);
         await this.forget(kind, id);
         return result;
@@ -156,8 +161,9 @@ export class Publisher {
     if (this.#origins.get(key)?.claim?.source === "files") this.#edited.add(key);
   }
 
-  #noteRemoval({ id, appId }: MachineDocument): void {
-    const [oldest = ""] = this.removedMachines.set(id, appId).keys();
+  /** Makes the next deploy of `machine.appId` wait for the machine's requests. */
+  noteRemoval(machine: MachineDocument): void {
+    const [oldest = ""] = this.removedMachines.set(machine.id, machine).keys();
     if (this.removedMachines.size > REMOVED_MACHINES_MAX) this.removedMachines.delete(oldest);
   }
 
@@ -272,6 +278,7 @@ export class Publisher {
     const { id } = document;
     const key = objectKey(kind, id);
     this.#inherited.delete(key);
+    if (kind === "machines") this.removedMachines.delete(id);
     const hasNames = namesIn(document).length > 0;
     // A document that was read from the database can have values that another member wrote.
     const isDeclared = !("nodeId" in document);

@@ -91,6 +91,8 @@ export class PublishingFixture implements AsyncDisposable {
         nowMs: () => this.nowMs,
         onChange: () => void reconciler.retry(),
       });
+    const probe = ({ address }: { address: string | null }) =>
+      Promise.resolve(this.closed.has(address ?? "") ? "refused" : null);
     const reconciler: Reconciler = new Reconciler({
       source,
       policies: apps
@@ -99,9 +101,7 @@ export class PublishingFixture implements AsyncDisposable {
       publisher: this.publisher,
       holds: this.#holds,
       isRestrictedHost: this.#isRestrictedHost,
-      probes: {
-        checkPort: ({ address }) => Promise.resolve(this.closed.has(address) ? "refused" : null),
-      },
+      probes: { checkPort: probe, tryCheck: (_app, service) => probe(service) },
       sites:
         source === "files" && !this.#isRestrictedHost
           ? new SharedSites({

@@ -2,7 +2,6 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
-import type { RoutingObstacle } from "../../../../routing/pick/explanation.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { machineHostTest } from "../../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
@@ -24,6 +23,7 @@ import { awaitMember, restrictToMachines } from "../../hosts/uplink/agent/restri
 import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
+import { EdgeReports } from "./drain/edge-reports.ts";
 import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
 import { GuardSweeper } from "./guard-sweeper.ts";
 import { createLookup, NameResolver } from "./name-resolver.ts";
@@ -65,7 +65,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       settings: APP_SETTINGS,
       store,
       versions,
-      drain: (...args) => drains.wait(...args),
+      awaitEdges: (...args) => drains.wait(...args),
       isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
       onCommit: (commit) => replica.committed(commit),
       onMachine: (machine) => {
@@ -136,13 +136,13 @@ function openDrains({
   log,
   find,
 }: ControlContext): MachineDrains {
+  const { store, direct, versions } = replica;
+  const reports = countInFlight && new EdgeReports({ store, versions, countInFlight, queryEdge });
   return new MachineDrains({
-    store: replica.store,
-    direct: replica.direct,
+    store,
+    direct,
     listUnlistedEdges: () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [],
-    countInFlight,
-    findObstacle: async (machineId) =>
-      (await queryEdge({ kind: "obstacle", machineId })) as RoutingObstacle | null,
+    report: reports && ((poll) => reports.report(poll)),
     log,
   });
 }

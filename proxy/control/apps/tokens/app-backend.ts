@@ -77,9 +77,9 @@ export function confineToApp(
       const conditions = await scope.authorize("machines", action.id);
       return await backend.act(action, { ...conditions, ...OF_CUSTOMER }).catch(rethrowForToken);
     },
-    drain: async (id, signal) => {
+    awaitEdges: async (id, ...rest) => {
       await scope.authorize("machines", id);
-      return await backend.drain(id, signal);
+      return await backend.awaitEdges(id, ...rest);
     },
     patchApp: async (id, patch) => {
       count();

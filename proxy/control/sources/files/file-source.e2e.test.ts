@@ -108,7 +108,7 @@ test("an invalid file does not block changes to other files", async () => {
   await settle();
   write("a.json", "{");
   write("b.json", machines("b2"));
-  expect(await settle()).toEqual(["a1", "b2"]);
+  await expect.poll(() => settle(), { timeout: 60_000 }).toEqual(["a1", "b2"]);
 });
 
 test("a file that is renamed, or absent or incomplete for one scan, replicates nothing", async () => {
@@ -133,7 +133,7 @@ test("a file that was deleted while Patina was stopped loses its objects at star
   await settle();
   fs.rmSync(join(directory, "a.json"));
   await restart();
-  expect(await settle()).toEqual(["b1"]);
+  await expect.poll(() => settle(), { timeout: 60_000 }).toEqual(["b1"]);
 });
 
 const COUNT = IS_FULL ? 10_000 : 300;
@@ -230,8 +230,9 @@ test("a replaced machine and its access rules stay until the new one is healthy,
   expect(await deploy("new", {})).toEqual(["new", "old"]);
   expect(await settings()).toContain("192.0.2.0/24");
   await pass("new");
-  await reconciler.retry();
-  expect([await host.ids(), await settings()]).toEqual([["new"], "{}"]);
+  await expect
+    .poll(async () => [await host.ids(), await settings()], { timeout: 60_000 })
+    .toEqual([["new"], "{}"]);
 });
 
 test("a machine that is replaced by one with an unresolved name stays until it is cordoned", async () => {

@@ -1,7 +1,11 @@
 /** Expands a list of backends to machines. A site, each of its `paths` and its auth server have such a list. */
 import { hash } from "node:crypto";
 import { isObject } from "#model/settings/setting-values.ts";
-import { isNamed, readServiceAddress } from "../../apps/objects/documents/service-address.ts";
+import {
+  expandBackend,
+  isNamed,
+  readServiceAddress,
+} from "../../apps/objects/documents/service-address.ts";
 import { machineIdOf } from "../labels.ts";
 import {
   type Fields,
@@ -31,18 +35,8 @@ export function servicesOf(backends: unknown, name = MAIN_SERVICE): Fields[] {
     const { address } = fields;
     if (typeof address !== "string" && typeof address !== "number" && typeof address !== "bigint")
       return { name, ...fields };
-    const text = String(address);
-    return {
-      name,
-      ...(/^h2c:\/\//i.test(text) && { protocol: "h2c" }),
-      ...fields,
-      // Caddy and Docker use these spellings.
-      address: text
-        .replace(/^h2c:\/\/(?=unix[:/]|:?\d+$)/i, "")
-        .replace(/^h2c:\/\//i, "http://")
-        .replace(/^unix(?::\/)?\/\//, "unix:/")
-        .replace(/^:?(\d+)$/, "localhost:$1"),
-    };
+    const expanded = expandBackend(String(address));
+    return { name, ...expanded, ...fields, address: expanded.address };
   });
 }
 

@@ -2,11 +2,12 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { CheckRunner } from "../../apps/checks/check-runner.ts";
 import type { DrainResult } from "../../apps/objects/drain/machine-drains.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
+import { addressOf, isServing } from "../../deploys/machine-health.ts";
 import { FileSource } from "../files/file-source.ts";
 import { describeHandover } from "../handover-state.ts";
 import type { Reconciler } from "../reconciler.ts";
@@ -64,7 +65,7 @@ test("a machine of 0.6 keeps its ID without a write, until its address is replac
 test.each([
   ["backends", (address: string) => ({ backends: address })],
   ["paths", (address: string) => ({ paths: { "/api": address } })],
-])("a replaced address in %s serves until the new one accepts a connection", async (_, site) => {
+])("a replaced address in %s serves until the new one responds", async (_, site) => {
   await edit(site(OLD));
   host.closed.add(NEW);
   await edit(site(NEW));
@@ -72,6 +73,78 @@ test.each([
   expect(await states()).toEqual({ [OLD]: "waiting", [NEW]: "declared" });
   host.closed.clear();
   await expect.poll(states, { timeout: 60_000 }).toEqual({ [NEW]: "declared" });
+});
+
+test("a new backend without a check gets no traffic until it responds, or until the old one stops", async () => {
+  await edit({ backends: OLD });
+  host.closed.add(NEW);
+  await edit({ backends: NEW });
+  await restart({ backends: NEW });
+  expect(await serving()).toEqual([OLD]);
+  host.closed.add(OLD);
+  await expect.poll(() => serving(), POLL).toEqual([OLD, NEW]);
+});
+
+test("a rollback outlasts a restart, and happens only once", async () => {
+  await startDrain();
+  host.closed.add(NEW);
+  await expect.poll(readReason, POLL).toContain("is in service instead");
+  await expect.poll(() => serving(), POLL).toEqual([OLD]);
+  host.closed.clear();
+  await restart({ backends: NEW });
+  expect([await serving(), await readReason()]).toEqual([
+    [OLD],
+    expect.stringContaining("instead"),
+  ]);
+  vi.spyOn(host.publisher.backend, "awaitEdges").mockImplementation((_id, _signal, goal) =>
+    Promise.resolve({ isDrained: goal !== undefined, edges: [] }),
+  );
+  await reconciler.retryHandover("shop");
+  await expect.poll(() => serving(), POLL).toEqual([NEW]);
+  host.closed.add(NEW);
+  await expect
+    .poll(() => (reconciler.retry(), host.currentProblems.join()), POLL)
+    .toContain("cannot return");
+  expect(await serving()).toEqual([NEW]);
+});
+
+test.each<[string, object, () => unknown]>([
+  ["has stopped", {}, () => host.closed.add(OLD)],
+  ["would have a weaker rule", OFFICE, () => undefined],
+  [
+    "has been cordoned by the operator",
+    {},
+    async () => host.api.json("POST", `/v1/machines/${await idOf(OLD)}/cordon`),
+  ],
+])("an old backend that %s does not return to service", async (_name, fields, act) => {
+  await startDrain(fields);
+  await act();
+  host.closed.add(NEW);
+  await expect
+    .poll(() => (reconciler.retry(), host.currentProblems.join()), POLL)
+    .toContain("cannot return");
+  expect(await serving()).toEqual([NEW]);
+});
+
+test("a new first hostname waits for the site's new backend, and its new rule applies to the old one", async () => {
+  const site = { app: undefined, hostnames: ["new.test", "shop.test"], backends: NEW, ...OFFICE };
+  const readApp = async () => (await host.base.backend.get("hostnames", "shop.test"))?.appId;
+  await edit({ app: undefined, backends: OLD });
+  host.closed.add(NEW);
+  await edit(site);
+  await expect.poll(async () => (await describe("new.test")).reason, POLL).toContain("refused");
+  // The clock passes the limit of other staged changes.
+  const nowMs = performance.now.bind(performance);
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs() + 31_000);
+  onTestFinished(() => clock.mockRestore());
+  await expect
+    .poll(() => (reconciler.retry(), host.currentProblems.join()), POLL)
+    .toContain("not applied yet");
+  expect([await readApp(), await serving("shop.test")]).toEqual(["shop.test", [OLD]]);
+  expect((await host.base.backend.get("apps", "shop.test"))?.settings).toContain("10.0.0.0/8");
+  host.closed.clear();
+  await expect.poll(() => serving("shop.test"), POLL).toEqual([]);
+  expect(await readApp()).toBe("new.test");
 });
 
 test("an earlier address is probed again while another site's handover is unfinished", async () => {
@@ -85,10 +158,10 @@ test("an earlier address is probed again while another site's handover is unfini
   }
   host.closed.add(NEW);
   await edit({ backends: NEW }, others);
-  await expect.poll(readReason, { timeout: 60_000 }).toContain("accepts no connection: refused");
+  await expect.poll(readReason, { timeout: 60_000 }).toContain("fails: refused");
 });
 
-test("a replacement that never accepted a connection leaves with the next edit", async () => {
+test("a replacement that never responded leaves with the next edit", async () => {
   const mistyped = "192.0.2.9:80";
   host.closed.add(mistyped).add(NEW);
   await edit({ backends: OLD });
@@ -116,7 +189,9 @@ test("a replaced backend leaves immediately if the edit gives its address to ano
 test("a replaced backend is cordoned while it drains, and serves again if the edit is reverted", async () => {
   const drained = Promise.withResolvers<DrainResult>();
   await edit({ backends: OLD });
-  vi.spyOn(host.publisher.backend, "drain").mockReturnValue(drained.promise);
+  vi.spyOn(host.publisher.backend, "awaitEdges").mockImplementation((_id, _signal, goal) =>
+    goal ? Promise.resolve({ isDrained: true, edges: [] }) : drained.promise,
+  );
   await edit({ backends: NEW });
   await expect.poll(states, { timeout: 60_000 }).toEqual({ [OLD]: "draining", [NEW]: "declared" });
   const id = (await idOf(OLD)) ?? "";
@@ -240,23 +315,45 @@ async function restart(fields: object): Promise<void> {
 
 /** Returns the state that the API reports for each address of the site. */
 async function states(): Promise<Record<string, string>> {
-  await reconciler.retry();
-  const running = {
-    source: "files",
-    pass: reconciler.lastPass,
-    publisher: host.publisher,
-  } as const;
   const found: Record<string, string> = {};
-  for (const { id, state } of (await describeHandover("shop", running)).machines)
+  for (const { id, state } of (await describe()).machines)
     found[(await host.machine(id))?.services[0]?.address ?? id] = state;
   return found;
 }
 
 /** Returns why the site's old backend is still serving. */
 async function readReason(): Promise<string | undefined> {
-  await reconciler.retry();
-  return reconciler.lastPass?.kept?.get((await idOf(OLD)) ?? "")?.reason;
+  const id = await idOf(OLD);
+  return (await describe()).machines.find((one) => one.id === id)?.reason;
 }
+
+async function describe(appId = "shop") {
+  await reconciler.retry();
+  const { publisher } = host;
+  return await describeHandover(appId, { source: "files", pass: reconciler.lastPass, publisher });
+}
+
+/** Returns the addresses to which edges would send requests. */
+async function serving(appId = "shop"): Promise<string[]> {
+  await reconciler.retry();
+  const all = await host.base.backend.list("machines", { appId, after: "", limit: 10 });
+  return all
+    .filter((one) => isServing(one, "web"))
+    .map(addressOf)
+    .toSorted();
+}
+
+/** Replaces `OLD` with `NEW`, and waits for a drain that never ends. */
+async function startDrain(fields: object = {}): Promise<void> {
+  vi.spyOn(host.publisher.backend, "awaitEdges").mockImplementation((_id, _signal, goal) =>
+    Promise.resolve({ isDrained: goal !== undefined, edges: [] }),
+  );
+  await edit({ backends: OLD, ...fields });
+  await edit({ backends: NEW });
+  await expect.poll(() => serving(), POLL).toEqual([NEW]);
+}
+
+const POLL = { timeout: 60_000 };
 
 async function idOf(address: string): Promise<string | undefined> {
   const all = await host.base.backend.list("machines", { appId: "shop", after: "", limit: 10 });

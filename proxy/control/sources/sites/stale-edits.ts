@@ -8,6 +8,7 @@ import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "./auth-app.ts";
+import { HELD } from "./coordination/held-rules.ts";
 import { definitionsIn, type SiteDefinition } from "./coordination/site-states.ts";
 
 export interface StaleEdits {
@@ -29,6 +30,7 @@ export async function rejectStaleEdits(
   const problems: SourceError[] = [];
   for (const [id, definition] of definitionsIn(wanted.values())) {
     if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) continue;
+    if (publisher.origins.get(objectKey("apps", id))?.claim?.digest.endsWith(HELD)) continue;
     for (const appId of await findReplacedApps(publisher, definition)) {
       const problem = await findProblem(publisher, appId, definition.app);
       if (problem === null) continue;

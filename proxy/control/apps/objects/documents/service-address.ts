@@ -35,6 +35,16 @@ export function readServiceAddress(text: string): ServiceAddress | null {
   return { address: `${name}${host.endsWith(".") ? "." : ""}:${port}`, scheme };
 }
 
+/** Expands the short forms of a backend, which are a bare port and the spellings of Caddy and Docker. */
+export function expandBackend(text: string): { address: string; protocol?: "h2c" } {
+  const address = text
+    .replace(/^h2c:\/\/(?=unix[:/]|:?\d+$)/i, "")
+    .replace(/^h2c:\/\//i, "http://")
+    .replace(/^unix(?::\/)?\/\//, "unix:/")
+    .replace(/^:?(\d+)$/, "localhost:$1");
+  return { address, ...(/^h2c:\/\//i.test(text) && { protocol: "h2c" }) };
+}
+
 /** Returns whether the host of a parsed address is a DNS name. */
 export function isNamed(address: string): boolean {
   return socketPathOf(address) === null && isIP(splitHostPort(address).host) === 0;

@@ -16,11 +16,15 @@ export interface Cordon {
 
 /**
  * The state that a deploy awaits for a machine without a cordon. `routed` means that the edge can send it
- * requests, and `removed` that the edge has deleted it and has no request in flight to it.
+ * requests, and `removed` that the edge has deleted it and has no request in flight to it. With `applied`,
+ * the ID is `ACTOR:VERSION`, and the routing table must have that host's writes up to that version.
  */
-export type EdgeGoal = "routed" | "removed";
+export type EdgeGoal = "routed" | "removed" | "applied";
 
-/** With a `goal`, `cordonedAtMs` is 0. An edge of 0.6 ignores the goal, and omits it from its report. */
+/**
+ * With a `goal`, `cordonedAtMs` is 0. An edge omits a goal that it does not know from its report. Version 0.6
+ * knows none, and 0.7 lacks `applied`.
+ */
 export interface Poll extends Cordon {
   readonly goal?: EdgeGoal | undefined;
 }
@@ -31,6 +35,10 @@ export interface Report extends Poll {
   /** See `RoutingObstacle`. */
   readonly reason?: string | undefined;
   readonly isUnaffected?: boolean | undefined;
+  /** True if every request in flight is a WebSocket or an event stream. An edge of 0.7 never sets it. */
+  readonly hasOnlyStreams?: boolean | undefined;
+  /** True if the edge confirms although it could not save its routing table in time. */
+  readonly isUnsaved?: boolean | undefined;
 }
 
 export type DrainMessage =
@@ -38,6 +46,8 @@ export type DrainMessage =
   | (Report & { readonly kind: "report" });
 
 export const DRAIN_TOPIC = "drain";
+/** The reason of an edge that will confirm within two seconds. */
+export const SAVING = "the routing table is being saved";
 
 export function encodeDrainMessage(message: DrainMessage): Uint8Array {
   return Buffer.from(JSON.stringify(message));
@@ -59,11 +69,18 @@ export function decodeDrainMessage(payload: Uint8Array): DrainMessage | null {
   if (kind === "poll") return { kind, ...poll };
   if (kind !== "report" || (inFlight !== null && !isCount(inFlight))) return null;
   const isUnaffected = item["isUnaffected"] === true;
-  return { kind, ...poll, inFlight, ...(typeof reason === "string" && { reason, isUnaffected }) };
+  return {
+    kind,
+    ...poll,
+    inFlight,
+    ...(typeof reason === "string" && { reason, isUnaffected }),
+    hasOnlyStreams: item["hasOnlyStreams"] === true,
+    isUnsaved: item["isUnsaved"] === true,
+  };
 }
 
 export function readGoal(value: unknown): EdgeGoal | undefined {
-  return value === "routed" || value === "removed" ? value : undefined;
+  return value === "routed" || value === "removed" || value === "applied" ? value : undefined;
 }
 
 function isCount(value: unknown): value is number {

@@ -14,7 +14,7 @@ function reasonOf({ node, state, inFlight, reason }: EdgeProgress): string {
   if (reason) return `on ${node}, ${reason}`;
   if (state === "busy") return `${node} has ${inFlight} in flight`;
   if (state === "unsure") return `${node} has not applied the cordon, or is being upgraded`;
-  return `${node} did not respond, and may run a version without drain`;
+  return `${node} did not respond`;
 }
 
 /** Number of edges that a message names. */

@@ -2,7 +2,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import type { DirectMessages } from "../../../../../replica/types.ts";
 import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
-import { decodeDrainMessage, encodeDrainMessage } from "./drain-message.ts";
+import { decodeDrainMessage, encodeDrainMessage, type Poll } from "./drain-message.ts";
+import { EdgeReports } from "./edge-reports.ts";
 import { type DrainResult, MachineDrains, type MachineDrainsOptions } from "./machine-drains.ts";
 
 test("lost drain polls are repeated until every edge has reported zero requests in flight", async () => {
@@ -131,17 +132,15 @@ function createCluster(edges: readonly string[], unlisted: readonly string[] = [
         return () => undefined;
       },
     };
-    const countInFlight = () => Promise.resolve(host.count());
-    const listUnlistedEdges = () => unlisted.map((id) => [id, id] as const);
-    const findObstacle = () => Promise.resolve(host.obstacle);
-    host.drains = new MachineDrains({
-      listUnlistedEdges,
+    const reports = new EdgeReports({
       store,
-      direct,
-      log,
-      countInFlight,
-      findObstacle,
+      versions: { wait: () => Promise.resolve({ reached: "table", quarantined: [] }) },
+      countInFlight: () => Promise.resolve({ inFlight: host.count(), streams: 0 }),
+      queryEdge: ({ kind }) => Promise.resolve(kind === "save" || host.obstacle),
     });
+    const listUnlistedEdges = () => unlisted.map((id) => [id, id] as const);
+    const report = (poll: Poll) => reports.report(poll);
+    host.drains = new MachineDrains({ listUnlistedEdges, store, direct, log, report });
     hosts.set(id, host);
   }
   return { worker: hosts.get("worker")!.drains, hosts, network };

@@ -16,7 +16,6 @@ import {
 } from "../../../../../replica/types.ts";
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
-import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
 import { pollUntil } from "../../../edge-queries.ts";
 import {
   type Cordon,
@@ -32,15 +31,8 @@ import {
 export interface MachineDrainsOptions {
   readonly store: Pick<StoreClient, "actorId" | "getObject" | "listObjects">;
   readonly direct: DirectMessages;
-  /**
-   * Returns this edge's requests in flight to a cordoned or removed machine, after the routing table has
-   * caught up with the database. Null if the count is unknown. Undefined on a worker host.
-   */
-  readonly countInFlight?:
-    | ((machineId: string, isRemoved: boolean) => Promise<number | null>)
-    | undefined;
-  /** Checks whether this edge can route to a machine. Null if the routing table is unavailable. */
-  readonly findObstacle: (machineId: string) => Promise<RoutingObstacle | null>;
+  /** Returns this edge's report. Undefined on a worker host. */
+  readonly report?: ((poll: Poll) => Promise<Report>) | undefined;
   /** Returns the edges that have announced themselves without a row in `nodes`. */
   readonly listUnlistedEdges: () => readonly (readonly [name: string, actorId: ActorId])[];
   readonly log: Logger;
@@ -52,7 +44,7 @@ export interface DrainResult {
   readonly edges: readonly EdgeProgress[];
 }
 
-export interface EdgeProgress {
+export interface EdgeProgress extends Pick<Report, "hasOnlyStreams" | "isUnsaved"> {
   readonly node: string;
   /**
    * `busy` has requests in flight, `unsure` has responded without a count, `silent` has not
@@ -134,15 +126,16 @@ export class MachineDrains {
     awaited.clear();
     const edges = all.map(({ id: node, actorId }): EdgeProgress => {
       const report = reports.get(actorId);
-      const { inFlight, reason, isUnaffected } = report ?? {};
+      const { inFlight, reason, isUnaffected, hasOnlyStreams, isUnsaved } = report ?? {};
       if (report !== undefined && report.goal !== goal)
         return { node, state: "drained", inFlight: null, isOutdated: true };
-      if (inFlight === 0) return { node, state: "drained", inFlight };
+      if (inFlight === 0) return { node, state: "drained", inFlight, isUnsaved };
       const isMember = this.#send(actorId, { kind: "poll", machineId, cordonedAtMs, goal });
       if (!isMember || isUnaffected) return { node, state: "down", inFlight: null, reason };
       awaited.add(actorId);
       if (inFlight === undefined) return { node, state: "silent", inFlight: null };
-      return { node, state: inFlight === null ? "unsure" : "busy", inFlight, reason };
+      if (inFlight === null) return { node, state: "unsure", inFlight, reason };
+      return { node, state: "busy", inFlight, hasOnlyStreams, isUnsaved };
     });
     const drained = edges.filter(({ state }) => state === "drained").length;
     const down = edges.filter(({ state }) => state === "down").length;
@@ -162,21 +155,13 @@ export class MachineDrains {
 
   /** Responds to a poll. A poll that is dropped here is repeated by its sender. */
   async #report(host: ActorId, poll: Poll): Promise<void> {
-    const { machineId, goal } = poll;
-    const { countInFlight, findObstacle, log } = this.#options;
-    const key = `${host} ${machineId}`;
-    if (!countInFlight || this.#openPolls.has(key) || this.#openPolls.size >= POLLS_MAX) return;
+    const { report, log } = this.#options;
+    const key = `${host} ${poll.machineId}`;
+    if (!report || this.#openPolls.has(key) || this.#openPolls.size >= POLLS_MAX) return;
     this.#openPolls.add(key);
     try {
-      let obstacle: RoutingObstacle | null = null;
-      let inFlight: number | null = null;
-      if (goal === "routed") {
-        obstacle = await findObstacle(machineId);
-        if (obstacle !== null && obstacle.reason === undefined) inFlight = 0;
-      } else if (goal === "removed" || (await this.#isCurrent(poll))) {
-        inFlight = await countInFlight(machineId, goal === "removed");
-      }
-      if (!this.#isClosed) this.#send(host, { ...poll, ...obstacle, kind: "report", inFlight });
+      const response = await report(poll);
+      if (!this.#isClosed) this.#send(host, { ...response, kind: "report" });
     } catch (error) {
       if (!(error instanceof PatinaError)) throw error;
       log.debug?.("poll-unanswered", errorText(error));

@@ -32,7 +32,7 @@ export function restrictToMachines(backend: ObjectBackend, uplink: Uplink): Obje
       action.kind === "cordon" || action.kind === "sweepGuards"
         ? backend.act(action, ...rest)
         : deny(),
-    drain: (...args) => uplink.drain(...args),
+    awaitEdges: (...args) => uplink.drain(...args),
   };
 }
 

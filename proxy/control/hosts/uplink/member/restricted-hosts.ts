@@ -37,7 +37,7 @@ import { SessionPoll } from "./session-poll.ts";
 
 interface Parts {
   readonly grants: Grants;
-  readonly backend: Pick<ObjectBackend, "drain">;
+  readonly backend: Pick<ObjectBackend, "awaitEdges">;
   readonly expiry: GoneHosts | null;
   readonly isPredecessor: Expiry["isPredecessor"];
   readonly board: Pick<ProblemBoard, "set"> | null;
@@ -275,7 +275,7 @@ export class RestrictedHosts {
         listSigners: () => this.listSigners(),
         onNewHost: ({ name, ip }) => void this.onArrival({ name, ip, gossipPort: null }),
         onWriteFailure: () => (this.#writeFailedMs = performance.now()),
-        drain: (...args) => this.#parts.backend.drain(...args),
+        drain: (...args) => this.#parts.backend.awaitEdges(...args),
         sendToEdge: (edge, message) => {
           const isUnlisted = this.#parts.expiry?.unlistedEdges.some(([, id]) => id === edge);
           if (this.view.edgeActors.has(edge) || isUnlisted) this.#sendToEdge(edge, message);

@@ -6,7 +6,7 @@
 import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
-import { REPLICATION_MS } from "../../machine-handover.ts";
+import type { Machine } from "../../../deploys/machine-health.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { MACHINES_SAMPLED } from "./needed-machines.ts";
@@ -14,10 +14,10 @@ import type { SitesReview } from "./site-states.ts";
 
 export class DefaultServices {
   readonly #publisher: Publisher;
-  /** The time at which each app's new default has reached the edges. */
-  readonly #addedMs = new Map<string, number>();
-  /** The time until which each app keeps its former default. It is Infinity while a named backend exists. */
-  #keptMs = new Map<string, number>();
+  /** The apps whose new default has not reached the edges. */
+  readonly #added = new Set<string>();
+  /** The hosts that have had a named backend of each app that keeps its former default. */
+  #kept = new Map<string, readonly string[]>();
 
   constructor(publisher: Publisher) {
     this.#publisher = publisher;
@@ -25,7 +25,7 @@ export class DefaultServices {
 
   /** Adds the stored default to the apps in `wanted` that still need it. Other hosts' backends count too. */
   async keep(wanted: Map<string, Wanted>, review: SitesReview): Promise<void> {
-    const kept = new Map<string, number>();
+    const kept = new Map<string, readonly string[]>();
     for (const [key, app] of this.#changedApps(wanted)) {
       const next = app.document as AppDocument;
       if (next.defaultService) continue;
@@ -35,22 +35,26 @@ export class DefaultServices {
       const ofSites = (await this.#listMachines(next.id)).filter(({ id }) =>
         isSiteMachine({ kind: "machines", id }),
       );
-      const untilMs = servicesOf(ofSites).some((name) => name !== defaultService)
-        ? Infinity
-        : Math.min(this.#keptMs.get(key) ?? 0, performance.now() + REPLICATION_MS);
-      if (untilMs <= performance.now()) continue;
-      kept.set(key, untilMs);
-      review.dueMs = Math.min(review.dueMs, untilMs);
+      const named = ofSites.filter((one) =>
+        servicesOf([one]).some((name) => name !== defaultService),
+      );
+      const hosts = [
+        ...new Set([...(this.#kept.get(key) ?? []), ...named.map(({ nodeId }) => nodeId)]),
+      ];
+      if (hosts.length === 0) continue;
+      if (named.length === 0 && (await review.waits.hasReachedEdges(next.id, "unnamed", hosts)))
+        continue;
+      kept.set(key, hosts);
       wanted.set(key, {
         ...app,
         document: { ...next, defaultService },
         digest: `${app.digest}+default`,
       });
     }
-    this.#keptMs = kept;
+    this.#kept = kept;
   }
 
-  /** Writes only the new default of a live site, which changes no route, and skips its machines for a moment. */
+  /** Writes only the new default of a live site, which changes no route, and skips its machines until the edges have it. */
   async add(wanted: ReadonlyMap<string, Wanted>, review: SitesReview): Promise<void> {
     const { backend, nodeId } = this.#publisher;
     for (const [key, { document, unit }] of this.#changedApps(wanted)) {
@@ -67,15 +71,13 @@ export class DefaultServices {
         { ...stored, defaultService },
         { source: "files", unit, digest: "" },
       );
-      this.#addedMs.set(id, performance.now() + REPLICATION_MS);
+      this.#added.add(id);
     }
-    for (const [appId, untilMs] of this.#addedMs) {
-      if (untilMs <= performance.now()) {
-        this.#addedMs.delete(appId);
-        continue;
-      }
-      review.dueMs = Math.min(review.dueMs, untilMs);
-      for (const { id } of machinesIn(wanted, appId)) review.skipped.add(objectKey("machines", id));
+    for (const appId of this.#added) {
+      if (await review.waits.hasReachedEdges(appId, "default")) this.#added.delete(appId);
+      else
+        for (const { id } of machinesIn(wanted, appId))
+          review.skipped.add(objectKey("machines", id));
     }
   }
 
@@ -87,7 +89,7 @@ export class DefaultServices {
     );
   }
 
-  #listMachines(appId: string): Promise<readonly MachineDocument[]> {
+  #listMachines(appId: string): Promise<readonly Machine[]> {
     return this.#publisher.backend.list("machines", { appId, after: "", limit: MACHINES_SAMPLED });
   }
 }

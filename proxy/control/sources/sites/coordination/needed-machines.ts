@@ -9,13 +9,14 @@ import type {
   StoredObject,
 } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { type ServiceUse, useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
-import { REPLICATION_MS } from "../../machine-handover.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
-import { type ServiceUse, siteIdOf, useOf, usesAuthServer } from "./service-use.ts";
+import { siteIdOf, usesAuthServer } from "./service-use.ts";
 import { isDeclaring } from "./site-role.ts";
 import { readSiteStates, settingsDigestOf } from "./site-states.ts";
+import type { SiteWaits } from "./site-waits.ts";
 
 export interface RetainedMachine {
   readonly origin: Origin;
@@ -23,21 +24,19 @@ export interface RetainedMachine {
   readonly siteId: string;
   /** The machine's app, which differs from `siteId` for an auth server. */
   readonly appId: string;
-  /** The time at which the machine can be removed, or Infinity while the site needs it. */
-  readonly dueMs: number;
 }
 
 /** With `draining`, the site does not need the machine, but an edge may not have received that change yet. */
 interface Need {
   readonly kind: "needed" | "draining";
   readonly siteId: string;
+  /** The hosts whose writes have made the machine unnecessary. */
+  readonly hosts?: readonly string[];
 }
 
 export class NeededMachines {
   readonly #publisher: Publisher;
   readonly #store: Pick<StoreClient, "select">;
-  /** The time at which each draining machine can be removed. */
-  #dueMs = new Map<string, number>();
 
   constructor(publisher: Publisher, store: Pick<StoreClient, "select">) {
     this.#publisher = publisher;
@@ -48,25 +47,23 @@ export class NeededMachines {
   async review(
     wanted: ReadonlyMap<string, Wanted>,
     obsolete: readonly Origin[],
+    waits: SiteWaits,
   ): Promise<RetainedMachine[]> {
     const candidates = obsolete.filter(isSiteMachine);
     const declared = new Set(candidates.length > 0 ? wanted.values().flatMap(serviceKeysOf) : []);
     const retained: RetainedMachine[] = [];
-    const draining = new Map<string, number>();
     for (const origin of candidates) {
       const machine = await this.#publisher.backend.get("machines", origin.id);
       if (machine === null || serviceKeysOf({ document: machine }).some((key) => declared.has(key)))
         continue;
       const need = await this.#needOf(machine, wanted);
       if (need === null) continue;
-      const nowMs = performance.now();
-      const dueMs =
-        need.kind === "needed" ? Infinity : (this.#dueMs.get(origin.id) ?? nowMs + REPLICATION_MS);
-      if (need.kind === "draining") draining.set(origin.id, dueMs);
-      if (dueMs > nowMs)
-        retained.push({ origin, siteId: need.siteId, appId: machine.appId, dueMs });
+      if (
+        need.kind === "needed" ||
+        !(await waits.hasReachedEdges(need.siteId, origin.id, need.hosts))
+      )
+        retained.push({ origin, siteId: need.siteId, appId: machine.appId });
     }
-    this.#dueMs = draining;
     return retained;
   }
 
@@ -108,7 +105,9 @@ export class NeededMachines {
       if (!(await backend.list("machines", query)).some(isSubstitute))
         return { kind: "needed", siteId };
     }
-    return use === "fallback" ? null : { kind: "draining", siteId };
+    return use === "fallback"
+      ? null
+      : { kind: "draining", siteId, hosts: [site.nodeId, ...others.map(({ host }) => host)] };
   }
 }
 

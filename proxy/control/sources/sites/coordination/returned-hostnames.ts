@@ -10,15 +10,14 @@ import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { readSettings, unmetRules } from "../../docker/label-settings.ts";
 import { authAppOf } from "../auth-app.ts";
-import { REPLICATION_MS } from "../../machine-handover.ts";
 import type { Wanted } from "../../source-update.ts";
 import { findDeclaringSites, type SitesReview } from "./site-states.ts";
 
 export class ReturnedHostnames {
   readonly #publisher: Publisher;
   readonly #store: Pick<StoreClient, "select">;
-  /** The time until which edges may still route a returned hostname to each deleted app. */
-  readonly #drainedMs = new Map<string, number>();
+  /** The deleted apps to which edges may still route a returned hostname. */
+  readonly #unconfirmed = new Set<string>();
 
   constructor(publisher: Publisher, store: Pick<StoreClient, "select">) {
     this.#publisher = publisher;
@@ -49,10 +48,9 @@ export class ReturnedHostnames {
           " access rules; update or delete that host's file",
       );
     }
-    for (const [appId, untilMs] of this.#drainedMs)
-      if (untilMs <= performance.now()) this.#drainedMs.delete(appId);
-      else review.dueMs = Math.min(review.dueMs, untilMs);
-    const apps = new Set([...kept, ...this.#drainedMs.keys()].flatMap((id) => [id, authAppOf(id)]));
+    for (const appId of this.#unconfirmed)
+      if (await review.waits.hasReachedEdges(appId, "returned")) this.#unconfirmed.delete(appId);
+    const apps = new Set([...kept, ...this.#unconfirmed].flatMap((id) => [id, authAppOf(id)]));
     for (const { kind, id } of apps.size > 0 ? obsolete : []) {
       const stored = await backend.get(kind, id);
       if (apps.has(stored !== null && "appId" in stored ? stored.appId : id))
@@ -98,6 +96,6 @@ export class ReturnedHostnames {
     if (!publisher.origins.has(objectKey("apps", id)))
       await publisher.putClaimed("apps", { id, name }, claim);
     await publisher.putClaimed("hostnames", { ...stored, appId }, claim);
-    this.#drainedMs.set(stored.appId, performance.now() + REPLICATION_MS);
+    this.#unconfirmed.add(stored.appId);
   }
 }

@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
 import { PublishingFixture } from "../../../apps/objects/publishing-fixture.ts";
 import { FileSource } from "../../files/file-source.ts";
@@ -52,6 +52,13 @@ class Host {
   async run(): Promise<void> {
     for (const update of [this.#source.scan(), this.#source.scan()])
       if (update !== null) await this.#reconciler.update(update);
+    await this.#reconciler.retry();
+    const countWaits = () => {
+      const { waits, kept } = this.#reconciler.lastPass!;
+      // A handover to a closed address does not end.
+      return waits.size + (this.fixture.closed.size === 0 ? kept.size : 0);
+    };
+    await vi.waitUntil(() => countWaits() === 0, { timeout: 60_000, interval: 10 });
     await this.#reconciler.retry();
   }
 
@@ -376,6 +383,24 @@ test("an earlier copy with an access rule applies when it inherits a public site
   expect(await settle()).toBe("2");
   b.delete();
   expect(await settle()).toBe("1 1");
+});
+
+test("an edit that replaces a backend and removes a rule keeps the rule until every host's old backend has left", async () => {
+  const edit = { backends: "192.0.2.2:80", ip_allow: undefined, ip_deny: "10.9.0.0/16" };
+  const readSettings = async () => (await settle(), (await c.servingApp())?.settings);
+  await publishOn(a, b);
+  b.write(1, edit);
+  expect(await readSettings()).toMatch(/^(?=.*ip_allow)(?=.*ip_deny)/);
+  expect(b.fixture.currentProblems).toEqual([expect.stringContaining("make the same edit on a")]);
+  await b.restart();
+  b.write(1, { ...edit, compression: true });
+  expect(await readSettings()).toMatch(/^(?=.*ip_allow)(?=.*compression)/);
+  a.fixture.closed.add(edit.backends);
+  a.write(1, { ...edit, compression: true });
+  expect(await readSettings()).toContain("ip_allow");
+  a.fixture.closed.clear();
+  expect(await readSettings()).not.toContain("ip_allow");
+  expect(hosts.flatMap(({ fixture }) => fixture.currentProblems)).toEqual([]);
 });
 
 test("a site with an auth server keeps its machines while its first hostname changes", async () => {

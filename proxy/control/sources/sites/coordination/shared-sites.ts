@@ -28,6 +28,7 @@ import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { hasUnseenRule, restoresRules } from "./concurrent-rules.ts";
 import { DefaultServices } from "./default-services.ts";
+import { HeldRules } from "./held-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
@@ -42,6 +43,7 @@ import {
   type SitesReview,
   type SiteState,
 } from "./site-states.ts";
+import type { SiteWaits } from "./site-waits.ts";
 import { StagedChanges } from "./staged-changes.ts";
 
 interface SharedSitesOptions {
@@ -63,6 +65,7 @@ export interface SitesPass {
   readonly ambiguous: readonly Wanted[];
   /** Whether each file has been read, successfully or not. */
   readonly isRead: boolean;
+  readonly waits: SiteWaits;
 }
 
 /** One site during one pass. */
@@ -85,6 +88,7 @@ export class SharedSites {
   readonly #accessEntries = new WeakMap<object, string[]>();
   readonly #needed: NeededMachines;
   readonly #staged: StagedChanges;
+  readonly #held: HeldRules;
   readonly #moved: MovedHostnames;
   readonly #returned: ReturnedHostnames;
   readonly #defaults: DefaultServices;
@@ -106,29 +110,33 @@ export class SharedSites {
     this.#staged = new StagedChanges(options.publisher);
     this.#returned = new ReturnedHostnames(options.publisher, options.store);
     this.#defaults = new DefaultServices(options.publisher);
+    this.#held = new HeldRules(options.publisher, options.store);
     this.#moved = new MovedHostnames(options.publisher);
   }
 
   /** Never rejects. A site whose state cannot be read or written is skipped. */
   async review(pass: SitesPass): Promise<SitesReview> {
-    const { wanted, findObsolete } = pass;
+    const { wanted, findObsolete, waits } = pass;
     const definitions = definitionsIn(wanted.values());
-    const review: SitesReview = { skipped: new Set(), problems: [], dueMs: Infinity };
+    const review: SitesReview = { skipped: new Set(), problems: [], warnings: new Map(), waits };
     await this.#retainMachines(pass, review);
     await this.#assignOwners(pass, definitions, review);
     review.problems.push(...(await this.#moved.takeOver(wanted)));
     try {
+      await this.#held.apply(wanted, review);
       await this.#defaults.add(wanted, review);
-      const { delayed, dueMs } = await this.#staged.review({
-        definitions: [...definitions.values()].filter(
-          ({ app }) => !review.skipped.has(objectKey("apps", app.document.id)),
-        ),
-        wanted,
-        obsolete: findObsolete(),
-      });
-      for (const key of delayed) review.skipped.add(key);
-      review.dueMs = Math.min(review.dueMs, dueMs);
+      await this.#staged.review(
+        {
+          definitions: [...definitions.values()].filter(
+            ({ app }) => !review.skipped.has(objectKey("apps", app.document.id)),
+          ),
+          wanted,
+          obsolete: findObsolete(),
+        },
+        review,
+      );
     } catch (error) {
+      for (const id of this.#held.sites) review.skipped.add(objectKey("apps", id));
       review.problems.push(`the machines of changed sites could not be read: ${errorText(error)}`);
     }
     return review;
@@ -141,11 +149,14 @@ export class SharedSites {
     try {
       await this.#defaults.keep(wanted, review);
       if (this.#options.isCurrent()) await this.#returned.review(wanted, obsolete, review);
-      for (const { origin, siteId, appId, dueMs } of await this.#needed.review(wanted, obsolete)) {
+      for (const { origin, siteId, appId } of await this.#needed.review(
+        wanted,
+        obsolete,
+        review.waits,
+      )) {
         const key = objectKey("machines", origin.id);
         review.skipped.add(key);
         if (appId !== siteId) review.skipped.add(objectKey("apps", appId));
-        review.dueMs = Math.min(review.dueMs, dueMs);
         if (nowMs - this.#neededSinceMs.getOrInsert(key, before.get(key) ?? nowMs) >= REPORT_MS)
           review.problems.push(
             `${origin.claim?.unit}: ${key} is not removed, because the published version of the site` +
@@ -184,7 +195,9 @@ export class SharedSites {
     };
     let states = new Map<string, SiteState>();
     let lostRules: readonly LostRule[] = [];
+    let awaited = new Set<string>();
     try {
+      awaited = await this.#held.detect(wanted, obsolete);
       if (definitions.size > 0) lostRules = await this.#publisher.backend.readLostRules();
       states = await readSiteStates(this.#options.store, [...unitByApp.keys()]);
     } catch (error) {
@@ -210,6 +223,7 @@ export class SharedSites {
           if (one.site === appId) review.skipped.add(key);
         if (conflict) skip(appId, conflict);
         else if (!isCurrent) skip(appId, this.#waitingText(site, definition));
+        else if (awaited.has(appId)) skip(appId, null);
         else if (definition === undefined) await this.#leave(site, wanted);
         else await this.#declare(site, definition, { isAmbiguous });
       } catch (error) {

@@ -12,6 +12,7 @@ import type { AppDocument } from "../../../../../replica/store/write/objects.ts"
 import { objectKey } from "../../../apps/objects/publisher.ts";
 import { digestOf as documentDigestOf } from "../../document-digest.ts";
 import type { Wanted } from "../../source-update.ts";
+import type { SiteWaits } from "./site-waits.ts";
 
 /** A site as this host's files define it. */
 export interface SiteDefinition {
@@ -38,8 +39,9 @@ export interface SitesReview {
   /** The keys of the objects that the reconciler must neither write nor remove. */
   readonly skipped: Set<string>;
   readonly problems: string[];
-  /** The value of `performance.now()` at which a skipped object needs another pass, or Infinity. */
-  dueMs: number;
+  /** A problem that a successful deploy reports, by the ID of the site's app. */
+  readonly warnings: Map<string, string>;
+  readonly waits: SiteWaits;
 }
 
 /** Returns the sites among a source's objects, by the ID of their app. */

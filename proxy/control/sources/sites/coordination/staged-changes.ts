@@ -1,16 +1,19 @@
 /**
  * Delays a change to a live site until the machines that it adds can serve and have reached the edges. Those
  * machines are published first, which is safe because the published definition sends no requests to them.
+ * The part of a change that tightens access is not delayed.
  */
 import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { authAppOf } from "../auth-app.ts";
-import { isServing, REPLICATION_MS } from "../../machine-handover.ts";
+import { addressOf, isServing } from "../../../deploys/machine-health.ts";
 import { appIdOf, type Wanted } from "../../source-update.ts";
 import { MACHINES_SAMPLED } from "./needed-machines.ts";
-import { useOf, usesAuthServer } from "./service-use.ts";
-import type { SiteDefinition } from "./site-states.ts";
+import { usesAuthServer } from "./service-use.ts";
+import type { SiteDefinition, SitesReview } from "./site-states.ts";
+import { withStricterSettings } from "./stricter-settings.ts";
 
 interface StagingPass {
   readonly definitions: readonly SiteDefinition[];
@@ -27,56 +30,81 @@ interface Change {
   readonly moving: readonly Wanted[];
 }
 
-interface Wait {
-  readonly sinceMs: number;
-  /** The time at which the change can be applied. It is Infinity until the machines can serve. */
-  readonly readyMs: number;
-}
-
 export class StagedChanges {
   readonly #publisher: Publisher;
-  #waits = new Map<string, Wait>();
-  /** The time until which edges may still route a moved hostname to each deleted app. */
-  readonly #drainedMs = new Map<string, number>();
+  /** The site to which each deleted app has lost its hostnames, until the edges have that change. */
+  readonly #successors = new Map<string, string>();
 
   constructor(publisher: Publisher) {
     this.#publisher = publisher;
   }
 
-  /** Returns the keys of the objects that must not change yet, and the time of the next review. */
-  async review(pass: StagingPass): Promise<{ delayed: string[]; dueMs: number }> {
+  /** Skips the objects that must not change yet. Rejects if the store fails. */
+  async review(pass: StagingPass, review: SitesReview): Promise<void> {
     const pending = pass.definitions.filter(({ app, hostnames }) =>
       [app, ...hostnames].some((one) => this.#isPending(one)),
     );
     const objects = pending.length > 0 ? [...pass.wanted.values()] : [];
     const bySite = Map.groupBy(objects, ({ site }) => site);
-    const waits = new Map<string, Wait>();
     const changes: Change[] = [];
-    let dueMs = Infinity;
+    const moving = new Set<string>();
     for (const definition of pending) {
       const { id } = definition.app.document;
       const machines = (bySite.get(id) ?? []).filter(({ kind }) => kind === "machines");
       const change = await this.#changeOf(definition, machines);
       if (change.awaited.length === 0) continue;
-      const isReady = await this.#canServe(change.awaited);
-      const nowMs = performance.now();
-      const before = this.#waits.get(id) ?? { sinceMs: nowMs, readyMs: isReady ? nowMs : Infinity };
-      const readyMs = Math.min(before.readyMs, isReady ? nowMs + REPLICATION_MS : Infinity);
-      // The wait is retained after it has expired, so that a failed write does not restart it.
-      waits.set(id, { ...before, readyMs });
-      const releaseMs = Math.min(readyMs, before.sinceMs + WAIT_MAX_MS);
       for (const appId of change.frozenApps)
-        if (!pass.wanted.has(objectKey("apps", appId)))
-          this.#drainedMs.set(appId, releaseMs + REPLICATION_MS);
-      if (nowMs >= releaseMs) continue;
-      changes.push(change);
-      dueMs = Math.min(dueMs, readyMs < Infinity ? readyMs : nowMs + POLL_MS);
+        if (!pass.wanted.has(objectKey("apps", appId))) this.#successors.set(appId, id);
+      if (change.moving.length > 0) moving.add(id);
+      const awaited = change.awaited.map(({ document }) => document as MachineDocument);
+      const waitMs = await this.#prepare(definition.app, change);
+      const handover = review.waits.findHandover(id, awaited, waitMs);
+      // A change that cannot wait any longer must not precede its machines.
+      for (const one of handover === null || waitMs === 0 ? awaited : [])
+        review.skipped.delete(objectKey("machines", one.id));
+      if (handover !== null) changes.push(change);
+      else if (moving.has(id)) review.waits.wait(id);
+      if (handover?.delay)
+        review.problems.push(
+          `${definition.app.unit}: the change to the site ${id} is not applied yet: ${handover.delay}`,
+        );
     }
-    this.#waits = waits;
-    for (const [appId, untilMs] of this.#drainedMs)
-      if (untilMs <= performance.now()) this.#drainedMs.delete(appId);
-      else dueMs = Math.min(dueMs, untilMs);
-    return { delayed: dueMs < Infinity ? await this.#delayedBy(changes, pass) : [], dueMs };
+    for (const [appId, id] of this.#successors)
+      if (!moving.has(id) && (await review.waits.hasReachedEdges(id, "moved")))
+        this.#successors.delete(appId);
+    if (changes.length + this.#successors.size > 0)
+      for (const key of await this.#delayedBy(changes, pass)) review.skipped.add(key);
+  }
+
+  /** Gives the apps that serve in the meantime the stricter rules of a change, and returns how long it may wait. */
+  async #prepare({ document, unit }: Wanted, { awaited, frozenApps }: Change): Promise<number> {
+    const publisher = this.#publisher;
+    const next = document as AppDocument;
+    const addresses = awaited.map((one) => addressOf(one.document as MachineDocument));
+    let waitMs = WAIT_MAX_MS;
+    for (const appId of new Set(frozenApps)) {
+      const query = { appId, nodeId: publisher.nodeId, after: "", limit: MACHINES_SAMPLED };
+      for (const old of appId === next.id ? [] : await publisher.backend.list("machines", query)) {
+        if (addresses.includes(addressOf(old)) || !isServing(old, old.services[0]?.name ?? ""))
+          continue;
+        publisher.noteRemoval({ ...old, appId: next.id });
+        waitMs &&= Infinity;
+      }
+      const stored = await publisher.backend.get("apps", appId);
+      if (stored === null || frozenApps.some((one) => authAppOf(one) === appId)) continue;
+      const settings = next.settings?.replaceAll(
+        `"${authAppOf(next.id)}"`,
+        `"${authAppOf(appId)}"`,
+      );
+      const { tightened } = publisher.compareProtection(appId, stored.settings, settings);
+      if (tightened.length === 0) continue;
+      const stricter = withStricterSettings(publisher, stored, settings);
+      const isComplete =
+        stricter?.names.length === tightened.length && !tightened.includes("forward_auth");
+      if (!isComplete || stored.nodeId !== publisher.nodeId) waitMs = 0;
+      else await publisher.putClaimed("apps", stricter.app, { source: "files", unit, digest: "" });
+    }
+    return waitMs;
   }
 
   async #changeOf({ app, hostnames }: SiteDefinition, machines: Wanted[]): Promise<Change> {
@@ -107,17 +135,6 @@ export class StagedChanges {
     };
   }
 
-  /** Returns whether each service of these machines has a healthy machine on any host. */
-  async #canServe(machines: readonly Wanted[]): Promise<boolean> {
-    for (const { document } of machines) {
-      const { appId, services } = document as MachineDocument;
-      const query = { appId, after: "", limit: MACHINES_SAMPLED };
-      const stored = await this.#publisher.backend.list("machines", query);
-      if (!services.every(({ name }) => stored.some((one) => isServing(one, name)))) return false;
-    }
-    return true;
-  }
-
   async #delayedBy(changes: readonly Change[], pass: StagingPass): Promise<string[]> {
     const frozen = new Set(changes.flatMap(({ frozenApps }) => frozenApps));
     const awaited = new Set(changes.flatMap((change) => change.awaited));
@@ -131,7 +148,7 @@ export class StagedChanges {
     for (const { kind, id } of pass.obsolete) {
       const stored = await this.#publisher.backend.get(kind, id);
       const appId = stored !== null && "appId" in stored ? stored.appId : id;
-      if (frozen.has(appId) || this.#drainedMs.has(appId)) delayed.push(objectKey(kind, id));
+      if (frozen.has(appId) || this.#successors.has(appId)) delayed.push(objectKey(kind, id));
     }
     return delayed;
   }
@@ -141,6 +158,5 @@ export class StagedChanges {
   }
 }
 
-/** Bounds the delay, because the change may also add an access rule or replace a password. */
+/** Limits the delay, unless the change takes the hostnames away from a backend that still serves. */
 const WAIT_MAX_MS = 5_000;
-const POLL_MS = 100;

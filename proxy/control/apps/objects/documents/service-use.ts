@@ -1,0 +1,27 @@
+/** Determines which machines an app's settings send requests to. */
+import { isObject } from "#model/settings/setting-values.ts";
+import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
+import { APP_SETTINGS } from "../../../../filters/settings.ts";
+
+/**
+ * - `named`: a rule, the split or the default service names the service.
+ * - `fallback`: the app has no default service, so the service can receive any request.
+ * - `unused`: the service receives no requests.
+ */
+export type ServiceUse = "named" | "fallback" | "unused";
+
+export function useOf(app: AppDocument, service: string): ServiceUse {
+  const { routes, split } = settingsOf(app);
+  if (app.defaultService === service || names([routes, split], service)) return "named";
+  return app.defaultService || service.startsWith(SITE_PATH_SERVICE) ? "unused" : "fallback";
+}
+
+function names(value: unknown, service: string): boolean {
+  if (Array.isArray(value)) return value.some((one) => names(one, service));
+  return isObject(value) && (value["service"] === service || names(value["to"], service));
+}
+
+export function settingsOf({ settings }: AppDocument): Readonly<Record<string, unknown>> {
+  return APP_SETTINGS.decodeColumn(settings ?? "").stored ?? {};
+}

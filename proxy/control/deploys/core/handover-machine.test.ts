@@ -1,0 +1,145 @@
+import { describe, expect, test } from "vitest";
+import { HandoverMachine, type HandoverRules, type Successor } from "./handover-machine.ts";
+
+const COMMAND: HandoverRules = {
+  startMs: 60_000,
+  drainMs: 30_000,
+  patienceMs: Infinity,
+  isUnattended: false,
+  mayRollBack: true,
+};
+const EDIT: HandoverRules = {
+  ...COMMAND,
+  startMs: Infinity,
+  patienceMs: 60_000,
+  isUnattended: true,
+};
+
+describe.each([
+  ["a command", COMMAND],
+  ["an edit", EDIT],
+])("the handover of %s", (_name, rules) => {
+  test("admits a late machine once it is healthy, and only then cordons and removes the old one", () => {
+    expect(run(rules, { isDown: (_id, ms) => ms < 20_000 }).log).toEqual([
+      "20000 admit new",
+      "20500 cordon",
+      "20750 remove",
+    ]);
+  });
+
+  test("keeps the old machine in service while an edge lacks the new one", () => {
+    const { log, machine } = run(rules, { routedMs: Infinity, untilMs: 59_000 });
+    expect([log, machine.state, machine.reason]).toEqual([["0 admit new"], "publishing", "lag"]);
+    expect(run(rules, { routedMs: 9_000 }).log).toContain("9000 cordon");
+  });
+
+  test("restores the old machine and withdraws the new one after a crash during the drain", () => {
+    const { log, machine } = run(rules, { drainedMs: 5_000, isDown: (_id, ms) => ms >= 5_000 });
+    expect(log.slice(2)).toEqual(["5500 restore", "5500 withdraw"]);
+    expect(machine).toMatchObject({ state: "failed", failure: expect.stringContaining("drain") });
+  });
+
+  test("withdraws a machine that crashes before the cordon", () => {
+    const { log } = run(rules, { routedMs: 2_000, isDown: (_id, ms) => ms >= 2_000 });
+    expect(log).toEqual(["0 admit new", "2500 withdraw"]);
+  });
+
+  test("tolerates one failed probe, but does not finish during it", () => {
+    const { log } = run(rules, { drainedMs: 5_000, isDown: (_id, ms) => ms === 5_000 });
+    expect(log.slice(2)).toEqual(["5250 remove"]);
+  });
+
+  test("does not restore an old machine that cannot serve", () => {
+    const world = { drainedMs: Infinity, hasFallback: false, untilMs: 9_000 };
+    const { log, machine } = run(rules, { ...world, isDown: (_id, ms) => ms >= 5_000 });
+    expect([log.slice(2), machine.failure]).toEqual([[], expect.stringContaining("down")]);
+  });
+
+  test("succeeds at the drain's limit if only streams remain", () => {
+    const { log, machine } = run(rules, { drainedMs: Infinity, streams: 2 });
+    expect([log.at(-1), machine.state, machine.streams]).toEqual(["30500 remove", "done", 2]);
+  });
+});
+
+test("a command that times out before the drain withdraws the new machine", () => {
+  const { log, machine } = run(COMMAND, { routedMs: Infinity });
+  expect([log.at(-1), machine.failure]).toEqual(["60000 withdraw", "timed out after 60s: lag"]);
+});
+
+test("a request that outlasts the drain fails a command, but does not keep an edit's old machine", () => {
+  const { log, machine } = run(COMMAND, { drainedMs: Infinity });
+  expect([log.at(-1), machine.state]).toEqual(["500 cordon", "failed"]);
+  expect(run(EDIT, { drainedMs: Infinity }).log.at(-1)).toBe("30500 remove");
+});
+
+test.each([
+  ["before the drain", { routedMs: Infinity }, ["withdraw"]],
+  ["during the drain", { drainedMs: Infinity }, []],
+  [
+    "while the new machine is failing",
+    { drainedMs: Infinity, isDown: (_id: string, ms: number) => ms >= 1_750 },
+    ["restore", "withdraw"],
+  ],
+])("an interruption %s leaves one version in service", (_name, world, kinds) => {
+  const { machine } = run(COMMAND, { ...world, untilMs: 2_000 });
+  expect(machine.abort("interrupted", true, 2_000).map(({ kind }) => kind)).toEqual(kinds);
+});
+
+test("an edit that may not roll back reports a crash, and finishes its drain", () => {
+  const world = { drainedMs: 9_000, isDown: (_id: string, ms: number) => ms >= 5_000 };
+  const { log, machine } = run({ ...EDIT, mayRollBack: false }, world);
+  expect([log.slice(2), machine.failure]).toEqual([["9000 remove"], expect.any(String)]);
+});
+
+test("an edit withholds an unhealthy machine only while an old one serves", () => {
+  const world = { isDown: () => true, untilMs: 600_000 };
+  expect(run(EDIT, world).log).toEqual([]);
+  expect(run(EDIT, { ...world, hasFallback: false }).log).toEqual(["500 admit new"]);
+});
+
+test("an edit waits a minute for all new machines, and then for one of each service", () => {
+  const isDown = (id: string): boolean => id === "late";
+  const next = [successor("new"), successor("late")];
+  expect(run(EDIT, { next, isDown }).log).toContain("60250 cordon");
+  const other = [successor("new"), { ...successor("late"), services: ["api"] }];
+  const { machine } = run(EDIT, { next: other, services: ["web", "api"], isDown });
+  expect(machine.state).toBe("starting");
+});
+
+test("an exclusive handover cordons the old machine as soon as the new one is healthy", () => {
+  expect(run({ ...EDIT, isExclusive: true }, { routedMs: Infinity }).log).toContain("250 cordon");
+});
+
+interface World {
+  readonly next?: readonly Successor[];
+  readonly services?: readonly string[];
+  readonly isDown?: (id: string, nowMs: number) => boolean;
+  readonly hasFallback?: boolean;
+  /** The times from which the edges confirm. */
+  readonly routedMs?: number;
+  readonly drainedMs?: number;
+  readonly streams?: number;
+  readonly untilMs?: number;
+}
+
+/** Observes a world every 250 ms of virtual time, and logs the actions. */
+function run(rules: HandoverRules, world: World) {
+  const { next = [successor("new")], services = ["web"], hasFallback = true } = world;
+  const { routedMs = 0, drainedMs = 0, streams = 0, untilMs = 120_000 } = world;
+  const machine = new HandoverMachine({ next, services }, rules, 0);
+  const log: string[] = [];
+  for (let nowMs = 0; nowMs < untilMs; nowMs += 250) {
+    const down = machine.watched.filter(({ id }) => world.isDown?.(id, nowMs));
+    const problems = new Map(down.map(({ id }) => [id, "down"]));
+    const isDraining = machine.state === "draining";
+    const isConfirmed = nowMs >= (isDraining ? drainedMs : routedMs);
+    const edges = { reason: isConfirmed ? null : "lag", streams: isDraining ? streams : 0 };
+    for (const action of machine.observe({ edges, problems, hasFallback }, nowMs))
+      log.push([nowMs, ...Object.values(action)].join(" "));
+  }
+  return { log, machine };
+}
+
+function successor(id: string): Successor {
+  return { id, services: ["web"], isNew: true, isAdmitted: false };
+}

@@ -1,0 +1,273 @@
+/** Drives a `HandoverMachine`: probes the machines, watches the edges and performs the writes. */
+import { addAbortListener } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
+import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { ObjectBackend } from "../apps/objects/object-backend.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
+import {
+  type EdgeFacts,
+  type HandoverAction,
+  HandoverMachine,
+  type HandoverRules,
+  type Observation,
+} from "./core/handover-machine.ts";
+import { describeUnconfirmed, EdgeWatch } from "./edge-watch.ts";
+import {
+  addressOf,
+  findExit,
+  findFailingCheck,
+  findStoredProblem,
+  type MachineProbes,
+} from "./machine-health.ts";
+import type { DeployEvent } from "./operations.ts";
+
+export interface NextMachine {
+  /** The machine as it is published once it has been admitted. */
+  readonly machine: MachineDocument;
+  readonly isNew: boolean;
+  readonly isAdmitted: boolean;
+}
+
+type OldMachine = Pick<MachineDocument, "id" | "services">;
+
+export interface HandoverOptions {
+  readonly publisher: Publisher;
+  /** The backend for writes, if a token limits them. */
+  readonly backend?: ObjectBackend;
+  /** Null if only the stored checks decide. */
+  readonly probes: MachineProbes | null;
+  readonly next: readonly NextMachine[];
+  readonly old: readonly OldMachine[];
+  /** Machines that have been removed already, but whose requests must finish too. */
+  readonly removed?: readonly OldMachine[];
+  /** The services that each need a healthy machine among `next`. */
+  readonly services?: readonly string[];
+  readonly rules: HandoverRules;
+  /** Ends the handover with a rollback, where one is due. */
+  readonly interruption?: AbortSignal;
+  /** Ends the handover without any further write. */
+  readonly stopping: AbortSignal;
+  /** Performs the owner's part of an action, before the handover's own writes. */
+  readonly onAction?: (action: HandoverAction) => Promise<void> | void;
+  readonly send?: (event: DeployEvent) => void;
+}
+
+export class Handover {
+  readonly machine: HandoverMachine;
+  /** Resolves after the last write, with the error of the store or of `onAction` if one has ended the handover. */
+  readonly finished: Promise<{ readonly error?: unknown }>;
+  /** The kinds of action that have been started. */
+  readonly performed = new Set<HandoverAction["kind"]>();
+  readonly #options: HandoverOptions;
+  readonly #backend: ObjectBackend;
+  #watches: { readonly subject: OldMachine; readonly watch: EdgeWatch }[] = [];
+  #watching = new AbortController();
+  #hasFallback = false;
+  #enteredMs = performance.now();
+  #wake = (): void => undefined;
+
+  constructor(options: HandoverOptions) {
+    const next = options.next.map(({ machine: { id, services }, ...flags }) => ({
+      id,
+      services: services.map(({ name }) => name),
+      ...flags,
+    }));
+    const { services = [], rules } = options;
+    this.#options = options;
+    this.#backend = options.backend ?? options.publisher.backend;
+    this.machine = new HandoverMachine({ next, services }, rules, performance.now());
+    this.finished = this.#run().finally(() => this.#watching.abort());
+  }
+
+  /** Why the new machines are not in service, once that has taken long enough to be reported. */
+  get delay(): string | null {
+    const { state, reason } = this.machine;
+    return performance.now() - this.#enteredMs >= (USUAL_MS[state] ?? Infinity) ? reason : null;
+  }
+
+  async #run(): Promise<{ readonly error?: unknown }> {
+    const { machine } = this;
+    const { stopping, interruption, rules, send } = this.#options;
+    let changedMs = performance.now();
+    while (machine.state !== "done" && machine.state !== "failed" && !stopping.aborted) {
+      const { state, reason } = machine;
+      try {
+        const facts = await this.#observeInTime();
+        if (stopping.aborted) break;
+        const actions =
+          interruption?.aborted === true && state !== "restoring"
+            ? machine.abort(INTERRUPTED, this.#hasFallback, performance.now())
+            : machine.observe(facts, performance.now());
+        if (machine.state !== state && machine.failure === null) this.#reportProgress(state);
+        await this.#perform(actions);
+        if (machine.state !== state) this.#watch();
+        else if (machine.reason !== null && machine.reason !== reason)
+          send?.({ progress: `waiting: ${machine.reason}` });
+        if (machine.state !== state || actions.length > 0) changedMs = performance.now();
+      } catch (error) {
+        if (rules.isUnattended) return { error };
+        const actions = machine.abort(errorText(error), this.#hasFallback, performance.now());
+        await this.#perform(actions).catch((cause: unknown) => {
+          send?.({ warning: `the rollback is incomplete: ${errorText(cause)}` });
+        });
+        return { error };
+      }
+      const { promise: woken, resolve } = Promise.withResolvers<void>();
+      this.#wake = resolve;
+      // The pauses double after each step, whose writes usually take effect within milliseconds.
+      const idleMs = performance.now() - changedMs;
+      const isFrequent = idleMs < FREQUENT_MS || machine.isFailing;
+      await Promise.race([woken, sleep(isFrequent ? Math.min(idleMs, PAUSE_MS) : LATER_PAUSE_MS)]);
+    }
+    return {};
+  }
+
+  /** Abandons the probes after an interruption or the limit, because a check's own timeout can be a day. */
+  async #observeInTime(): Promise<Observation> {
+    const { stopping, interruption = stopping } = this.#options;
+    const { watched, deadlineMs } = this.machine;
+    const edges = this.#readEdges();
+    const ending = new AbortController();
+    const { promise: abandoned, resolve } = Promise.withResolvers<Observation>();
+    const abandon = (): void => {
+      const problems = new Map(watched.map(({ id }) => [id, "a check has not finished"]));
+      resolve({ edges, problems, hasFallback: this.#hasFallback });
+      ending.abort();
+    };
+    const leftMs = Math.max(deadlineMs - performance.now(), 0);
+    using _timer = setTimeout(abandon, Math.min(leftMs, PROBE_MS_MAX) + GRACE_MS);
+    using _stop = addAbortListener(stopping, abandon);
+    using _interruption = addAbortListener(interruption, abandon);
+    return await Promise.race([abandoned, this.#observe(edges, ending.signal)]);
+  }
+
+  async #observe(edges: EdgeFacts | null, signal: AbortSignal): Promise<Observation> {
+    const ids = new Set(this.machine.watched.map(({ id }) => id));
+    const found = this.#options.next
+      .filter(({ machine }) => ids.has(machine.id))
+      .map(async ({ machine }) => [machine.id, await this.#findProblem(machine, signal)] as const);
+    const problems = new Map<string, string>();
+    for (const [id, problem] of await Promise.all(found)) if (problem) problems.set(id, problem);
+    if (problems.size > 0) this.#hasFallback = await this.#findFallback();
+    return { edges, problems, hasFallback: this.#hasFallback };
+  }
+
+  /** A machine is probed before it is admitted, so that a wrong check cannot take an existing one out of service. */
+  async #findProblem(wanted: MachineDocument, signal: AbortSignal): Promise<string | null> {
+    const { probes } = this.#options;
+    const isAdmitted = this.machine.admitted.has(wanted.id);
+    const stored = await this.#backend.get("machines", wanted.id);
+    if (stored?.appId !== wanted.appId) return `${addressOf(wanted)} is not published`;
+    if (isAdmitted && stored.cordonedAtMs !== undefined) return `${addressOf(stored)} is cordoned`;
+    const failure =
+      probes &&
+      (await (this.machine.state === "starting"
+        ? findFailingCheck(probes, { ...stored, checks: wanted.checks }, signal)
+        : findExit(probes, stored)));
+    return failure ?? (isAdmitted ? findStoredProblem(stored) : null);
+  }
+
+  async #findFallback(): Promise<boolean> {
+    const { old, probes, publisher } = this.#options;
+    for (const { id } of old) {
+      const stored = await this.#backend.get("machines", id);
+      if (stored === null || findStoredProblem(stored) !== null) continue;
+      // Another cordon is the operator's, or belongs to a process that may have been stopped.
+      if (stored.cordonedAtMs !== undefined && publisher.cordonOwners.get(id) !== this) continue;
+      if (probes === null || (await findExit(probes, stored)) === null) return true;
+    }
+    return false;
+  }
+
+  async #perform(actions: readonly HandoverAction[]): Promise<void> {
+    const { old, publisher, onAction, send } = this.#options;
+    for (const action of actions) {
+      const { kind } = action;
+      this.performed.add(kind);
+      await onAction?.(action);
+      for (const { id } of kind === "admit" || kind === "withdraw" ? [] : old) {
+        const stored = await this.#backend.get("machines", id);
+        if (stored?.nodeId !== publisher.nodeId) continue;
+        if (kind === "remove") {
+          await this.#backend.remove("machines", id);
+          send?.({ progress: `${addressOf(stored)}: removed; you can stop its process` });
+        } else if (kind === "cordon" && stored.cordonedAtMs === undefined) {
+          await this.#backend.act({ kind: "cordon", id, isCordoned: true });
+          publisher.cordonOwners.set(id, this);
+        } else if (kind === "restore" && publisher.cordonOwners.get(id) === this) {
+          await this.#backend.act({ kind: "cordon", id, isCordoned: false });
+        }
+      }
+    }
+  }
+
+  /** Replaces the previous state's watches. */
+  #watch(): void {
+    const { next, old, removed = [], publisher } = this.#options;
+    const { state, watched } = this.machine;
+    const goal = state === "draining" ? "drained" : "routed";
+    const added = next.flatMap(({ machine }) =>
+      watched.some(({ id }) => id === machine.id) ? machine : [],
+    );
+    const subjects =
+      state === "publishing"
+        ? added
+        : state === "draining" || state === "restoring"
+          ? [...old, ...removed]
+          : [];
+    this.#enteredMs = performance.now();
+    this.#watching.abort();
+    this.#watching = new AbortController();
+    this.#watches = subjects.map((subject) => {
+      const watch = new EdgeWatch(
+        publisher.backend,
+        { id: subject.id, goal },
+        this.#watching.signal,
+      );
+      void watch.finished.then(() => this.#wake());
+      return { subject, watch };
+    });
+  }
+
+  #readEdges(): EdgeFacts | null {
+    const open = this.#watches.filter(({ watch }) => watch.facts?.reason !== null);
+    if (open.some(({ watch }) => watch.facts === null)) return null;
+    const busy = open.find(({ watch }) => watch.facts?.streams === 0);
+    const first = busy ?? open[0];
+    if (first === undefined) return { reason: null, streams: 0 };
+    const state =
+      this.machine.state === "draining" ? "is not drained" : "has not reached every edge";
+    return {
+      reason: `${addressOf(first.subject)} ${state}: ${first.watch.facts?.reason}`,
+      streams: busy ? 0 : open.reduce((sum, { watch }) => sum + (watch.facts?.streams ?? 0), 0),
+    };
+  }
+
+  /** Reports the result of the state that has just ended. */
+  #reportProgress(ended: HandoverMachine["state"]): void {
+    const { next, send } = this.#options;
+    for (const { machine } of ended === "starting" ? next : [])
+      if (this.machine.watched.some(({ id }) => id === machine.id))
+        send?.({ progress: `${addressOf(machine)}: healthy` });
+    for (const { subject, watch } of this.#watches) {
+      for (const warning of describeUnconfirmed(watch.edges)) send?.({ warning });
+      const count = watch.edges.filter(({ state }) => state !== "down").length;
+      const verb = ended === "draining" ? "drained" : "in service";
+      send?.({
+        progress: `${addressOf(subject)}: ${verb} on ${count} ${count === 1 ? "edge" : "edges"}`,
+      });
+    }
+  }
+}
+
+export const INTERRUPTED = "the deploy was interrupted";
+const USUAL_MS: Readonly<Record<string, number>> = { starting: 30_000, publishing: 3_000 };
+const PAUSE_MS = 250;
+/** Time for which probes are frequent. It equals a new machine's period of frequent checks. */
+const FREQUENT_MS = 60_000;
+const LATER_PAUSE_MS = 1_000;
+/** Time after a limit in which the last probe can still finish, so that the error has its reason. */
+const GRACE_MS = 10_000;
+/** Equals the longest timeout of a deploy. */
+const PROBE_MS_MAX = 600_000;

@@ -36,6 +36,7 @@ const store: ObjectStore = {
   putCertificate: remote("putCertificate"),
   removeCertificate: remote("removeCertificate"),
   listCertificates: remote("listCertificates"),
+  awaitRouted: remote("awaitRouted"),
   runsElsewhere: remote("runsElsewhere"),
 };
 const client = new ApiClient(apiAccessOf(config));

@@ -10,7 +10,9 @@ import { isFromKubernetes, KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.
 import type { CertificateStore } from "../../../certificates/certificate-store.ts";
 import type { TlsCertificate } from "../../../sockets/types.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
+import { EdgeWatch } from "../../deploys/edge-watch.ts";
 import type { Declaration, DeclaredKind } from "../source-update.ts";
+import { CONFIRMATION_MS } from "./core/backends.ts";
 import { certificateNamesFor } from "./core/hostnames.ts";
 import type {
   AppDocument,
@@ -20,7 +22,7 @@ import type {
 } from "../../../../replica/store/write/objects.ts";
 
 interface ObjectStoreOptions {
-  readonly backend: Pick<ObjectBackend, "get" | "list" | "put" | "remove">;
+  readonly backend: Pick<ObjectBackend, "get" | "list" | "put" | "remove" | "awaitEdges">;
   readonly certificates: Pick<
     CertificateStore,
     | "get"
@@ -63,6 +65,17 @@ export function createObjectStore(options: ObjectStoreOptions) {
   return {
     runsElsewhere,
     ...certificateMethodsOf(options),
+
+    /** Returns whether the live edges have confirmed in time that they can route to a machine. */
+    async awaitRouted(id: string): Promise<boolean> {
+      const watch = new EdgeWatch(
+        backend,
+        { id, goal: "routed" },
+        AbortSignal.timeout(CONFIRMATION_MS),
+      );
+      await watch.finished;
+      return watch.facts?.reason === null;
+    },
 
     /** Returns the source's objects among one page, and the `after` of the next page or null. */
     async list(

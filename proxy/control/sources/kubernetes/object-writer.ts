@@ -17,7 +17,7 @@ import { fingerprintOf, type ObjectStore } from "./object-store.ts";
 import { certificateOf } from "./translator-settings.ts";
 
 interface ObjectWriterOptions {
-  readonly store: Omit<ObjectStore, "runsElsewhere">;
+  readonly store: Omit<ObjectStore, "runsElsewhere" | "awaitRouted">;
   /** Receives the reason why an object could not be written, and null when that no longer applies. */
   readonly onFailure: (key: string, message: string | null) => void;
 }

@@ -32,6 +32,8 @@ export class Session {
   readonly #objects: ObjectWriter;
   readonly #statuses: StatusWriter;
   readonly #events: EventWriter;
+  /** The machines that the edges are being polled for. */
+  readonly #awaited = new Set<string>();
   readonly #abort = new AbortController();
   readonly #unlisted: Set<Kind>;
   /** The optional kinds that are treated as empty until they can be listed. */
@@ -172,7 +174,7 @@ export class Session {
       if (!this.#isRestored) await this.#restore();
       const nowMs = performance.now();
       const timestamp = new Date().toISOString().replace(/\.\d+/, "");
-      const { outputs, statuses, warnings, terminating } = this.#translator.flush({
+      const { outputs, statuses, warnings, terminating, awaited } = this.#translator.flush({
         nowMs,
         timestamp,
       });
@@ -180,6 +182,7 @@ export class Session {
       this.#statuses.update(statuses);
       this.#events.update(warnings);
       for (const backend of terminating) void this.#tryFailover(backend);
+      for (const endpoint of awaited) void this.#confirm(endpoint);
       this.#isSettled = this.#objects.isSettled;
       this.#hasSettled ||= this.#isSettled;
       const hasWorked = await this.#objects.step(nowMs);
@@ -215,6 +218,16 @@ export class Session {
       const text = `the regions that run ${appId} cannot be read, ${effect}: ${errorText(error)}`;
       this.#regionProblem = { text, untilMs: performance.now() + REGION_PROBLEM_MS };
     }
+  }
+
+  /** Never rejects. Without a confirmation, the translator's own limit ends the wait. */
+  async #confirm(endpoint: Changes["awaited"][number]): Promise<void> {
+    if (this.#awaited.has(endpoint.machineId)) return;
+    this.#awaited.add(endpoint.machineId);
+    const isRouted = await this.#options.store.awaitRouted(endpoint.machineId).catch(() => false);
+    this.#awaited.delete(endpoint.machineId);
+    if (isRouted) this.#translator.confirm(endpoint);
+    this.#wake();
   }
 
   /** Saves once more when the session stops, because the next holder of the Lease starts immediately. */

@@ -84,8 +84,8 @@ interface Endpoint {
 }
 
 interface Published {
-  /** The time at which each machine was first published, by IP address. */
-  readonly sinceMs: ReadonlyMap<string, number>;
+  /** The time at which each machine was first published, by IP address. It is -Infinity once the edges have it. */
+  readonly sinceMs: Map<string, number>;
   readonly lastUsedMs: number | null;
   /** An app keeps its settings after its last route, because some edges still send requests to it. */
   readonly attached: AttachedSettings | undefined;
@@ -98,11 +98,19 @@ export class Backends {
   readonly terminating = new Set<string>();
   /** The backends whose requests go to another region until they have a ready endpoint again. */
   readonly failedOver = new Set<string>();
+  /** The ready endpoint that the edges must have before a backend's terminating ones leave. The caller clears the map. */
+  readonly awaited = new Map<string, { readonly ip: string; readonly machineId: string }>();
   readonly #model: Model;
   readonly #published = new Map<string, Published>();
 
   constructor(model: Model) {
     this.#model = model;
+  }
+
+  /** Records that the live edges can route to an endpoint. */
+  confirm(key: string, ip: string): void {
+    const sinceMs = this.#published.get(key)?.sinceMs;
+    if (sinceMs?.has(ip)) sinceMs.set(ip, -Infinity);
   }
 
   /** Returns the app and machines of a backend, or null if no route uses it. */
@@ -145,6 +153,9 @@ export class Backends {
       return { kind: "machines", id: `${KUBERNETES_PREFIX}${id}:${suffix}`, body };
     };
     const machines = used.map(({ ip, port: target }) => machineAt(ip, ip, target));
+    const first = used.findIndex(({ isReady }) => isReady);
+    if (first >= 0 && used.some(({ isReady }) => !isReady))
+      this.awaited.set(key, { ip: used[first]?.ip ?? "", machineId: machines[first]?.id ?? "" });
     if (external?.isListed && !external.service && port && protocol)
       machines.push(machineAt("external", external.host, externalPortOf(port)));
     const [hostApp] = attached?.relayedHost
@@ -182,8 +193,8 @@ export class Backends {
     const sinceMs = this.#published.get(key)?.sinceMs;
     const firstMs = ready.reduce((ms, { ip }) => Math.min(ms, sinceMs?.get(ip) ?? nowMs), nowMs);
     const kept = serving.filter(({ ip, isReady }) => isReady || sinceMs?.has(ip) === true);
-    if (kept.length === ready.length || nowMs >= firstMs + REPLICATION_MS) return ready;
-    this.dueMs.set(key, firstMs + REPLICATION_MS);
+    if (kept.length === ready.length || nowMs >= firstMs + CONFIRMATION_MS) return ready;
+    this.dueMs.set(key, firstMs + CONFIRMATION_MS);
     return kept;
   }
 }
@@ -259,8 +270,8 @@ export function isPermitted({ inputs, settings }: Model, namespace: string, ip: 
 
 const H2C: ReadonlySet<string> = new Set(["kubernetes.io/h2c", "h2c", "http2", "grpc"]);
 const TLS: ReadonlySet<string> = new Set(["https", "kubernetes.io/wss", "tls"]);
-/** Time for a new machine to reach the other edges. A removal is urgent, and could otherwise arrive first. */
-const REPLICATION_MS = 1_000;
+/** Maximum wait for the edges to confirm a new machine. A removal is urgent, and could otherwise arrive first. */
+export const CONFIRMATION_MS = 10_000;
 /** Time between two checks whether another region can replace terminating endpoints. */
 const FAILOVER_CHECK_MS = 1_000;
 /** Time for which a backend outlives its last route, so that every edge has the new rules by then. */

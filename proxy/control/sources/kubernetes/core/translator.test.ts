@@ -449,7 +449,7 @@ describe("endpoints", () => {
     expect(withRoute().put(id, { spec }).request("http://shop.test/")).toBe(500);
   });
 
-  test("a terminating endpoint stays until its only replacement has had time to reach the other edges", () => {
+  test("a terminating endpoint stays until the edges have its only replacement, or for at most ten seconds", () => {
     const cluster = withRoute().endpoints("a/web", ["10.0.0.1"]);
     cluster.settle();
     cluster.nowMs = 60_000;
@@ -457,8 +457,13 @@ describe("endpoints", () => {
       "10.0.0.1",
       "10.0.0.2",
     ]);
-    cluster.nowMs = cluster.translator.deadlineMs();
+    expect(cluster.translator.deadlineMs()).toBe(70_000);
+    cluster.nowMs = 70_000;
     expect(cluster.published()).toEqual(["10.0.0.2"]);
+    const { awaited } = cluster.endpoints("a/web", ["10.0.0.2!", "10.0.0.3"]).settle();
+    expect(awaited).toMatchObject([{ machineId: expect.stringContaining(":10.0.0.3:") }]);
+    cluster.translator.confirm(awaited[0]!);
+    expect(cluster.published()).toEqual(["10.0.0.3"]);
     expect(cluster.translator.deadlineMs()).toBe(Infinity);
   });
 

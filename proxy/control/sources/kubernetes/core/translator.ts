@@ -53,6 +53,12 @@ export interface Changes {
   readonly warnings: ReadonlyMap<string, Warnings | null>;
   /** The backends that use terminating endpoints. Call `failOver` for those that another region runs. */
   readonly terminating: readonly { readonly key: string; readonly appId: string }[];
+  /** The machines for which terminating endpoints wait. Call `confirm` once the edges have one. */
+  readonly awaited: readonly {
+    readonly key: string;
+    readonly ip: string;
+    readonly machineId: string;
+  }[];
   /** The number of tasks that have run. */
   readonly taskCount: number;
 }
@@ -154,6 +160,12 @@ export class Translator {
     this.#backendStage.dirty.add(key);
   }
 
+  /** Withdraws a backend's terminating endpoints, because the edges can route to a ready one. */
+  confirm({ key, ip }: Changes["awaited"][number]): void {
+    this.#backends.confirm(key, ip);
+    this.#backendStage.dirty.add(key);
+  }
+
   /** Records why an output could not be written, or with null that it has been. */
   setFailure(key: string, message: string | null): void {
     this.#model.failures.set(key, message ?? undefined);
@@ -170,9 +182,11 @@ export class Translator {
       appId: backendAppId(this.#model, key),
     }));
     this.#backends.terminating.clear();
+    const awaited = Array.from(this.#backends.awaited, ([key, one]) => ({ key, ...one }));
+    this.#backends.awaited.clear();
     const [outputs, statuses, warnings] = [this.#outputs, this.#statuses, this.#warnings];
     [this.#outputs, this.#statuses, this.#warnings] = [new Map(), new Map(), new Map()];
-    return { outputs, statuses, warnings, terminating, taskCount };
+    return { outputs, statuses, warnings, terminating, awaited, taskCount };
   }
 
   /** Returns the time at which `flush` must be called even if nothing has changed, or Infinity. */

@@ -367,6 +367,17 @@ test.each([
   );
 });
 
+test("an edit of an outdated copy does not remove a rule that leads to another app, but its own copy can", async () => {
+  await publishOn(a, b);
+  a.write(1, { routes: [{ match: { path_prefix: "/admin" }, to: { app: "gate" } }] });
+  await settle();
+  b.write(1, { compression: true });
+  await settle();
+  expect(b.fixture.currentProblems).toEqual([expect.stringContaining("lacks the routes that a")]);
+  a.write(2);
+  expect(await settle()).toBe("2 2");
+});
+
 test("an unrelated edit of an outdated copy does not restore a rule's old value, until it is taken over", async () => {
   await publishOn(a, b);
   a.write(2);

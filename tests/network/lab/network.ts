@@ -63,11 +63,17 @@ export class Network {
     await ip([
       `netns add ${network.#router.name}`,
       `link add name ${bridge} up type bridge`,
-      `address add 198.18.${labNumber}.254/24 dev ${bridge}`,
+      ...network.clientIps.map((address) => `address add ${address}/24 dev ${bridge}`),
     ]);
     await network.#router.run(["sh", "-ec", ROUTER_SETTINGS]);
     await network.#nft(EMPTY_RULESET);
     return network;
+  }
+
+  /** The test's addresses on the management network. The first is the default source address. */
+  get clientIps(): [string, string, string] {
+    const prefix = `198.18.${this.#labNumber}`;
+    return [`${prefix}.254`, `${prefix}.253`, `${prefix}.252`];
   }
 
   /** Creates a namespace for a host and connects it to the router and the management bridge. */

@@ -4,7 +4,8 @@ import { until } from "../../support/request-fixture.ts";
 import type { Apps, Copy } from "./apps.ts";
 import { type Backend, CHECK_PATH } from "./backend.ts";
 import type { Cluster } from "./cluster.ts";
-import type { Host } from "./host.ts";
+import type { Rule } from "./history.ts";
+import type { Host, Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import { ALIAS, APPS, type HostName, hostnameOf, WILDCARD } from "./layout.ts";
 import type { AppStep, Version } from "./plan.ts";
@@ -14,10 +15,12 @@ export interface World {
   readonly cluster: Cluster;
   readonly apps: Apps;
   readonly journal: Journal;
+  /** The program to which hosts are upgraded. */
+  readonly program: Program;
 }
 
 export async function performAppStep(step: AppStep, world: World): Promise<void> {
-  const { apps, journal } = world;
+  const { apps } = world;
   if (step.kind === "add-host") return addHost(step, world);
   const copy = apps.copy(step.app, step.host);
   switch (step.kind) {
@@ -27,6 +30,18 @@ export async function performAppStep(step: AppStep, world: World): Promise<void>
       return drain(copy, world);
     case "slow-down":
       return slowDown(copy.backends[0]!);
+    case "crash-backend":
+      return crashBackend(copy, step.durationMs, world);
+    case "change-rule":
+    case "unprotect":
+      return replaceRule(copy, step.rule, world);
+    case "race":
+      // The other host's edit does not contain the rule, and must not remove it.
+      apps.copy(step.app, step.other).revision += 1;
+      apps.writeSites(step.other);
+      copy.rule = step.rule;
+      apps.recordRule(copy.app, step.rule);
+      break;
     case "edit":
       copy.revision += 1;
       break;
@@ -34,15 +49,15 @@ export async function performAppStep(step: AppStep, world: World): Promise<void>
       copy.backends.reverse();
       break;
     case "protect":
-      copy.hasPassword = true;
-      journal.change(journal.passwords, copy.app, true);
+      copy.rule = step.rule;
+      apps.recordRule(copy.app, step.rule);
       if (!step.hasNewBackend) break;
       copy.backends[0] = await apps.startBackend(copy);
       apps.recordPlacement(copy.app);
       break;
     case "move-alias":
       for (const app of ALIAS.apps) apps.copy(app, ALIAS.host).hasAlias = app === copy.app;
-      journal.change(journal.owners, ALIAS.hostname, copy.app);
+      apps.recordOwner(ALIAS.hostname, copy.app);
       break;
     case "move":
       await duplicate(copy, step.to, world);
@@ -56,9 +71,11 @@ export async function performAppStep(step: AppStep, world: World): Promise<void>
   await sleep(EDIT_MS);
 }
 
-async function addHost({ app, host }: AppStep, { cluster, apps }: World): Promise<void> {
+async function addHost(step: AppStep & { kind: "add-host" }, world: World): Promise<void> {
+  const { app, host, rule } = step;
+  const { cluster, apps } = world;
   const joined = await cluster.join(host);
-  const copy = apps.addCopy(app, host);
+  const copy = apps.addCopy(app, host, rule);
   copy.backends.push(await apps.startBackend(copy));
   apps.recordPlacement(app);
   apps.writeSites(host);
@@ -88,6 +105,7 @@ async function deploy(copy: Copy, version: Version, { cluster, apps }: World): P
   if (result === undefined) return use(old);
   copy.machineId = result.machines[0]!;
   old.stop();
+  apps.recordPlacement(copy.app);
 }
 
 /** Restarts a backend as soon as its drain has finished. */
@@ -102,8 +120,30 @@ async function drain(copy: Copy, { cluster, apps }: World): Promise<void> {
   backend.stop();
   await sleep(RESTART_MS);
   await backend.start();
-  apps.recordPlacement(copy.app);
   await host.api.expectOk("POST", `${path}/uncordon`);
+  apps.recordPlacement(copy.app);
+}
+
+async function crashBackend(copy: Copy, durationMs: number, world: World): Promise<void> {
+  const { app, host } = copy;
+  const backend = copy.backends[0]!;
+  world.apps.recordPlacement(app, backend);
+  await world.journal.fault(
+    { kind: "crash-backend", host, app },
+    () => backend.stop(),
+    () => sleep(durationMs).then(() => backend.start()),
+  );
+  world.apps.recordPlacement(app);
+}
+
+/** Changes or removes the rule in every copy that has it, so that these hosts write concurrently. */
+async function replaceRule({ app }: Copy, rule: Rule | null, { apps }: World): Promise<void> {
+  apps.recordRule(app, rule);
+  for (const copy of apps.copiesOf(app).filter((one) => one.rule !== null)) {
+    copy.rule = rule;
+    apps.writeSites(copy.host);
+  }
+  await sleep(EDIT_MS);
 }
 
 async function slowDown(backend: Backend): Promise<void> {
@@ -114,8 +154,7 @@ async function slowDown(backend: Backend): Promise<void> {
 
 /** Copies a site to another host, and waits until its backend there is healthy. */
 async function duplicate(copy: Copy, to: HostName, { cluster, apps }: World): Promise<void> {
-  const added = apps.addCopy(copy.app, to);
-  added.hasPassword = copy.hasPassword;
+  const added = apps.addCopy(copy.app, to, copy.rule);
   added.revision = copy.revision;
   added.backends.push(await apps.startBackend(added));
   apps.writeSites(to);
@@ -124,12 +163,12 @@ async function duplicate(copy: Copy, to: HostName, { cluster, apps }: World): Pr
 }
 
 /** The backends keep running, because a published definition may still need them. */
-function remove(copy: Copy, { apps, journal }: World): void {
+function remove(copy: Copy, { apps }: World): void {
   apps.removeCopy(copy);
   apps.recordPlacement(copy.app);
   if (apps.copiesOf(copy.app).length > 0) return;
-  journal.change(journal.owners, hostnameOf(copy.app), WILDCARD.app);
-  if (copy.hasAlias) journal.change(journal.owners, ALIAS.hostname, WILDCARD.app);
+  apps.recordOwner(hostnameOf(copy.app), WILDCARD.app, copy.app);
+  if (copy.hasAlias) apps.recordOwner(ALIAS.hostname, WILDCARD.app, copy.app);
 }
 
 async function waitUntilHealthy(host: Host, backend: Backend): Promise<void> {

@@ -6,15 +6,16 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
+import { crc32 } from "node:zlib";
 import { WebSocketServer } from "ws";
 import type { Receipt } from "./history.ts";
 import type { Host } from "./host.ts";
-import type { Journal } from "./journal.ts";
+import type { Journal, Writable } from "./journal.ts";
 import type { Version } from "./plan.ts";
 
 export const CHECK_PATH = "/up";
 
-export type BackendIdentity = Pick<Receipt, "app" | "port" | "isPrivate">;
+export type BackendIdentity = Pick<Receipt, "app" | "port" | "privateSinceMs">;
 
 export class Backend {
   readonly identity: BackendIdentity;
@@ -55,34 +56,40 @@ export class Backend {
   }
 
   async #respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    this.#record(request, response);
-    request.resume();
+    const receipt = this.#record(request, response);
+    request.on("data", (chunk: Buffer) => {
+      receipt.requestChecksum = crc32(chunk, receipt.requestChecksum);
+    });
     if (this.#journal.now() < this.#readyMs) return void response.writeHead(503).end();
+    // A request that is aborted never ends, and needs no response.
+    await new Promise((resolve) => request.on("end", resolve));
     const { kind } = parsePath(request);
     await sleep(this.delayMs + (kind === "poll" ? HOLD_MS : 0));
-    if (kind !== "download") return void response.end();
-    response.setHeader("content-length", PARTS * PART.length);
-    await sendSlowly(() => response.write(PART));
+    if (kind !== "download") return void response.end(createPart(receipt, 0, SMALL_PART_BYTES));
+    response.setHeader("content-length", PARTS * LARGE_PART_BYTES);
+    await sendSlowly((at) => response.write(createPart(receipt, at, LARGE_PART_BYTES)));
     response.end();
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    this.#record(request, socket);
+    const receipt = this.#record(request, socket);
     if (this.#journal.now() < this.#readyMs) return void socket.destroy();
     this.#webSockets.handleUpgrade(request, socket, head, (client) => {
       client.on("error", () => client.terminate());
-      void sendSlowly(() => client.send("tick")).then(() => client.close(1000));
+      const sendPart = (at: number) => client.send(createPart(receipt, at, SMALL_PART_BYTES));
+      void sendSlowly(sendPart).then(() => client.close(1000));
     });
   }
 
-  /** Records a visitor's request. Health checks have no ID. */
-  #record(request: IncomingMessage, output: ServerResponse | Duplex): void {
-    const { visitId } = parsePath(request);
-    if (visitId === undefined) return;
+  /** Returns a request's receipt, and adds it to the history unless the request is a health check. */
+  #record(request: IncomingMessage, output: ServerResponse | Duplex): Writable<Receipt> {
+    const { visitId = "" } = parsePath(request);
     const span = { startMs: this.#journal.now(), endMs: Infinity };
-    const receipt = { ...this.identity, host: this.#host.name, visitId, ...span };
-    this.#journal.receipts.push(receipt);
+    const checksums = { requestChecksum: 0, responseChecksum: 0 };
+    const receipt = { ...this.identity, host: this.#host.name, visitId, ...span, ...checksums };
+    if (visitId !== "") this.#journal.receipts.push(receipt);
     output.once("close", () => (receipt.endMs = this.#journal.now()));
+    return receipt;
   }
 
   #log(text: string): void {
@@ -93,15 +100,22 @@ export class Backend {
   }
 }
 
-/** Visitors request `/KIND/ID`, so that the edges' access logs also show the ID. */
+/** Visitors request `/VISITOR/KIND/ID`. */
 function parsePath({ url = "" }: IncomingMessage) {
-  const [, kind, visitId] = url.split("/");
+  const [kind, visitId] = url.split("/").slice(2);
   return { kind, visitId };
 }
 
-async function sendSlowly(sendPart: () => void): Promise<void> {
-  for (let part = 0; part < PARTS; part++) {
-    sendPart();
+/** Returns a part of a response that differs from every other, and adds it to the receipt's checksum. */
+function createPart(receipt: Writable<Receipt>, at: number, bytes: number): Buffer {
+  const part = Buffer.alloc(bytes, `${receipt.visitId} ${receipt.port} ${at}\n`);
+  receipt.responseChecksum = crc32(part, receipt.responseChecksum);
+  return part;
+}
+
+async function sendSlowly(sendPart: (at: number) => void): Promise<void> {
+  for (let at = 0; at < PARTS; at++) {
+    sendPart(at);
     await sleep(HOLD_MS / PARTS);
   }
 }
@@ -110,4 +124,5 @@ const STARTUP_MS: Record<Version, number> = { good: 0, slow: 2_000, broken: Infi
 /** Duration of a long poll, a download or a WebSocket. It exceeds the default `proxy.drain_wait_ms`. */
 const HOLD_MS = 2_500;
 const PARTS = 5;
-const PART = Buffer.alloc(16_384, "x");
+const SMALL_PART_BYTES = 64;
+const LARGE_PART_BYTES = 16_384;

@@ -5,12 +5,14 @@ import { waitForConvergence } from "../lab/convergence.ts";
 import { reserveLabNumber } from "../lab/lab.ts";
 import { Network } from "../lab/network.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "../lab/sandbox.ts";
+import type { Visitor } from "./history.ts";
 import { Host, type Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import {
   APP_NAMES,
   APPS,
   EDGES,
+  gatewayOf,
   type HostName,
   HOSTS,
   INITIAL_HOSTS,
@@ -20,29 +22,35 @@ import {
 
 export class Cluster implements AsyncDisposable {
   readonly network: Network;
+  /** Whether there is a cluster per region. */
+  readonly hasRegions: boolean;
   readonly #directory: string;
   readonly #hosts = new Map<HostName, Host>();
   readonly #joined = new Set<Host>();
 
-  private constructor(network: Network, directory: string) {
+  private constructor(network: Network, directory: string, hasRegions: boolean) {
     this.network = network;
+    this.hasRegions = hasRegions;
     this.#directory = directory;
   }
 
   /** Starts the initial hosts, which run `program` as `patina`. */
-  static async start(program: Program, journal: Journal): Promise<Cluster> {
+  static async start(program: Program, hasRegions: boolean, journal: Journal): Promise<Cluster> {
     assertInSandbox();
     const number = reserveLabNumber();
     const root = join(SANDBOX_DIRECTORY, String(number), "hosts");
     await using cleanup = new AsyncDisposableStack();
-    const cluster = cleanup.use(new Cluster(await Network.create(number), root));
+    const cluster = cleanup.use(new Cluster(await Network.create(number), root, hasRegions));
     for (const name of HOSTS) {
       const attachment = await cluster.network.attach(name);
       const directory = join(root, name);
-      cluster.#hosts.set(name, new Host({ name, attachment, directory, program, journal }));
+      const region = cluster.#isInSecondRegion(name) ? "fra" : "ams";
+      if (hasRegions) journal.gateways[name] = gatewayOf(name);
+      cluster.#hosts.set(name, new Host({ name, region, attachment, directory, program, journal }));
     }
     const { signer } = cluster;
-    await signer.setUp("init", "--secure", "--region=ams", `--addr=${signer.ip}`);
+    const layout = hasRegions ? ["--cluster-per-region"] : [];
+    await signer.setUp("init", "--secure", "--region=ams", `--addr=${signer.ip}`, ...layout);
     await signer.start();
     cluster.#joined.add(signer);
     const others = INITIAL_HOSTS.filter((name) => name !== signer.name);
@@ -57,6 +65,12 @@ export class Cluster implements AsyncDisposable {
 
   get edges(): Host[] {
     return EDGES.map((name) => this.host(name));
+  }
+
+  /** The source address of each visitor. */
+  get visitorIps(): Record<Visitor, string> {
+    const [guest, alice, bob] = this.network.clientIps;
+    return { guest, alice, bob };
   }
 
   /** The hosts that replicate the cluster's database. */
@@ -80,6 +94,7 @@ export class Cluster implements AsyncDisposable {
     const flags = isOutboundOnly
       ? ["--outbound-only", `--name=${name}`, "--app", ...apps]
       : [`--role=${isEdge(name) ? "edge" : "worker"}`];
+    if (this.#isInSecondRegion(name)) flags.push("--region=fra", "--new-region");
     const output = await this.signer.run("join-token", "create", ...flags);
     const token = /patina1_\S+/.exec(output)?.[0] ?? output;
     await host.setUp("join", token, ...(isOutboundOnly ? [] : [`--addr=${host.ip}`]));
@@ -94,5 +109,9 @@ export class Cluster implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.network.remove();
     rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  #isInSecondRegion(name: HostName): boolean {
+    return this.hasRegions && gatewayOf(name) !== EDGES[0];
   }
 }

@@ -8,9 +8,13 @@ export async function performHostStep(step: HostStep, world: World): Promise<voi
   const { cluster, apps, journal } = world;
   const { network } = cluster;
   const host = cluster.host(step.host);
-  const cause = (apply: () => Promise<unknown>) => journal.fault(step.kind, host.name, apply);
+  const cause = (apply: () => unknown, hold?: () => Promise<unknown>) =>
+    journal.fault({ kind: step.kind, host: host.name }, apply, hold);
+  const wait = () => sleep("durationMs" in step ? step.durationMs : 0);
   switch (step.kind) {
+    case "new-release":
     case "upgrade":
+      host.program = world.program;
       return cause(() => host.run("upgrade"));
     case "reload":
       // A reload replaces the process only if a key has changed.
@@ -18,31 +22,59 @@ export async function performHostStep(step: HostStep, world: World): Promise<voi
       return cause(() => host.run("reload"));
     case "stop":
     case "kill":
-      await cause(() => (step.kind === "stop" ? host.stop() : host.kill()));
-      await sleep(step.durationMs);
+      await cause(() => (step.kind === "stop" ? host.stop() : host.kill()), wait);
       return host.start();
     case "wipe":
       // This follows "Rebuild a host" in the manual, for a host that has lost only its database.
-      await cause(() => host.stop());
+      await cause(() => host.stop(), wait);
       host.wipe();
       if (host === cluster.signer)
         host.setConfig("gossip", "bootstrap", [`${cluster.host("edge-2").ip}:${PORTS.gossip}`]);
-      await sleep(step.durationMs);
       await host.start();
       return apps.publishMachines(host.name);
+    case "crash-main":
+    case "crash-relay":
+      await cause(() => process.kill(host.pidOf(roleOf(step)), "SIGKILL"));
+      await wait();
+      return host.waitUntilReady();
+    case "freeze-main":
+    case "freeze-relay": {
+      const pid = host.pidOf(roleOf(step));
+      const frozenMs = Math.min(step.durationMs, REPLACED_AFTER_MS[roleOf(step)]);
+      await cause(
+        () => process.kill(pid, "SIGSTOP"),
+        () => sleep(frozenMs),
+      );
+      await sleep(step.durationMs - frozenMs);
+      thaw(pid);
+      return host.waitUntilReady();
+    }
     case "interrupt":
-      return cause(async () => {
-        await network.isolate([host]);
-        await sleep(step.durationMs);
-        await network.heal();
-      });
+      return cause(
+        () => network.isolate([host]),
+        () => wait().then(() => network.heal()),
+      );
     case "throttle":
-      return cause(async () => {
-        await network.delay([host], cluster.othersThan(host), SLOW_LINE.roundTripMs, SLOW_LINE);
-        await sleep(step.durationMs);
-        await network.removeDelays();
-      });
+      return cause(
+        () => network.delay([host], cluster.othersThan(host), SLOW_LINE.roundTripMs, SLOW_LINE),
+        () => wait().then(() => network.removeDelays()),
+      );
   }
 }
 
+function roleOf({ kind }: HostStep): "main" | "relay" {
+  return kind.endsWith("-relay") ? "relay" : "main";
+}
+
+/** Resumes a frozen process, unless its supervisor has already killed it. */
+function thaw(pid: number): void {
+  try {
+    process.kill(pid, "SIGCONT");
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ESRCH") throw error;
+  }
+}
+
+/** A freeze ends when the supervisor must have killed the process, which is its limit plus a second. */
+const REPLACED_AFTER_MS = { main: 11_000, relay: 3_000 };
 const SLOW_LINE = { roundTripMs: 60, mbit: 1, queueMs: 200 };

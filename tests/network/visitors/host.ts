@@ -3,6 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { parse, stringify } from "smol-toml";
+import { listHostProcesses } from "../../../bin/commands/monitor/host-processes.ts";
 import { HostRunner } from "../../support/host-runner.ts";
 import { ReplicaClient } from "../../support/replica-client.ts";
 import { until } from "../../support/request-fixture.ts";
@@ -10,7 +11,7 @@ import { API_TOKEN, PORTS } from "../lab/host.ts";
 import type { Namespace } from "../lab/namespace.ts";
 import type { Attachment } from "../lab/network.ts";
 import type { Journal } from "./journal.ts";
-import { type HostName, isEdge } from "./layout.ts";
+import { type HostName, isEdge, TCP_PORT } from "./layout.ts";
 
 export interface Program {
   /** The command line that runs `patina`. */
@@ -20,6 +21,7 @@ export interface Program {
 
 export interface HostOptions {
   readonly name: HostName;
+  readonly region: string;
   readonly attachment: Attachment;
   readonly directory: string;
   readonly program: Program;
@@ -32,12 +34,15 @@ export class Host {
   readonly managementIp: string;
   readonly namespace: Namespace;
   readonly api: ReplicaClient;
+  /** The program that the next command or start runs. */
+  program: Program;
   readonly #directory: string;
-  readonly #program: Program;
   readonly #log: (line: string) => void;
   readonly #runner: HostRunner;
+  /** The edge or agent process that has most recently become ready. */
+  #mainPid: number | undefined;
 
-  constructor({ name, attachment, directory, program, journal }: HostOptions) {
+  constructor({ name, region, attachment, directory, program, journal }: HostOptions) {
     const ip = attachment.managementIp;
     this.name = name;
     this.ip = attachment.ip;
@@ -45,14 +50,18 @@ export class Host {
     this.namespace = attachment.namespace;
     this.api = new ReplicaClient({
       host: name,
-      cluster: "ams",
+      cluster: region,
       ip,
       port: PORTS.api,
       token: API_TOKEN,
     });
     this.#directory = directory;
-    this.#program = program;
-    this.#log = (line) => journal.log(name, line);
+    this.program = program;
+    this.#log = (line) => {
+      journal.log(name, line);
+      if (line.includes('"event":"edge-ready"'))
+        this.#mainPid = (JSON.parse(line) as { pid: number }).pid;
+    };
     this.#runner = new HostRunner({
       name,
       isEdge: isEdge(name),
@@ -69,12 +78,12 @@ export class Host {
     return this.namespace.run([
       "env",
       `--chdir=${this.#directory}`,
-      ...this.#program.command,
+      ...this.program.command,
       ...args,
     ]);
   }
 
-  /** Runs `patina init` or `patina join`, and gives the test the API, `/readyz` and an access log. */
+  /** Runs `patina init` or `patina join`, and enables the API, `/readyz`, an access log and a TCP port. */
   async setUp(...args: string[]): Promise<void> {
     await this.run(
       ...args,
@@ -82,19 +91,35 @@ export class Host {
       `--set=api.addr=${this.managementIp}:${PORTS.api}`,
       `--set=api.authz.bearer-token=${API_TOKEN}`,
       `--set=telemetry.prometheus.addr=${this.managementIp}:${PORTS.metrics}`,
-      ...(isEdge(this.name) ? ["--set=proxy.access_log=stdout"] : []),
+      ...(isEdge(this.name) ? EDGE_FLAGS : []),
     );
   }
 
   /** Starts Patina, and waits until it is ready. */
   async start(): Promise<void> {
     const { child } = this.#runner.start({
-      ...this.#program,
+      ...this.program,
       launcher: this.namespace.launcher,
       isOutputStored: false,
     });
     createInterface({ input: child.stdout! }).on("line", this.#log);
+    await this.waitUntilReady();
+  }
+
+  async waitUntilReady(): Promise<void> {
     await until(`${this.name} is ready`, () => this.#runner.isReady());
+  }
+
+  /** Returns the active process of a role, rather than a standby or one that drains. */
+  pidOf(role: "main" | "relay"): number {
+    const pids = listHostProcesses(this.#runner.process!.child.pid!)
+      .filter((one) => one.role === role)
+      .map(({ pid }) => pid);
+    // The sandbox has its own process IDs, which only grow during a run.
+    const pid = role === "relay" ? Math.max(...pids) : this.#mainPid;
+    if (pid === undefined || !pids.includes(pid))
+      throw new Error(`${this.name} has no active ${role} process`);
+    return pid;
   }
 
   async stop(): Promise<void> {
@@ -130,4 +155,5 @@ export class Host {
   }
 }
 
+const EDGE_FLAGS = ["--set=proxy.access_log=stdout", `--set=proxy.tcp.ports=[${TCP_PORT}]`];
 const KEY_DIRECTORIES = ["ca", "tls", "edge-secrets"];

@@ -1,19 +1,20 @@
 /** Collects the history of a run, and writes a log in which it is interleaved with the hosts' output. */
 import { appendFileSync, writeFileSync } from "node:fs";
-import type { Change, Fault, History, Receipt, Span, Visit } from "./history.ts";
+import type { Change, Fault, History, Receipt, Rule, Visit } from "./history.ts";
 
-type Open<Entry> = { -readonly [Key in keyof Entry]: Entry[Key] };
+export type Writable<Entry> = { -readonly [Key in keyof Entry]: Entry[Key] };
 
 export class Journal implements History {
   readonly visits: Visit[] = [];
   readonly receipts: Receipt[] = [];
   readonly faults: Fault[] = [];
   readonly owners: Change<string>[] = [];
-  readonly passwords: Change<boolean>[] = [];
+  readonly rules: Change<Rule | null>[] = [];
   readonly placements: Change<readonly string[]>[] = [];
+  readonly gateways: Record<string, string> = {};
   readonly logFile: string;
   readonly #originMs = performance.now();
-  readonly #unsettled: Open<Span>[] = [];
+  readonly #unsettled: { settledMs: number }[] = [];
 
   constructor(logFile: string) {
     this.logFile = logFile;
@@ -29,27 +30,40 @@ export class Journal implements History {
     appendFileSync(this.logFile, `${formatTime(this.now())} [${source}] ${line}\n`);
   }
 
-  /** Records that the operator is about to make a change. */
-  change<Value>(changes: Change<Value>[], key: string, value: Value): void {
-    changes.push(this.#open({ key, value }));
+  /** Records a change that the operator makes now. */
+  change<Value>(
+    changes: Change<Value>[],
+    fields: Pick<Change<Value>, "key" | "value" | "hosts">,
+  ): void {
+    changes.push(this.#open({ ...fields, atMs: this.now() }));
   }
 
-  /** Records a fault, and the time that `apply` needs to cause it. */
-  async fault(kind: Fault["kind"], host: string, apply: () => Promise<unknown>): Promise<void> {
-    const fault = this.#open({ kind, host, appliedMs: Infinity });
+  /** Records a fault. `apply` causes it, and `hold` resolves when the operator has removed the cause. */
+  async fault(
+    fields: Pick<Fault, "kind" | "host" | "app">,
+    apply: () => unknown,
+    hold?: () => Promise<unknown>,
+  ): Promise<void> {
+    const startMs = this.now();
+    const fault = this.#open({ ...fields, startMs, appliedMs: startMs, endMs: startMs });
     this.faults.push(fault);
-    await apply();
-    fault.appliedMs = this.now();
+    try {
+      await apply();
+      fault.appliedMs = this.now();
+      await hold?.();
+    } finally {
+      fault.endMs = this.now();
+    }
   }
 
-  /** Ends all changes and faults, because their effects have reached every edge. */
+  /** Records that the effects of all changes and faults have reached every edge. */
   settle(): void {
-    for (const span of this.#unsettled.splice(0)) span.endMs = this.now();
+    for (const entry of this.#unsettled.splice(0)) entry.settledMs = this.now();
     this.log("test", "the cluster has settled");
   }
 
-  #open<Fields>(fields: Fields): Fields & Span {
-    const entry = { ...fields, startMs: this.now(), endMs: Infinity };
+  #open<Fields>(fields: Fields): Fields & { settledMs: number } {
+    const entry = { ...fields, settledMs: NEVER_MS };
     this.#unsettled.push(entry);
     return entry;
   }
@@ -59,3 +73,6 @@ export class Journal implements History {
 export function formatTime(timeMs: number): string {
   return (timeMs / 1_000).toFixed(3);
 }
+
+/** A failed seed's history is saved as JSON, which has no `Infinity`. */
+const NEVER_MS = Number.MAX_SAFE_INTEGER;

@@ -1,4 +1,5 @@
 /** The hosts and apps with which every seed starts. */
+import type { Rule } from "./history.ts";
 
 /** `edge-1` creates the cluster, `home-1` is outbound-only, and `worker-2` joins only in a step. */
 export const HOSTS = ["edge-1", "edge-2", "worker-1", "home-1", "worker-2"] as const;
@@ -26,12 +27,19 @@ const LAYOUT = {
   photos: { source: "site", hosts: ["home-1", "home-1"], hasPassword: false },
   tenants: { source: "site", hosts: ["worker-1", "edge-1"], hasPassword: false },
   queue: { source: "api", hosts: ["worker-1", "home-1"], hasPassword: false },
+  db: { source: "api", hosts: ["worker-1", "edge-2"], hasPassword: false },
   admin: { source: "api", hosts: ["worker-1", "edge-1"], hasPassword: true },
 } as const satisfies Record<string, AppLayout>;
+
+const FIRST_PASSWORD: Rule = { kind: "password", visitor: "alice" };
 
 export type AppName = keyof typeof LAYOUT;
 export const APPS: Readonly<Record<AppName, AppLayout>> = LAYOUT;
 export const APP_NAMES = Object.keys(APPS) as AppName[];
+
+/** The app that has a TCP service instead of an HTTP one. */
+export const TCP_APP = "db" satisfies AppName;
+export const TCP_PORT = 20_000;
 
 /** The wildcard covers every other hostname, so its app receives the requests of any lost route. */
 export const WILDCARD = { hostname: "*.example.test", app: "tenants" } as const;
@@ -43,9 +51,18 @@ export const ALIAS = {
   apps: ["blog", "docs"],
 } as const;
 
-/** Returns the hostname at which visitors request an app. */
+/** Returns the hostname at which visitors request an app, or its port claim. */
 export function hostnameOf(app: AppName): string {
-  return `${app}.example.test`;
+  return app === TCP_APP ? `:${TCP_PORT}` : `${app}.example.test`;
+}
+
+export function initialRuleOf(app: AppName): Rule | null {
+  return APPS[app].hasPassword ? FIRST_PASSWORD : null;
+}
+
+/** Returns the edge of a host's region, if there is a cluster per region. `edge-2` is alone in its region. */
+export function gatewayOf(host: HostName): HostName {
+  return host === "edge-2" ? host : "edge-1";
 }
 
 export function isEdge(host: HostName): boolean {

@@ -3,171 +3,328 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { ROOT } from "../../support/source-tree.ts";
-import type { Change, Fault, History, Receipt, Visit } from "./history.ts";
-import { checkPromises, EXCEPTIONS } from "./oracle.ts";
+import { EXCEPTIONS, LIMITS, multiplyLimits, TOLERATED_OUTAGE_MS } from "./exceptions.ts";
+import {
+  ALICE_ONLY,
+  change,
+  fault,
+  findingsOf,
+  historyOf,
+  NO_MACHINE,
+  RESET,
+} from "./history-fixture.ts";
+import type { Fault, Rule } from "./history.ts";
+import { checkPromises } from "./oracle.ts";
+import { describeTotals } from "./report.ts";
 
-const VISIT = { startMs: 20_000, endMs: 20_100 };
-const LONG_AGO = { startMs: 0, endMs: 1_000 };
-const JUST_BEFORE = { startMs: 18_000, endMs: 18_500 };
-const ONGOING = { startMs: 19_000, endMs: 21_000 };
+describe("the manual", () => {
+  const manual = readFileSync(join(ROOT, "docs/concepts/promises.md"), "utf8");
 
-interface Case extends Partial<Omit<History, "visits" | "receipts">> {
-  readonly visit?: Partial<Visit>;
-  /** By default, `shop` receives the request on `worker-1`. */
-  readonly receipts?: readonly Partial<Receipt>[];
-}
-
-/** Returns the findings for one request to the public app `shop`, which runs on two worker hosts. */
-function check({ visit, receipts = [{}], faults = [], ...changes }: Case): (string | number)[] {
-  const request = { id: "v1", kind: "get", hostname: "shop.test", hasCredentials: false } as const;
-  const backend = { app: "shop", host: "worker-1", port: 3000, isPrivate: false };
-  const { violations, exceptions } = checkPromises({
-    visits: [{ ...VISIT, ...request, edge: "edge-1", failure: null, ...visit }],
-    receipts: receipts.map((fields) => ({ ...VISIT, ...backend, visitId: "v1", ...fields })),
-    faults,
-    owners: [change("shop.test", "shop"), ...(changes.owners ?? [])],
-    passwords: [change("shop", false), change("blog", false), ...(changes.passwords ?? [])],
-    placements: [change("shop", ["worker-1", "worker-2"]), ...(changes.placements ?? [])],
+  test.each(Object.entries(EXCEPTIONS))("states the exception %s", (_, sentence) => {
+    expect(manual).toContain(sentence);
   });
-  return [...violations.map(({ promise }) => promise), ...exceptions];
-}
 
-function change<Value>(key: string, value: Value, span = LONG_AGO): Change<Value> {
-  return { key, value, ...span };
-}
-
-function fault(kind: Fault["kind"], host: string, appliedMs = 19_100): Fault {
-  return { kind, host, appliedMs, ...ONGOING };
-}
-
-test("the oracle finds nothing in a request that its app has served once", () => {
-  expect(check({})).toEqual([]);
+  test("states each time limit that the oracle applies", () => {
+    const limitOf = (words: string) =>
+      1_000 * Number(new RegExp(`(\\d+) seconds? ${words}`).exec(manual)?.[1]);
+    expect({
+      spreadMs: limitOf("after the change"),
+      saveMs: limitOf("after the edge first used it"),
+      recoveryMs: limitOf("after the host is started again"),
+      closeMs: limitOf("after the crash"),
+      silenceMs: limitOf("after the outage began"),
+      drainMs: limitOf("after the drain began"),
+    }).toEqual(LIMITS);
+    expect(limitOf("fails none")).toBe(TOLERATED_OUTAGE_MS);
+  });
 });
 
-test.each(Object.entries(EXCEPTIONS))("the manual states the exception %s", (_, sentence) => {
-  expect(readFileSync(join(ROOT, "docs/concepts/promises.md"), "utf8")).toContain(sentence);
+describe("a cluster that never settles gets no more time", () => {
+  test("edges that ignore a restarted worker for 100 s violate promise 4", () => {
+    const history = {
+      placements: [change("shop", ["worker-1"], 1)],
+      faults: [fault("stop", "worker-1", 20, 22)],
+      requests: [21, 36, 38, 122].map((at) => ({ at, ...NO_MACHINE })),
+    };
+    expect(findingsOf(history)).toEqual(["no healthy machine", "no healthy machine", 4, 4]);
+  });
+
+  test("an edge that enforces a password and then serves without it violates promise 2", () => {
+    const rules = [change("shop", ALICE_ONLY, 20)];
+    const requests = [{ at: 20.1 }, { at: 20.3, ...DENIED }, { at: 20.5 }];
+    expect(findingsOf({ rules, requests })).toEqual(["rule in transit", 2]);
+  });
+
+  test("an edge that uses a new route and then the old one violates promise 1", () => {
+    const owners = [change("shop.test", "blog", 20)];
+    const requests = [{ at: 20.1 }, { at: 20.3, receipts: [{ app: "blog" }] }, { at: 20.5 }];
+    expect(findingsOf({ owners, requests })).toEqual(["earlier route", 1]);
+  });
+
+  test("an isolated edge that fails requests for its own healthy backend violates promise 4", () => {
+    const history = {
+      faults: [fault("interrupt", "edge-1", 20, 29)],
+      requests: [{ at: 25, ...NO_MACHINE }],
+    };
+    const placements = [change("shop", ["worker-1", "edge-1"], 1)];
+    expect(findingsOf(history)).toEqual(["isolated edge"]);
+    expect(findingsOf({ ...history, placements })).toEqual([4]);
+  });
+
+  test.each([3, 20])("an outage of %i s that resets a download violates promise 4", (seconds) => {
+    const faults = [fault("interrupt", "worker-1", 20, 20 + seconds)];
+    const requests = [{ at: 19, until: 22, kind: "download", failure: "aborted" } as const];
+    expect(findingsOf({ faults, requests })).toEqual([4]);
+  });
+
+  test("a new process that closes new WebSockets violates promise 4", () => {
+    const faults = [{ ...fault("upgrade", "edge-1", 20, 22), appliedMs: 22_000 }];
+    const requests = [
+      { at: 19, until: 21, ...CLOSED },
+      { at: 24, ...CLOSED },
+    ];
+    expect(findingsOf({ faults, requests })).toEqual(["outlasted a drain", 4]);
+  });
+
+  test("a GET that is sent ten times after one fault violates promise 3", () => {
+    const faults = [fault("interrupt", "worker-1", 20, 29)];
+    const requests = [2, 10].map((length) => ({
+      at: 21,
+      receipts: Array.from({ length }, () => ({})),
+    }));
+    expect(findingsOf({ faults, requests })).toEqual(["retry after a failure", 3]);
+  });
+
+  test("a stop that takes minutes does not extend the time for which an edge may refuse connections", () => {
+    const faults = [{ ...fault("stop", "edge-2", 20, 142), appliedMs: 140_000 }];
+    const requests = [66, 68].map((at) => ({ at, refusedBy: ["edge-2"] }));
+    expect(findingsOf({ faults, requests })).toEqual(["refused connection", 4]);
+  });
 });
 
 describe("promise 1", () => {
-  const moved = (span: typeof VISIT) => [change("shop.test", "blog", span)];
+  const owners = [change("shop.test", "blog", 20)];
 
-  test("a request that reaches another app is a violation", () => {
-    expect(check({ receipts: [{ app: "blog" }] })).toEqual([1]);
+  test("a request that its app has served once needs no exception", () => {
+    expect(findingsOf({ requests: [{ at: 20 }] })).toEqual([]);
   });
 
-  test("a hostname's earlier app may receive a request only until the move has settled", () => {
-    expect(check({ owners: moved(ONGOING) })).toEqual(["earlier route"]);
-    expect(check({ owners: moved(JUST_BEFORE) })).toEqual([1]);
+  test.each([
+    ["another app has received", [{ app: "blog" }]],
+    ["no backend has received", []],
+    ["has another response body than its backend sent", [{ responseChecksum: 1 }]],
+    ["has another request body than its backend received", [{ requestChecksum: 1 }]],
+  ])("a successful request that %s is a violation", (_, receipts) => {
+    expect(findingsOf({ requests: [{ at: 20, receipts }] })).toEqual([1]);
   });
 
-  test("a restarted edge may use a route that has just changed, but a wiped edge may not", () => {
-    const owners = moved(JUST_BEFORE);
-    expect(check({ owners, faults: [fault("kill", "edge-1")] })).toEqual(["earlier route"]);
-    expect(check({ owners, faults: [fault("wipe", "edge-1")] })).toEqual([1]);
-    expect(check({ owners: moved(LONG_AGO), faults: [fault("kill", "edge-1")] })).toEqual([1]);
+  test("an earlier route expires after five seconds, or sooner if the cluster has settled", () => {
+    const requests = [{ at: 24 }, { at: 26 }];
+    expect(findingsOf({ owners, requests })).toEqual(["earlier route", 1]);
+    const settled = [{ ...owners[0]!, settledMs: 21_000 }];
+    expect(findingsOf({ owners: settled, requests })).toEqual([1, 1]);
+  });
+
+  test("a multiple of the limits extends an exception", () => {
+    const history = historyOf({ owners, requests: [{ at: 26 }, { at: 31 }] });
+    const { violations } = checkPromises(history, multiplyLimits(2));
+    expect(violations.map(({ visit }) => visit.startMs)).toEqual([31_000]);
+  });
+
+  test("only a fault of the edge or of the change's host delays a change, but a wipe of the edge does not", () => {
+    const after = (one: Fault) => findingsOf({ owners, faults: [one], requests: [{ at: 30 }] });
+    expect(after(fault("kill", "edge-1", 21, 23))).toEqual(["earlier route"]);
+    expect(after(fault("interrupt", "worker-1", 19, 23))).toEqual(["earlier route"]);
+    expect(after(fault("kill", "edge-2", 21, 23))).toEqual([1]);
+    expect(after(fault("freeze-relay", "worker-1", 19, 23))).toEqual([1]);
+    expect(after(fault("wipe", "edge-1", 21, 23))).toEqual([1]);
+    expect(after(fault("kill", "edge-1", 26, 28))).toEqual([1]);
   });
 });
 
 describe("promise 2", () => {
-  const [settled, spreading] = [[change("shop", true)], [change("shop", true, ONGOING)]];
+  const rules = [change("shop", ALICE_ONLY, 20)];
 
-  test("a protected app may receive only requests with credentials, also from a new edge", () => {
-    const faults = [fault("wipe", "edge-1")];
-    expect(check({ passwords: settled, faults })).toEqual([2]);
-    expect(check({ passwords: settled, faults, visit: { hasCredentials: true } })).toEqual([]);
+  test.each([
+    ["password", "401 AUTH_REQUIRED"],
+    ["allow", "403 IP_DENIED"],
+    ["block", "451 without an error code"],
+  ] as const)("a %s rule must admit its visitor and deny the others", (kind, failure) => {
+    const check = (visitor: "alice" | "bob", fields = {}) =>
+      findingsOf({
+        rules: [change<Rule>("shop", { kind, visitor: "alice" }, 1)],
+        requests: [{ at: 20, visitor, ...fields }],
+      });
+    const denied = { failure, receipts: [] };
+    expect([check("alice"), check("bob", denied)]).toEqual([[], []]);
+    expect([check("bob"), check("alice", denied)]).toEqual([[2], [4]]);
   });
 
-  test("while a password spreads, only a backend that preceded it may be served without it", () => {
-    expect(check({ passwords: spreading })).toEqual(["rule in transit"]);
-    expect(check({ passwords: spreading, receipts: [{ isPrivate: true }] })).toEqual([2]);
+  test("while a rule spreads, only a backend that preceded it may be served without it", () => {
+    const requests = [{ at: 21 }, { at: 21, receipts: [{ privateSinceMs: 20_001 }] }];
+    expect(findingsOf({ rules, requests })).toEqual(["rule in transit", 2]);
+  });
+
+  test("a rule's old value and a removed rule apply only while the change spreads", () => {
+    const requests = [41, 46].map((at) => ({ at, visitor: "alice" as const }));
+    const changed = [...rules, change<Rule>("shop", { ...ALICE_ONLY, visitor: "bob" }, 40)];
+    expect(findingsOf({ rules: changed, requests })).toEqual(["rule in transit", 2]);
+    const removed = [...rules, change("shop", null, 40)];
+    const denials = [41, 46].map((at) => ({ at, ...DENIED }));
+    expect(findingsOf({ rules: removed, requests: denials })).toEqual(["rule in transit", 4]);
   });
 
   test("an edge may deny an app whose rule it lacks only while that rule spreads", () => {
-    const denied = { visit: { failure: "403 ACCESS_RULE_INVALID" }, receipts: [] };
-    expect(check({ ...denied, passwords: spreading })).toEqual(["backend before its rule"]);
-    expect(check({ ...denied, passwords: settled })).toEqual([4]);
+    const requests = [21, 26].map((at) => ({ at, ...DENIED, failure: "403 ACCESS_RULE_INVALID" }));
+    expect(findingsOf({ rules, requests })).toEqual(["backend before its rule", 4]);
+  });
+
+  test("one edge's response does not bind the other edge", () => {
+    const requests = [{ at: 20.3, ...DENIED, edge: "edge-2" }, { at: 21 }];
+    expect(findingsOf({ rules, requests })).toEqual(["rule in transit"]);
+  });
+
+  test("a crash may lose a rule that the edge has just enforced, but not one that it had time to save", () => {
+    const requests = [{ at: 20.3, ...DENIED }, { at: 24 }];
+    const crashAt = (at: number) => [fault("crash-main", "edge-1", at)];
+    expect(findingsOf({ rules, requests, faults: crashAt(21) })).toEqual(["rule in transit"]);
+    expect(findingsOf({ rules, requests, faults: crashAt(23) })).toEqual([2]);
+  });
+
+  test("a draining process has two seconds to follow a rule, unless it is of the previous release", () => {
+    const requests = [{ at: 20.3, ...DENIED }, { at: 21 }, { at: 23 }, { at: 50 }];
+    const during = (kind: Fault["kind"]) =>
+      findingsOf({ rules, requests, faults: [fault(kind, "edge-1", 18, 19)] });
+    expect(during("upgrade")).toEqual(["rule in transit", 2, 2]);
+    expect(during("new-release")).toEqual(["rule in transit", "rule in transit", 2]);
   });
 });
 
 describe("promise 3", () => {
-  const receipts = [{}, { host: "worker-2" }];
+  const twice = { at: 20, receipts: [{}, { host: "worker-2" }] };
 
-  test("a request that two healthy machines receive is a violation", () => {
-    expect(check({ receipts })).toEqual([3]);
-    expect(check({ receipts, faults: [fault("throttle", "worker-1")] })).toEqual([3]);
-    expect(check({ receipts, faults: [fault("kill", "edge-2")] })).toEqual([3]);
+  test.each([
+    fault("throttle", "worker-1", 19, 22),
+    fault("kill", "edge-2", 20, 22),
+    fault("kill", "worker-1", 15, 22),
+    fault("crash-main", "worker-1", 20),
+  ])("a $kind of $host that has not hit a request allows no retry", (one) => {
+    expect(findingsOf({ requests: [twice], faults: [one] })).toEqual([3]);
   });
 
   test("after its machine's host has failed, a GET may be sent again, but a POST may not", () => {
-    const faults = [fault("kill", "worker-1")];
-    expect(check({ receipts, faults })).toEqual(["retry after a failure"]);
-    expect(check({ receipts, faults, visit: { kind: "post" } })).toEqual([3]);
+    const faults = [fault("kill", "worker-1", 20, 22)];
+    const requests = [twice, { ...twice, kind: "post" } as const];
+    expect(findingsOf({ requests, faults })).toEqual(["retry after a failure", 3]);
   });
 });
 
 describe("promise 4", () => {
-  const unserved = { visit: { failure: "503 ROUTE_NO_MACHINE" }, receipts: [] };
-
   test("a failure is a violation while the app has a healthy machine", () => {
-    const faults = [fault("stop", "worker-1")];
-    expect(check({ ...unserved, faults })).toEqual([4]);
-    expect(check({ ...unserved, faults: [...faults, fault("kill", "worker-2")] })).toEqual([
-      "no healthy machine",
-    ]);
+    const requests = [{ at: 21, ...NO_MACHINE }];
+    const faults = [fault("stop", "worker-1", 20, 22), fault("kill", "worker-2", 19, 22)];
+    expect(findingsOf({ requests, faults: faults.slice(0, 1) })).toEqual([4]);
+    expect(findingsOf({ requests, faults })).toEqual(["no healthy machine"]);
   });
 
-  test("a 401 is a violation unless the app has a password that the visitor has not sent", () => {
-    const [failure, passwords] = ["401 AUTH_REQUIRED", [change("shop", true)]];
-    expect(check({ visit: { failure }, receipts: [], passwords })).toEqual([]);
-    expect(check({ visit: { failure }, receipts: [] })).toEqual([4]);
-    expect(check({ visit: { failure, hasCredentials: true }, passwords })).toEqual([4]);
+  test("an exception ends early when the cluster has settled", () => {
+    const faults = [{ ...fault("interrupt", "edge-1", 20, 22), settledMs: 23_000 }];
+    expect(findingsOf({ faults, requests: [{ at: 24, ...NO_MACHINE }] })).toEqual([4]);
   });
 
-  test("a kill excuses only the requests that were in flight on that host", () => {
-    const visit = { failure: "aborted" };
-    expect(check({ visit, faults: [fault("kill", "edge-1", 20_050)] })).toEqual(["in flight"]);
-    expect(check({ visit, faults: [fault("kill", "worker-1", 20_050)] })).toEqual(["in flight"]);
-    expect(check({ visit, faults: [fault("kill", "worker-2", 20_050)] })).toEqual([4]);
-    expect(check({ visit, faults: [fault("kill", "edge-1")] })).toEqual([4]);
+  test.each([
+    [fault("kill", "edge-1", 20, 22), "in flight"],
+    [fault("kill", "worker-1", 20, 22), "in flight"],
+    [fault("crash-main", "edge-1", 20), "in flight"],
+    [fault("crash-relay", "worker-1", 20), "in flight"],
+    [{ ...fault("crash-backend", "worker-1", 20, 22), app: "shop" }, "in flight"],
+    [{ ...fault("crash-backend", "worker-1", 20, 22), app: "blog" }, 4],
+    [fault("kill", "worker-2", 20, 22), 4],
+    [fault("kill", "edge-1", 15, 22), 4],
+    [fault("crash-main", "worker-1", 20), 4],
+    [fault("crash-relay", "edge-1", 20), 4],
+    [fault("stop", "edge-1", 20, 22), 4],
+  ])("only a crash on a request's path may abort it, case %#", (one, finding) => {
+    const requests = [{ at: 19, until: 21, failure: "aborted" }];
+    expect(findingsOf({ requests, faults: [one] })).toEqual([finding]);
   });
 
-  test("an interruption excuses a request that was sent into it, but not one that could go elsewhere", () => {
-    const interrupted = { faults: [fault("interrupt", "worker-1")], receipts: [] };
-    const failWith = (failure: string) => check({ ...interrupted, visit: { failure } });
-    expect(failWith("502 UPSTREAM_RESET")).toEqual(["in flight"]);
-    expect(failWith("504 UPSTREAM_CONNECT_TIMEOUT")).toEqual([4]);
+  test("a new request must wait for the replacement of a crashed relay", () => {
+    const history = {
+      placements: [change("shop", ["worker-1"], 1)],
+      faults: [fault("crash-relay", "worker-1", 20)],
+      requests: [{ at: 20.5, failure: "502 UPSTREAM_CONNECT", receipts: [] }],
+    };
+    expect(findingsOf(history)).toEqual([4]);
   });
 
-  test("a stopping edge may close a WebSocket, but may not abort a download", () => {
-    const faults = [fault("stop", "edge-1", 20_050)];
-    expect(check({ visit: { failure: "closed with 1001" }, faults })).toEqual([
-      "outlasted a drain",
-    ]);
-    expect(check({ visit: { failure: "aborted" }, faults })).toEqual([4]);
+  test("a frozen edge process may fail requests on kept connections, but not on new ones", () => {
+    const faults = [fault("freeze-main", "edge-1", 20, 32)];
+    const requests = [true, false].map((isReused) => ({ at: 25, isReused, ...HUNG_UP }));
+    expect(findingsOf({ requests, faults })).toEqual(["in flight", 4]);
   });
 
-  test("an isolated edge may reach no machine, but a wiped edge must", () => {
-    expect(check({ ...unserved, faults: [fault("interrupt", "edge-1")] })).toEqual([
-      "isolated edge",
-    ]);
-    expect(check({ ...unserved, faults: [fault("wipe", "edge-1")] })).toEqual([4]);
+  test("only a long outage may lose a request, and only until the edge must have noticed it", () => {
+    const requests = [21, 31].map((at) => ({ at, ...RESET }));
+    const until = (end: number) => [fault("interrupt", "worker-1", 20, end)];
+    expect(findingsOf({ requests, faults: until(40) })).toEqual(["in flight", 4]);
+    expect(findingsOf({ requests, faults: until(23) })).toEqual([4, 4]);
+  });
+
+  test("a stopping edge may close an idle HTTP/1.1 connection, but must announce that over HTTP/2", () => {
+    const faults = [fault("stop", "edge-1", 20, 22)];
+    const requests = (["http1-kept", "http2"] as const).map((protocol) => {
+      return { at: 20.5, protocol, isReused: true, ...HUNG_UP };
+    });
+    expect(findingsOf({ requests, faults })).toEqual(["outlasted a drain", 4]);
   });
 
   test("a restarted edge may reach no machine only if the app's machines have just changed", () => {
-    const faults = [fault("stop", "edge-1")];
-    const placements = [change("shop", ["worker-2"], JUST_BEFORE)];
-    expect(check({ ...unserved, faults, placements })).toEqual(["restarted edge"]);
-    expect(check({ ...unserved, faults })).toEqual([4]);
+    const history = {
+      faults: [fault("stop", "edge-1", 20, 22)],
+      requests: [{ at: 30, ...NO_MACHINE }],
+    };
+    const placements = [change("shop", ["worker-2"], 21)];
+    expect(findingsOf({ ...history, placements })).toEqual(["restarted edge"]);
+    expect(findingsOf(history)).toEqual([4]);
   });
 
-  test("a connect timeout is a violation even if the edge has just restarted", () => {
-    const timedOut = { visit: { failure: "504 UPSTREAM_CONNECT_TIMEOUT" }, receipts: [] };
-    const faults = [fault("kill", "edge-1")];
-    expect(check({ ...timedOut, faults })).toEqual([4]);
-    expect(check(timedOut)).toEqual([4]);
+  test("an edge may refuse connections after a stop, but not during an upgrade or a crash", () => {
+    const requests = [{ at: 20.5, refusedBy: ["edge-2"] }];
+    const findings = (["stop", "upgrade", "crash-main"] as const).flatMap((kind) =>
+      findingsOf({ requests, faults: [fault(kind, "edge-2", 20, 22)] }),
+    );
+    expect(findings).toEqual(["refused connection", 4, 4]);
   });
 
-  test("an overloaded edge may reject a request", () => {
-    expect(check({ visit: { failure: "503 PROXY_OVERLOAD" } })).toEqual(["limit or overload"]);
+  test("another region's machines are unreachable while its only edge is down", () => {
+    const history = {
+      faults: [fault("stop", "edge-2", 20, 22)],
+      requests: [{ at: 21, ...NO_MACHINE }],
+    };
+    const gateways = { "worker-1": "edge-2", "worker-2": "edge-2" };
+    expect(findingsOf({ ...history, gateways })).toEqual(["no healthy machine"]);
+    expect(findingsOf(history)).toEqual([4]);
+  });
+
+  test("overload is a violation, even during a fault", () => {
+    const faults = [fault("interrupt", "edge-1", 20, 29)];
+    const requests = [{ at: 21, failure: "503 PROXY_OVERLOAD", receipts: [] }];
+    expect(findingsOf({ requests, faults })).toEqual([4]);
   });
 });
+
+test("the report gives the requests, and the uses and longest duration of each exception", () => {
+  const faults = [fault("interrupt", "edge-1", 20, 29)];
+  const requests = [21, 31].map((at) => ({ at, ...NO_MACHINE }));
+  const verdict = checkPromises(historyOf({ faults, requests }));
+  const run = { name: "1", plan: [], error: null, logFile: "", requestCount: 2 };
+  const report = describeTotals([{ ...verdict, ...run }]);
+  expect(report).toContain("1 of 1 seeds passed, with 2 requests in all.");
+  expect(report).toMatch(/^isolated edge +2 +11\.100 +2\.000$/m);
+  expect(report).toMatch(/^in flight +0 +- +-$/m);
+});
+
+const DENIED = { failure: "401 AUTH_REQUIRED", receipts: [] };
+const HUNG_UP = { failure: "socket hang up", receipts: [] };
+const CLOSED = { kind: "websocket", failure: "closed with 1001" } as const;

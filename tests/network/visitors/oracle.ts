@@ -1,185 +1,205 @@
 /**
  * Checks a history against the four promises of `docs/concepts/promises.md`. The oracle is a pure function,
- * and knows only what an operator, a visitor and a backend can observe.
+ * and knows only what an operator, a visitor and a backend can observe. Each exception ends at a fixed time
+ * after its cause, however long the cluster takes to recover.
  */
+import { type Exception, type Excuse, LIMITS, type Limits } from "./exceptions.ts";
 import {
-  type Fault,
-  type History,
-  overlaps,
-  type Receipt,
-  type Span,
-  valuesDuring,
-  type Visit,
-} from "./history.ts";
+  type Context,
+  explainNoMachine,
+  findDrainCause,
+  findInFlightCause,
+  findRefusalCause,
+  findRetryCauses,
+  hasStatus,
+} from "./fault-effects.ts";
+import type { Change, History, Receipt, Rule, Span, Visit } from "./history.ts";
+import { Timeline } from "./timeline.ts";
 
 export type PromiseNumber = 1 | 2 | 3 | 4;
 
-/** Each exception that the oracle allows, with the sentence of the manual that states it. */
-export const EXCEPTIONS = {
-  "earlier route": "Until a recent change reaches an edge, its earlier routes apply.",
-  "rule in transit": "applies on each edge when it arrives there.",
-  "backend before its rule": "An edge that has such a backend but lacks the rule",
-  "retry after a failure": "An app can receive an idempotent request or an auth check twice",
-  "in flight": "A request fails only if it was in flight on something that failed",
-  "no healthy machine": "This holds while a healthy edge can reach a healthy machine.",
-  "isolated edge": "An isolated edge keeps its old routes, and may reach none of their machines.",
-  "restarted edge": "That also goes for a restarted, restored or",
-  "limit or overload": "Configured limits and timeouts reject requests",
-  "outlasted a drain": "A connection that outlasts a",
-} as const;
-export type Exception = keyof typeof EXCEPTIONS;
-
 export interface Violation {
   readonly promise: PromiseNumber;
+  readonly reason: string;
   readonly visit: Visit;
   readonly receipts: readonly Receipt[];
+}
+
+/** One request that needed an exception. */
+export interface Use extends Excuse {
+  readonly visit: Visit;
 }
 
 export interface Verdict {
   readonly violations: readonly Violation[];
-  /** There is one entry for each use of an exception. */
-  readonly exceptions: readonly Exception[];
+  readonly uses: readonly Use[];
 }
 
-export function checkPromises(history: History): Verdict {
+export function checkPromises(history: History, limits: Limits = LIMITS): Verdict {
   const receiptsById = Map.groupBy(history.receipts, ({ visitId }) => visitId);
+  const timelines = {
+    owners: new Timeline(history.owners, history.faults, limits),
+    rules: new Timeline(history.rules, history.faults, limits),
+    placements: new Timeline(history.placements, history.faults, limits),
+  };
   const violations: Violation[] = [];
-  const exceptions: Exception[] = [];
-  for (const visit of history.visits) {
+  const uses: Use[] = [];
+  // The order matters, because each response narrows the timelines for the requests that start after it.
+  for (const visit of history.visits.toSorted((one, other) => one.startMs - other.startMs)) {
     const receipts = receiptsById.get(visit.id) ?? [];
-    const context = contextOf(visit, receipts, history);
+    const context = { history, limits, visit, receipts, ...timelines };
     for (const [promise, check] of CHECKS) {
       const finding = check(context);
-      if (finding === "violated") violations.push({ promise, visit, receipts });
-      else if (finding !== "kept") exceptions.push(finding);
+      if (finding === null) continue;
+      if ("reason" in finding) violations.push({ promise, ...finding, visit, receipts });
+      else uses.push({ ...finding, visit });
     }
   }
-  return { violations, exceptions };
+  return { violations, uses };
 }
 
-type Finding = "kept" | "violated" | Exception;
+/** Null if the promise was kept without an exception. */
+type Finding = null | Excuse | Pick<Violation, "reason">;
 
-interface Context {
-  readonly history: History;
-  readonly visit: Visit;
-  readonly receipts: readonly Receipt[];
-  /** The faults from which the cluster had not recovered. */
-  readonly faults: readonly Fault[];
-  /** Whether the edge may have been serving from the routes that it saved before a restart. */
-  readonly isEdgeRestarted: boolean;
-  /** The period from which the edge's routes may date. */
-  readonly routesSpan: Span;
-  /** The apps to which the hostname belonged in that period, oldest first. */
-  readonly apps: readonly string[];
-}
-
-function contextOf(visit: Visit, receipts: readonly Receipt[], history: History): Context {
-  const faults = history.faults.filter((fault) => overlaps(fault, visit));
-  // A wiped edge has no earlier routes, so it gets no such allowance.
-  const restart = faults.find(
-    ({ kind, host }) => host === visit.edge && (kind === "stop" || kind === "kill"),
-  );
-  const savedMs = (restart?.startMs ?? Infinity) - SAVED_ROUTES_AGE_MS;
-  const routesSpan = { startMs: Math.min(visit.startMs, savedMs), endMs: visit.endMs };
-  const apps = valuesDuring(history.owners, visit.hostname, routesSpan);
-  const isEdgeRestarted = restart !== undefined;
-  return { history, visit, receipts, faults, isEdgeRestarted, routesSpan, apps };
+interface Case extends Context {
+  readonly owners: Timeline<string>;
+  readonly rules: Timeline<Rule | null>;
+  readonly placements: Timeline<readonly string[]>;
 }
 
 /** Promise 1: a request reaches only the app that its hostname belongs to. */
-function checkRoute({ receipts, apps }: Context): Finding {
-  if (receipts.some(({ app }) => !apps.includes(app))) return "violated";
-  return receipts.every(({ app }) => app === apps.at(-1)) ? "kept" : "earlier route";
-}
-
-/** Promise 2: access rules apply from the first response. */
-function checkAccess({ history, visit, receipts, routesSpan }: Context): Finding {
-  if (visit.hasCredentials) return "kept";
-  let finding: Finding = "kept";
-  for (const { app, isPrivate } of receipts) {
-    const hadPassword = valuesDuring(history.passwords, app, routesSpan);
-    if (isPrivate || !hadPassword.includes(false)) return "violated";
-    if (hadPassword.includes(true)) finding = "rule in transit";
+function checkRoute({ visit, receipts, owners }: Case): Finding {
+  const changes = owners.candidates(visit.hostname, visit);
+  let finding: Finding = null;
+  for (const { app } of receipts) {
+    const used = changes.find(({ value }) => value === app);
+    if (used === undefined) return { reason: "another app has received it" };
+    owners.confirm(used, visit);
+    finding ??= excuseIfOutdated("earlier route", changes, (value) => value === app);
   }
   return finding;
 }
 
-/** Promise 3: a request is sent once, unless its connection closed or went silent. */
-function checkRepetition({ visit, receipts, faults }: Context): Finding {
-  if (receipts.length <= 1) return "kept";
-  if (visit.kind === "post") return "violated";
-  // A relay can deliver an aborted attempt late, so the successful one need not be the last.
-  const undisturbed = receipts.filter(
-    ({ host }) =>
-      !faults.some(
-        (fault) =>
-          (isOutage(fault) && fault.host === host) ||
-          (fault.kind === "interrupt" && fault.host === visit.edge),
-      ),
+/** Promise 1: a successful response is the one that a backend has sent for this request. */
+function checkBodies({ visit, receipts }: Case): Finding {
+  if (visit.failure !== null) return null;
+  if (receipts.length === 0) return { reason: "it has succeeded, but no backend has received it" };
+  const isIntact = receipts.some(
+    ({ requestChecksum, responseChecksum }) =>
+      requestChecksum === visit.requestChecksum && responseChecksum === visit.responseChecksum,
   );
-  return undisturbed.length <= 1 ? "retry after a failure" : "violated";
+  return isIntact ? null : { reason: "a body differs from the one that was sent" };
+}
+
+/** Promise 2: access rules apply from the first response. */
+function checkAccess({ visit, receipts, rules }: Case): Finding {
+  const admits = (rule: Rule | null) => rule === null || rule.visitor === visit.visitor;
+  let finding: Finding = null;
+  for (const { app, privateSinceMs } of receipts) {
+    const changes = rules.candidates(app, visit);
+    const admitting = changes.filter(({ value }) => admits(value));
+    if (admitting.length === 0) return { reason: "the app's rule does not admit this visitor" };
+    if (admitting.every(({ value, atMs }) => value === null && atMs < (privateSinceMs ?? -1)))
+      return { reason: "a backend was served without the rule that preceded it" };
+    rules.confirm(admitting[0]!, visit);
+    finding ??= excuseIfOutdated("rule in transit", changes, admits);
+  }
+  return finding;
+}
+
+/** Promise 3: a request is sent once, and at most once more for each fault that has broken its connection. */
+function checkRepetition(context: Case): Finding {
+  const { visit, receipts } = context;
+  if (receipts.length <= 1) return null;
+  if (visit.kind === "post" || visit.protocol === "tcp")
+    return { reason: "it was repeated although it is not idempotent" };
+  const causes = findRetryCauses(context);
+  if (receipts.length > 1 + causes.length)
+    return { reason: `it was sent ${receipts.length} times after ${causes.length} faults` };
+  return { exception: "retry after a failure", cause: causes.at(-1)! };
+}
+
+/** Promise 4: only an edge that is stopping, down or starting refuses connections. */
+function checkRefusals(context: Case): Finding {
+  let finding: Finding = null;
+  for (const edge of context.visit.refusedBy) {
+    const cause = findRefusalCause(context, edge);
+    if (cause === undefined) return { reason: `${edge} has refused the connection` };
+    finding = { exception: "refused connection", cause };
+  }
+  return finding;
 }
 
 /** Promise 4: a request fails only if it was in flight on something that failed. */
-function checkSuccess(context: Context): Finding {
-  const { history, visit, faults, routesSpan, apps } = context;
-  const { failure } = visit;
-  if (failure === null) return "kept";
-  const passwords = apps.map((app) => valuesDuring(history.passwords, app, routesSpan));
-  const placements = apps.map((app) => valuesDuring(history.placements, app, routesSpan));
+function checkSuccess(context: Case): Finding {
+  const { visit, receipts, owners, placements } = context;
+  const { failure, protocol } = visit;
+  if (failure === null) return null;
+  const apps = owners.candidates(visit.hostname, visit).map(({ value }) => value);
+  const isUpstreamError = /^50[234] (ROUTE|UPSTREAM)_/.test(failure);
+  if (hasStatus(visit) && !isUpstreamError) return checkDenial(context, apps);
 
-  if (failure.startsWith("401 "))
-    return !visit.hasCredentials && passwords.flat().includes(true) ? "kept" : "violated";
-  if (failure === "403 ACCESS_RULE_INVALID" && passwords.some(({ length }) => length > 1))
-    return "backend before its rule";
-  if (LIMIT_FAILURES.includes(failure)) return "limit or overload";
-  if (outlastedDrain(context)) return "outlasted a drain";
-  if (wasInFlight(context, placements.flat(2))) return "in flight";
+  const drain = findDrainCause(context);
+  if (drain !== undefined) return { exception: "outlasted a drain", cause: drain };
 
-  // The remaining exceptions explain only an edge's report that it has reached no machine.
-  if (!/^50[234] [A-Z]/.test(failure)) return "violated";
-  const isDown = (host: string) => faults.some((fault) => isOutage(fault) && fault.host === host);
-  if (faults.some(({ kind, host }) => kind === "interrupt" && host === visit.edge))
-    return "isolated edge";
-  if (placements.flat().some((hosts) => hosts.every(isDown))) return "no healthy machine";
-  const hasMoved = placements.some(({ length }) => length > 1);
-  return context.isEdgeRestarted && hasMoved ? "restarted edge" : "violated";
+  // An edge can only reset a TCP connection, whatever the reason.
+  const isUnroutedTcp = protocol === "tcp" && receipts.length === 0;
+  const machines = apps.flatMap((app) =>
+    placements.unexpired(app, visit).flatMap(({ value }) => value.map((host) => ({ app, host }))),
+  );
+  // A request that the edge has sent, but no backend has received, was on its way to one of these machines.
+  const isLost = isUnroutedTcp || (receipts.length === 0 && failure === "502 UPSTREAM_RESET");
+  const cause = findInFlightCause(context, isLost ? machines : receipts);
+  if (cause !== undefined) return { exception: "in flight", cause };
+
+  if (!isUpstreamError && !isUnroutedTcp) return { reason: "no fault has broken its connection" };
+  const excuses = apps.map((app) => explainNoMachine(context, placements.unexpired(app, visit)));
+  return excuses.find(Boolean) ?? { reason: "the edge could have reached a healthy machine" };
 }
 
-/** Only WebSockets qualify, because every other request is much shorter than a drain's timeout. */
-function outlastedDrain({ visit, receipts, faults }: Context): boolean {
-  if (visit.failure !== "closed with 1001") return false;
-  return faults.some(({ kind, host }) => {
-    const isStop = kind === "stop" || kind === "wipe";
-    if (host === visit.edge) return isStop || kind === "reload" || kind === "upgrade";
-    return isStop && receipts.some((receipt) => receipt.host === host);
-  });
+/** Checks a response with which the edge or a backend has rejected the request. */
+function checkDenial({ visit, rules }: Case, apps: readonly string[]): Finding {
+  const denies = (rule: Rule | null) =>
+    rule !== null && rule.visitor !== visit.visitor && DENIALS[rule.kind].test(visit.failure!);
+  for (const app of apps.toReversed()) {
+    // A concurrent write can close the app after the edge has enforced the rule, so responses narrow nothing.
+    const spreading = rules.unexpired(app, visit).slice(1).at(-1);
+    if (visit.failure === "403 ACCESS_RULE_INVALID" && spreading !== undefined)
+      return { exception: "backend before its rule", cause: instantOf(spreading) };
+    const changes = rules.candidates(app, visit);
+    const used = changes.find(({ value }) => denies(value));
+    if (used === undefined) continue;
+    if (apps.length === 1) rules.confirm(used, visit);
+    return excuseIfOutdated("rule in transit", changes, denies);
+  }
+  return { reason: "neither a rule nor a fault explains this response" };
 }
 
-function wasInFlight({ visit, receipts, faults }: Context, appHosts: readonly string[]): boolean {
-  // A request that the edge has sent, but no backend has received, was on its way to one of the app's hosts.
-  const isLost = receipts.length === 0 && visit.failure === "502 UPSTREAM_RESET";
-  const hosts = isLost ? appHosts : receipts.map(({ host }) => host);
-  return faults.some(({ kind, host, appliedMs }) => {
-    if (kind === "kill")
-      return visit.startMs <= appliedMs + SOCKET_CLOSE_MS && [visit.edge, ...hosts].includes(host);
-    // TCP backs off, so a connection stays silent for a while after its line is repaired.
-    return kind === "interrupt" && host !== visit.edge && hosts.includes(host);
-  });
+/** Returns the exception unless the current value explains a response. One of the changes must explain it. */
+function excuseIfOutdated<Value>(
+  exception: Exception,
+  changes: readonly Change<Value>[],
+  explains: (value: Value) => boolean,
+): Excuse | null {
+  const missed = changes[changes.findLastIndex(({ value }) => explains(value)) + 1];
+  return missed === undefined ? null : { exception, cause: instantOf(missed) };
 }
 
-function isOutage({ kind }: Fault): boolean {
-  return kind === "stop" || kind === "kill" || kind === "wipe" || kind === "interrupt";
+function instantOf({ atMs }: Change<unknown>): Span {
+  return { startMs: atMs, endMs: atMs };
 }
 
 const CHECKS = [
   [1, checkRoute],
+  [1, checkBodies],
   [2, checkAccess],
   [3, checkRepetition],
+  [4, checkRefusals],
   [4, checkSuccess],
 ] as const;
-const LIMIT_FAILURES = ["503 PROXY_OVERLOAD", "429 AUTH_BUSY"];
-/** The kernel closes a killed process's sockets only after the process has left its namespace. */
-const SOCKET_CLOSE_MS = 500;
-/** An edge saves its routes once per second (`proxy.table_save_ms`), and a busy one later. */
-const SAVED_ROUTES_AGE_MS = 3_000;
+/** The responses with which each kind of rule rejects a visitor. Edges throttle wrong passwords. */
+const DENIALS: Record<Rule["kind"], RegExp> = {
+  password: /^(401 AUTH_|429 AUTH_BUSY)/,
+  allow: /^403 IP_DENIED/,
+  block: /^451 /,
+};

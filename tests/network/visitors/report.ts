@@ -1,11 +1,13 @@
 /** Describes the result of one seed, and the totals of several. */
+import { type Exception, EXCEPTIONS } from "./exceptions.ts";
 import type { Span } from "./history.ts";
 import { formatTime } from "./journal.ts";
-import { EXCEPTIONS, type PromiseNumber, type Verdict, type Violation } from "./oracle.ts";
+import type { PromiseNumber, Use, Verdict, Violation } from "./oracle.ts";
 import { describeStep, type Round } from "./plan.ts";
 
 export interface SeedResult extends Verdict {
-  readonly seed: number;
+  /** The seed, and its variant unless that is the plain one. */
+  readonly name: string;
   readonly plan: readonly Round[];
   readonly requestCount: number;
   /** The reason why the plan did not run to its end, or null if it did. */
@@ -17,8 +19,8 @@ export function hasPassed({ violations, error }: SeedResult): boolean {
   return violations.length === 0 && error === null;
 }
 
-export function describeFailure({ seed, plan, violations, error, logFile }: SeedResult): string {
-  const lines = [`Seed ${seed} failed. Its log is ${logFile}`];
+export function describeFailure({ name, plan, violations, error, logFile }: SeedResult): string {
+  const lines = [`Seed ${name} failed. Its log is ${logFile}`];
   for (const [at, round] of plan.entries())
     lines.push(`Round ${at + 1}: ${round.map(describeStep).join(" | ")}`);
   if (error !== null) lines.push(`The run stopped early: ${error}`);
@@ -29,11 +31,11 @@ export function describeFailure({ seed, plan, violations, error, logFile }: Seed
   return lines.join("\n");
 }
 
-export function describeViolation({ visit, receipts }: Violation): string {
-  const { id, kind, hostname, hasCredentials, edge, failure } = visit;
-  const credentials = `${hasCredentials ? "with" : "without"} credentials`;
+export function describeViolation({ reason, visit, receipts }: Violation): string {
+  const { id, kind, protocol, hostname, visitor, edge, failure } = visit;
   return [
-    `${describeSpan(visit)} ${id} ${kind} ${hostname} ${credentials} through ${edge ?? "no edge"}: ${failure ?? "ok"}`,
+    `${describeSpan(visit)} ${id} ${kind} ${hostname} by ${visitor} over ${protocol} through ${edge ?? "no edge"}: ${failure ?? "ok"}`,
+    reason,
     ...receipts.map((one) => `${one.app} at ${one.host}:${one.port} had it ${describeSpan(one)}`),
   ].join("; ");
 }
@@ -42,11 +44,14 @@ export function describeTotals(results: readonly SeedResult[]): string {
   const seedsWith = (condition: (result: SeedResult) => boolean): string =>
     results
       .filter(condition)
-      .map(({ seed }) => seed)
-      .sort((one, other) => one - other)
-      .join(",") || "none";
+      .map(({ name }) => name)
+      .sort(new Intl.Collator("en", { numeric: true }).compare)
+      .join(", ") || "none";
   const requestCount = results.reduce((sum, result) => sum + result.requestCount, 0);
-  const exceptions = results.flatMap((result) => result.exceptions);
+  const uses = Map.groupBy(
+    results.flatMap((result) => result.uses),
+    ({ exception }) => exception,
+  );
   return [
     `${results.filter(hasPassed).length} of ${results.length} seeds passed, with ${requestCount} requests in all.`,
     ...([1, 2, 3, 4] as const).map((promise) => {
@@ -56,10 +61,30 @@ export function describeTotals(results: readonly SeedResult[]): string {
       return `Seeds that violate promise ${promise}: ${seeds}`;
     }),
     `Seeds that stopped early: ${seedsWith(({ error }) => error !== null)}`,
-    ...Object.keys(EXCEPTIONS).map(
-      (name) => `Uses of "${name}": ${exceptions.filter((one) => one === name).length}`,
+    formatRow(["Exception", "Uses", "Longest (s)", "After its cause (s)"]),
+    ...(Object.keys(EXCEPTIONS) as Exception[]).map((name) =>
+      describeUses(name, uses.get(name) ?? []),
     ),
   ].join("\n");
+}
+
+/**
+ * Reports the longest time from the start of a cause until the end of a request that it has excused, and the
+ * latest start of such a request after the end of its cause. The manual's limits apply to the second time.
+ */
+function describeUses(name: Exception, uses: readonly Use[]): string {
+  const longest = (measure: (use: Use) => number): string =>
+    uses.length === 0 ? "-" : formatTime(uses.reduce((max, use) => Math.max(max, measure(use)), 0));
+  return formatRow([
+    name,
+    String(uses.length),
+    longest(({ visit, cause }) => visit.endMs - cause.startMs),
+    longest(({ visit, cause }) => visit.startMs - cause.endMs),
+  ]);
+}
+
+function formatRow([name = "", ...values]: readonly string[]): string {
+  return name.padEnd(24) + values.map((value) => value.padStart(20)).join("");
 }
 
 function describeSpan({ startMs, endMs }: Span): string {

@@ -13,27 +13,34 @@ import { performAppStep, type World } from "./app-steps.ts";
 import { Apps } from "./apps.ts";
 import { Cluster } from "./cluster.ts";
 import { performHostStep } from "./host-steps.ts";
+import type { Visitor } from "./history.ts";
 import type { Host, Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import { ALIAS, hostnameOf, WILDCARD } from "./layout.ts";
 import { describeStep, type Round, type Step } from "./plan.ts";
+import { Client } from "./visit.ts";
 import { HOSTNAMES, Visitors } from "./visitors.ts";
 
 export interface Scenario {
   readonly seed: number;
   readonly plan: readonly Round[];
+  readonly hasRegions: boolean;
+  /** The program with which the hosts start. */
+  readonly firstProgram: Program;
+  /** The program to which they are upgraded. */
   readonly program: Program;
 }
 
 /** Fills the journal. Rejects if a step fails or the cluster does not settle. */
 export async function runScenario(scenario: Scenario, journal: Journal): Promise<void> {
-  await using cluster = await Cluster.start(scenario.program, journal);
+  await using cluster = await Cluster.start(scenario.firstProgram, scenario.hasRegions, journal);
   using apps = new Apps(cluster, journal);
-  const world = { cluster, apps, journal };
+  const world = { cluster, apps, journal, program: scenario.program };
   const authority = await createCertificateAuthority({ nowMs: Date.now() });
+  using client = new Client(authority.certificatePem, cluster.visitorIps);
   const visitors = new Visitors({
     edges: cluster.edges,
-    authorityPem: authority.certificatePem,
+    client,
     random: createPrng([scenario.seed, 1]),
     journal,
   });
@@ -96,25 +103,25 @@ async function performStep(step: Step, world: World): Promise<void> {
 }
 
 /**
- * Waits until the replicas agree, each edge serves every hostname from its app, and every new password
- * applies. The oracle thus needs no assumption about how fast a change spreads.
+ * Waits until the replicas agree, each edge serves every hostname from its app, and every new rule applies.
+ * Visitors continue meanwhile, so a cluster that needs longer than an exception allows fails the run.
  */
 async function settle({ cluster, journal }: World, visitors: Visitors): Promise<void> {
   await cluster.converge();
   const probe = async (edge: Host, hostname: string): Promise<void> => {
     const app = journal.owners.findLast(({ key }) => key === hostname)!.value;
-    const get = (hasCredentials: boolean) =>
-      visitors.send({ kind: "get", hostname, hasCredentials }, [edge]);
+    const rule = journal.rules.findLast(({ key }) => key === app)!;
+    const get = (visitor: Visitor) =>
+      visitors.send({ kind: "get", protocol: "http1", hostname, visitor }, [edge]);
     await until(`${edge.name} serves ${hostname} from ${app}`, async () => {
-      const { id, failure } = await get(true);
+      const { id, failure } = await get(rule.value?.visitor ?? "guest");
       const receipt = journal.receipts.findLast(({ visitId }) => visitId === id);
       if (failure !== null) journal.log("test", `${edge.name} fails ${hostname}: ${failure}`);
       return failure === null && receipt?.app === app;
     });
-    const password = journal.passwords.findLast(({ key }) => key === app)!;
-    if (!password.value || password.endMs < Infinity) return;
-    const isDenied = async () => (await get(false)).failure?.startsWith("401 ") === true;
-    await until(`${edge.name} requires a password for ${hostname}`, isDenied);
+    if (rule.value === null || rule.settledMs < journal.now()) return;
+    const isDenied = async () => (await get("guest")).failure?.startsWith("4") === true;
+    await until(`${edge.name} applies the rule of ${hostname}`, isDenied);
   };
   await Promise.all(
     cluster.edges.map(async (edge) => {

@@ -1,15 +1,13 @@
 /** Sends a steady mix of requests to all hostnames. Each visitor knows both edges, in a random order. */
-import { createSecureContext, type SecureContext } from "node:tls";
 import type { Prng } from "#base/prng.ts";
-import type { Visit, VisitKind } from "./history.ts";
+import type { Protocol, Visit, VisitKind, Visitor } from "./history.ts";
 import type { Journal } from "./journal.ts";
-import { ALIAS, APP_NAMES, hostnameOf } from "./layout.ts";
-import { type EdgeAddress, sendVisit, type VisitRequest } from "./visit.ts";
+import { ALIAS, APP_NAMES, hostnameOf, TCP_APP } from "./layout.ts";
+import type { Client, EdgeAddress, VisitRequest } from "./visit.ts";
 
 export interface VisitorsOptions {
   readonly edges: readonly EdgeAddress[];
-  /** The CA that has issued the edges' certificate. */
-  readonly authorityPem: string;
+  readonly client: Client;
   readonly random: Prng;
   readonly journal: Journal;
 }
@@ -18,14 +16,12 @@ export class Visitors {
   /** Hostnames that get an extra share of the requests, because the current steps concern them. */
   focus: readonly string[] = [];
   readonly #options: VisitorsOptions;
-  readonly #secureContext: SecureContext;
   readonly #pending: Promise<unknown>[] = [];
   #timer: NodeJS.Timeout | undefined;
   #count = 0;
 
   constructor(options: VisitorsOptions) {
     this.#options = options;
-    this.#secureContext = createSecureContext({ ca: options.authorityPem });
   }
 
   start(): void {
@@ -38,28 +34,33 @@ export class Visitors {
     await Promise.all(this.#pending);
   }
 
-  /** Sends a request without adding it to the history. */
+  /** Sends a request. It becomes part of the history unless the cluster is still being set up. */
   async send(fields: Omit<VisitRequest, "id">, edges: readonly EdgeAddress[]): Promise<Visit> {
-    const { journal } = this.#options;
-    const request = { id: `v${++this.#count}`, ...fields };
+    const { client, journal } = this.#options;
+    const protocol = fields.hostname === hostnameOf(TCP_APP) ? "tcp" : fields.protocol;
     const startMs = journal.now();
-    const result = await sendVisit(request, edges, this.#secureContext);
-    return { ...request, ...result, startMs, endMs: journal.now() };
+    const result = await client.send({ ...fields, id: `v${++this.#count}`, protocol }, edges);
+    const visit = { ...result, startMs, endMs: journal.now() };
+    if (this.#timer !== undefined) journal.visits.push(visit);
+    return visit;
   }
 
   async #sendRandom(): Promise<void> {
-    const { edges, random, journal } = this.#options;
+    const { edges, random } = this.#options;
     const isFocused = this.focus.length > 0 && random.below(2) === 0;
-    const request = {
-      kind: random.pick(random.below(8) === 0 ? LONG_KINDS : SHORT_KINDS)!,
-      hostname: random.pick(isFocused ? this.focus : HOSTNAMES)!,
-      hasCredentials: random.below(2) === 0,
-    };
-    journal.visits.push(await this.send(request, random.shuffle([...edges])));
+    const hostname = random.pick(isFocused ? this.focus : HOSTNAMES)!;
+    let kind = random.pick(random.below(8) === 0 ? LONG_KINDS : SHORT_KINDS)!;
+    if (kind === "websocket" && hostname === hostnameOf(TCP_APP)) kind = "download";
+    const protocol = kind === "websocket" ? "http1" : random.pick(PROTOCOLS)!;
+    const visitor = random.pick(VISITOR_MIX)!;
+    await this.send({ kind, protocol, hostname, visitor }, random.shuffle([...edges]));
   }
 }
 
 export const HOSTNAMES = [...APP_NAMES.map(hostnameOf), ALIAS.hostname];
 const SHORT_KINDS: readonly VisitKind[] = ["get", "get", "post"];
 const LONG_KINDS: readonly VisitKind[] = ["poll", "download", "websocket"];
+const PROTOCOLS: readonly Protocol[] = ["http1", "http1-kept", "http2"];
+/** Most rules admit Alice, so she sends half of the requests. */
+const VISITOR_MIX: readonly Visitor[] = ["alice", "alice", "bob", "guest"];
 const INTERVAL_MS = 40;

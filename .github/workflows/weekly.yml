@@ -36,7 +36,7 @@ jobs:
 
   network:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     container:
       image: rust:1-bookworm
       options: --privileged --init --volume /tmp
@@ -49,6 +49,11 @@ jobs:
       - run: npm run test:network -- --maxConcurrency=1
         env:
           PATINA_VISITORS_SEEDS: 1-20
+      - run: npm run test:network -- tests/network/visitors -t seed --maxConcurrency=1
+        if: ${{ !cancelled() }}
+        env:
+          PATINA_VISITORS_SEEDS: 1-5
+          PATINA_VISITORS_VARIANTS: regions,upgrade
 
   sanitizers:
     runs-on: ubuntu-24.04

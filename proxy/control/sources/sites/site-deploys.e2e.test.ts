@@ -126,6 +126,23 @@ test.each<[string, object, () => unknown]>([
   expect(await serving()).toEqual([NEW]);
 });
 
+test.each([
+  ["a live site", true],
+  ["a new site", false],
+])(
+  "a hostname that moves to %s with a rule moves at once, and its former site stays public",
+  async (_name, exists) => {
+    const blog = { hostnames: ["blog.test"], app: "blog", backends: NEW, ...OFFICE };
+    await edit({ hostnames: ["shop.test", "alias.test"], backends: OLD }, exists ? [blog] : []);
+    host.closed.add(NEW);
+    const put = vi.spyOn(host.publisher, "putClaimed");
+    await edit({ backends: OLD }, [{ ...blog, hostnames: ["blog.test", "alias.test"] }]);
+    expect(await host.base.backend.get("hostnames", "alias.test")).toMatchObject({ appId: "blog" });
+    expect(put.mock.calls.filter(([, { id }]) => id === "shop")).toEqual([]);
+    expect(host.publisher.removedMachines.size).toBe(0);
+  },
+);
+
 test("a new first hostname waits for the site's new backend, and its new rule applies to the old one", async () => {
   const site = { app: undefined, hostnames: ["new.test", "shop.test"], backends: NEW, ...OFFICE };
   const readApp = async () => (await host.base.backend.get("hostnames", "shop.test"))?.appId;

@@ -28,12 +28,16 @@ interface Change {
   readonly frozenApps: readonly string[];
   /** The hostnames that still lead to another app. */
   readonly moving: readonly Wanted[];
+  /** The apps that lose those hostnames. */
+  readonly losing: readonly string[];
 }
 
 export class StagedChanges {
   readonly #publisher: Publisher;
   /** The site to which each deleted app has lost its hostnames, until the edges have that change. */
   readonly #successors = new Map<string, string>();
+  /** The sites whose change was delayed in the previous pass. */
+  #delayed = new Set<string>();
 
   constructor(publisher: Publisher) {
     this.#publisher = publisher;
@@ -48,20 +52,26 @@ export class StagedChanges {
     const bySite = Map.groupBy(objects, ({ site }) => site);
     const changes: Change[] = [];
     const moving = new Set<string>();
+    const delayed = new Set<string>();
+    const isDeleted = (appId: string): boolean => !pass.wanted.has(objectKey("apps", appId));
     for (const definition of pending) {
       const { id } = definition.app.document;
       const machines = (bySite.get(id) ?? []).filter(({ kind }) => kind === "machines");
       const change = await this.#changeOf(definition, machines);
-      if (change.awaited.length === 0) continue;
-      for (const appId of change.frozenApps)
-        if (!pass.wanted.has(objectKey("apps", appId))) this.#successors.set(appId, id);
+      // A hostname that moves between two live sites has nothing to wait for.
+      const isStaged = this.#delayed.has(id) || change.awaited.some((one) => this.#isPending(one));
+      const isAlias = change.moving.length > 0 && !this.#isPending(definition.app);
+      const isSettled = isAlias && !isStaged && !change.losing.some(isDeleted);
+      if (change.awaited.length === 0 || isSettled) continue;
+      for (const appId of change.frozenApps.filter(isDeleted)) this.#successors.set(appId, id);
       if (change.moving.length > 0) moving.add(id);
       const awaited = change.awaited.map(({ document }) => document as MachineDocument);
-      const waitMs = await this.#prepare(definition.app, change);
+      const waitMs = await this.#prepare(definition.app, change, isDeleted);
       const handover = review.waits.findHandover(id, awaited, waitMs);
       // A change that cannot wait any longer must not precede its machines.
       for (const one of handover === null || waitMs === 0 ? awaited : [])
         review.skipped.delete(objectKey("machines", one.id));
+      if (handover !== null) delayed.add(id);
       if (handover !== null) changes.push(change);
       else if (moving.has(id)) review.waits.wait(id);
       if (handover?.delay)
@@ -69,6 +79,7 @@ export class StagedChanges {
           `${definition.app.unit}: the change to the site ${id} is not applied yet: ${handover.delay}`,
         );
     }
+    this.#delayed = delayed;
     for (const [appId, id] of this.#successors)
       if (!moving.has(id) && (await review.waits.hasReachedEdges(id, "moved")))
         this.#successors.delete(appId);
@@ -77,14 +88,22 @@ export class StagedChanges {
   }
 
   /** Gives the apps that serve in the meantime the stricter rules of a change, and returns how long it may wait. */
-  async #prepare({ document, unit }: Wanted, { awaited, frozenApps }: Change): Promise<number> {
+  async #prepare(
+    { document, unit }: Wanted,
+    { awaited, frozenApps }: Change,
+    isDeleted: (appId: string) => boolean,
+  ): Promise<number> {
     const publisher = this.#publisher;
     const next = document as AppDocument;
     const addresses = awaited.map((one) => addressOf(one.document as MachineDocument));
     let waitMs = WAIT_MAX_MS;
     for (const appId of new Set(frozenApps)) {
+      // An app that only loses a hostname keeps its backends and its own rules.
+      const isReplaced = appId === next.id || isDeleted(appId);
       const query = { appId, nodeId: publisher.nodeId, after: "", limit: MACHINES_SAMPLED };
-      for (const old of appId === next.id ? [] : await publisher.backend.list("machines", query)) {
+      for (const old of appId !== next.id && isReplaced
+        ? await publisher.backend.list("machines", query)
+        : []) {
         if (addresses.includes(addressOf(old)) || !isServing(old, old.services[0]?.name ?? ""))
           continue;
         publisher.noteRemoval({ ...old, appId: next.id });
@@ -101,7 +120,7 @@ export class StagedChanges {
       const stricter = withStricterSettings(publisher, stored, settings);
       const isComplete =
         stricter?.names.length === tightened.length && !tightened.includes("forward_auth");
-      if (!isComplete || stored.nodeId !== publisher.nodeId) waitMs = 0;
+      if (!isReplaced || !isComplete || stored.nodeId !== publisher.nodeId) waitMs = 0;
       else await publisher.putClaimed("apps", stricter.app, { source: "files", unit, digest: "" });
     }
     return waitMs;
@@ -122,16 +141,19 @@ export class StagedChanges {
     const added = machines.filter(isAdded);
     const frozenApps = added.length > 0 ? [next.id] : [];
     const moving: Wanted[] = [];
+    const losing: string[] = [];
     for (const one of hostnames.filter((hostname) => this.#isPending(hostname))) {
       const hostname = await backend.get("hostnames", one.document.id);
       if (hostname?.nodeId !== nodeId || hostname.appId === next.id) continue;
       moving.push(one);
+      losing.push(hostname.appId);
       frozenApps.push(hostname.appId, authAppOf(hostname.appId));
     }
     return {
       awaited: added.length === 0 && moving.length > 0 ? machines : added,
       frozenApps,
       moving,
+      losing,
     };
   }
 

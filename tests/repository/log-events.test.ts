@@ -16,6 +16,7 @@ const INDIRECT_USE = /\b(?:log|logger|logs\[.*\])\??\.(?:info|warn|error)\b(?!(?
 const KEBAB_STRING = /"([a-z][a-z\d]*(?:-[a-z\d]+)+)"/g;
 /** The kebab-case strings in such files that are not events. */
 const OTHER_STRINGS = [
+  "certificate-early",
   "certificate-due",
   "writer-throttled",
   "content-type",

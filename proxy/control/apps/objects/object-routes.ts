@@ -22,6 +22,8 @@ import type {
 import { sendJson, sendJsonText, writeText } from "../../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
+import { readHostnameOrPort } from "./documents/hostname.ts";
+import { printShort } from "./documents/validation.ts";
 import { printObject } from "./documents/print-object.ts";
 import { ReadPacer } from "../tokens/read-pacer.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
@@ -117,10 +119,9 @@ async function writeDocument(
   read: ObjectBody<"document">,
 ): Promise<void> {
   if (!read.ok) {
-    return sendJson(request.response, 422, {
-      error: "the document is invalid",
-      places: read.error,
-    });
+    const isBadName = kind === "hostnames" && readHostnameOrPort(id) === null;
+    const reason = isBadName ? describeBadName(id) : { error: "the document is invalid" };
+    return sendJson(request.response, 422, { ...reason, places: read.error });
   }
   const { document, warnings } = read.value;
   const conditions = await takeOverParameter(request, kind, id);
@@ -133,6 +134,12 @@ async function writeDocument(
   const all = [warnings, written.warnings ?? [], ofServices, ofRules, kubernetesWarnings(document)];
   const normalized = kind === "hostnames" && { id: document.id };
   sendJson(request.response, 200, { ...normalized, version, warnings: all.flat() }, headers);
+}
+
+/** A SaaS shows this message to its customers, who often paste a URL. */
+function describeBadName(written: string) {
+  const hint = "enter only a domain name, without a scheme, port, path or spaces";
+  return { error: `${printShort(written)} is invalid; ${hint}`, code: "HOSTNAME_INVALID" };
 }
 
 async function withSettings(

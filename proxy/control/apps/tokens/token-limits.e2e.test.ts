@@ -122,8 +122,17 @@ test.each([
   },
 );
 
+test.each(["https://a.com", "a.com/", "a.com:443", " a.com", "me@a.com"])(
+  "a token for custom domains gets HOSTNAME_INVALID for %j",
+  async (name) => {
+    const request = `PUT /v1/hostnames/${encodeURIComponent(name)}`;
+    expect(await call(saas, request, { app: "saas" })).toBe("HOSTNAME_INVALID");
+  },
+);
+
 test.each<[string, string | number]>([
   ["customer.com", 200],
+  ["customer.com..", 200],
   ["WWW.Customer.co.uk.", 200],
   [encodeURIComponent("bücher.de"), 200],
   ["not-saas.com", 200],

@@ -24,7 +24,8 @@ export function readHostname(written: string): string | null {
   const address = /^\[(.*)\]$/.exec(host)?.[1] ?? host;
   if (isIPv6(address)) return wildcard === "" ? shortForm(address) : null;
   const ascii = ASCII.test(host) ? host.toLowerCase() : domainToASCII(host);
-  const name = ascii.endsWith(".") ? ascii.slice(0, -1) : ascii;
+  // Callers normalize a name more than once, so the result must not end with a dot.
+  const name = ascii.replace(/(?<!\.)\.+$/, "");
   const isHost = HOST.test(name) && name.length <= LENGTH_MAX;
   return isHost ? `${wildcard}${name}` : null;
 }

@@ -52,6 +52,15 @@ export function compareProtection(
   };
 }
 
+/** Returns whether `settings` protect an app at least as well as `rules`, in which null means unset. Other settings are ignored. */
+export function coversRules(settings: AppSettings, rules: AppSettings, appId: string): boolean {
+  const selected = Object.fromEntries(
+    Object.keys(rules).map((name) => [name, settings[name] ?? undefined]),
+  );
+  const wanted = Object.fromEntries(Object.entries(rules).filter(([, value]) => value !== null));
+  return compareProtection(selected, wanted, { appId }).tightened.length === 0;
+}
+
 /** Returns digests of the parts of an app's rules. They identify a copy without storing its password hashes. */
 export function protectionDigestsOf(version: AppVersion, defaults: AppSettings = {}): string[] {
   const { settings } = read(decode(version), defaults);

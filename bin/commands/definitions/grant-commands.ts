@@ -29,7 +29,7 @@ export function addGrantCommands(patina: Command): void {
     .option("--yes", "do not ask for confirmation (needs --app)")
     .option("--replace", "with --yes, also take hostnames that other apps serve")
     .option("--prune", "also delete what approvals have added and the host no longer asks for")
-    .option("--override", "also replace values that the operator has set")
+    .option("--override", "also replace or weaken what the operator has set")
     .action(async (host: string, _options, command: Command) =>
       (await loadApprovals()).approve(host, command.optsWithGlobals()),
     );

@@ -7,10 +7,16 @@ import { type Result, success } from "#base/result.ts";
 import type { ApprovalRecord } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
 import type { AppState } from "./app-state.ts";
 import type { Definition } from "./definition.ts";
-import { type HostnamePlan, type HostnameWrite, planHostnames } from "./hostname-plan.ts";
-import { EMPTY_RECORD, PlanDraft, type PlanOptions } from "./plan-draft.ts";
+import {
+  type HostnamePlan,
+  type HostnameWrite,
+  type Move,
+  planOtherHostnames,
+  planWantedHostnames,
+} from "./hostname-plan.ts";
+import { EMPTY_RECORD, type Leftover, PlanDraft, type PlanOptions } from "./plan-draft.ts";
 import { planSettings, type SettingsPlan } from "./settings-plan.ts";
-import type { Change } from "./value-merge.ts";
+import type { Conflict } from "./value-merge.ts";
 
 export interface AppPlan extends SettingsPlan {
   readonly app: string;
@@ -23,15 +29,19 @@ export interface AppPlan extends SettingsPlan {
   /** The host that has published the app's row. */
   readonly owner: string | undefined;
   readonly hostnames: readonly HostnameWrite[];
+  readonly moves: readonly Move[];
   readonly needsGrant: boolean;
   readonly deleted: { hostnames: readonly string[]; grant: boolean; app: boolean };
   /** The operator's values that the host wants to replace. They stay, unless they are overridden. */
-  readonly conflicts: readonly Change[];
+  readonly conflicts: readonly Conflict[];
   /** The values and hostnames that only enter or leave the host's record. */
   readonly adopted: readonly string[];
   readonly released: readonly string[];
   /** The values and objects that stay although the host does not ask for them, by reason. */
   readonly kept: ReadonlyMap<string, readonly string[]>;
+  readonly leftovers: readonly Leftover[];
+  /** Whether 0.7 may have approved values that no record has. */
+  readonly hasGaps: boolean;
   /** False if nothing must be written, not even the record. */
   readonly hasWrites: boolean;
   /** The record during the writes. It covers the old and the new values, so an interrupted approval can be repeated. */
@@ -48,14 +58,18 @@ export function planApp(
 ): Result<AppPlan, string> {
   const { app, stored, grants, machines } = state;
   const draft = new PlanDraft(state, definition, options);
-  const hostnames = planHostnames(draft);
-  if (!hostnames.ok) return hostnames;
+  const others = planOtherHostnames(draft);
   const grant = planGrant(draft);
-  const obstacle = draft.obstacle ?? findRemainingUse(draft, hostnames.value, grant.isDeleted);
-  const settings = planSettings(draft, obstacle);
+  const obstacle = draft.obstacle ?? findRemainingUse(draft, others, grant.isDeleted);
+  const isServed =
+    draft.hostnames.length > others.deleted.length ||
+    machines.some(({ node }) => node !== options.host);
+  const settings = planSettings(draft, obstacle, isServed);
   if (!settings.ok) return settings;
+  const hostnames = planWantedHostnames(draft, others, settings.value.body.settings);
+  if (!hostnames.ok) return hostnames;
   const row = planRow(draft, settings.value, obstacle);
-  const { written, deleted, adopted, released, recorded } = hostnames.value;
+  const { moves, written, deleted, adopted, released, recorded } = hostnames.value;
   const { values, isGranted } = draft;
   const plan = {
     app,
@@ -69,12 +83,15 @@ export function planApp(
     ...settings.value,
     ...(row.isDeleted && { changes: [], weakened: [] }),
     hostnames: written,
+    moves,
     needsGrant: definition !== null && !isGranted,
     deleted: { hostnames: deleted, grant: grant.isDeleted, app: row.isDeleted },
     conflicts: values.conflicts,
     adopted: [...adopted, ...values.adopted],
     released: [...released, ...values.released],
     kept: draft.kept,
+    leftovers: draft.leftovers,
+    hasGaps: draft.record.has_gaps,
     ...planRecords(draft, {
       has_added_app: row.isAdded,
       has_added_grant: grant.isAdded,
@@ -84,11 +101,6 @@ export function planApp(
     }),
   };
   return success({ ...plan, hasWrites: hasWrites(plan, draft) });
-}
-
-/** Returns the hostnames that the plan would take from other apps. */
-export function takenNames({ app, hostnames }: AppPlan): HostnameWrite[] {
-  return hostnames.filter(({ current }) => current !== null && current.app !== app);
 }
 
 /** The state of a grant or an app's row after the plan. */
@@ -104,7 +116,7 @@ function planGrant(draft: PlanDraft): Ownership {
   const isAdded = isListed && draft.record.has_added_grant;
   if (draft.definition !== null) return { isAdded: isAdded || !draft.isGranted, isDeleted: false };
   if (deletion === "revoke") return { isAdded: false, isDeleted: isListed };
-  if (isListed && !isAdded) draft.keepUnrecorded("the grant");
+  if (isListed && !isAdded) draft.keepUnrecorded({ kind: "grant" });
   if (isAdded && draft.obstacle !== null) draft.keep("the grant", draft.obstacle);
   const isDeleted = isAdded && draft.unsetsValues;
   return { isAdded: isAdded && !isDeleted, isDeleted };
@@ -136,8 +148,8 @@ function planRow(draft: PlanDraft, plan: SettingsPlan, obstacle: string | null):
   if (definition !== null || obstacle !== null || !draft.unsetsValues)
     return { isAdded, isDeleted: false };
   // One record must still list the row, so that it can be deleted after the last host has left.
-  if (!isAdded || others.length > 0)
-    return { isAdded: isAdded && !others.some((one) => one.has_added_app), isDeleted: false };
+  const isNeeded = draft.values.recorded.length > 0 || !others.some((one) => one.has_added_app);
+  if (!isAdded || others.length > 0) return { isAdded: isAdded && isNeeded, isDeleted: false };
   const { name, default_service: service, settings } = plan.body;
   const isEmpty = !name && service === null && Object.keys(settings).length === 0;
   if (!isEmpty) draft.keep("the app", "changed by the operator");

@@ -24,12 +24,17 @@ export interface StoredHostname {
   readonly tls?: string | undefined;
 }
 
-export interface AppState {
+export interface RecordedApp {
   readonly app: string;
   /** The app's row, or null if it has none. */
   readonly stored: StoredApp | null;
   /** The records of all hosts. */
   readonly approvals: readonly Approval[];
+}
+
+export interface AppState extends RecordedApp {
+  /** The other apps that `hostnames` lead to. */
+  readonly otherApps: ReadonlyMap<string, RecordedApp>;
   /** The grants that list the app. */
   readonly grants: readonly GrantKey[];
   readonly machines: readonly { readonly id: string; readonly node: string }[];
@@ -65,8 +70,17 @@ export class ClusterReader {
       .approvals;
   }
 
-  async readApp(app: string, requested: Iterable<string>): Promise<AppState> {
+  listAllApps(): Promise<(StoredApp & { id: string })[]> {
+    return listObjects(this.#api, "apps");
+  }
+
+  async #readRecorded(app: string): Promise<RecordedApp> {
     const approvals = await this.#readApprovals({ app });
+    return { app, approvals, stored: await this.#read<StoredApp>("apps", app) };
+  }
+
+  async readApp(app: string, requested: Iterable<string>): Promise<AppState> {
+    const { stored, approvals } = await this.#readRecorded(app);
     const listed = await listObjects<StoredHostname>(this.#api, "hostnames", { app }, LISTED_MAX);
     const hostnames = new Map(listed.map((one) => [one.id, one]));
     const recorded = approvals.flatMap((one) => one.hostnames.map(({ id }) => id));
@@ -74,9 +88,14 @@ export class ClusterReader {
       const current = hostnames.get(id) ?? (await this.#findHostname(id));
       if (current !== null) hostnames.set(id, current);
     }
+    const otherApps = new Map<string, RecordedApp>();
+    for (const { app: other } of hostnames.values())
+      if (other !== app && !otherApps.has(other))
+        otherApps.set(other, await this.#readRecorded(other));
     return {
       app,
-      stored: await this.#read<StoredApp>("apps", app),
+      stored,
+      otherApps,
       approvals,
       grants: this.#grants.filter(({ apps }) => apps.includes(app)),
       machines: await listObjects(this.#api, "machines", { app }, LISTED_MAX),

@@ -14,10 +14,10 @@ import { print, printJson, remark } from "../../../terminal/output.ts";
 import { callJson, type ObjectOptions, objectPath } from "../../client/objects-client.ts";
 import { apiTarget } from "../../client/targets.ts";
 import { extendGrant, readGrants, reduceGrant } from "../grants.ts";
-import { type AppPlan, takenNames } from "./app-plan.ts";
+import type { AppPlan } from "./app-plan.ts";
 import { ClusterReader } from "./app-state.ts";
 import { type HostPlan, type HostPlanOptions, planHost } from "./host-plan.ts";
-import { describeConflicts, describeKept, describePlan } from "./plan-text.ts";
+import { describeConflicts, describeKept, describePlan, selectErrors } from "./plan-text.ts";
 import { describeWarnings } from "./plan-warnings.ts";
 import { listWrites, type Write } from "./plan-writes.ts";
 
@@ -50,24 +50,25 @@ export async function approve(host: string, options: ApproveOptions): Promise<vo
   if (app !== undefined && !plans.some((one) => one.app === app && isKnown(one)))
     throw refusal([`the sources of ${host} do not define ${app}; run patina status on ${host}`]);
   remark(problems.map((line) => `skipped: ${line}`));
-  const conflicting = override === true ? [] : plans.filter((one) => one.conflicts.length > 0);
+  const conflicting = override === true ? [] : plans;
   remark(conflicting.flatMap((plan) => describeConflicts(plan, host)));
   if (pending.length > 0) {
     const title = `The restricted host ${host} asks for these changes:`;
     await confirm(textOf(title, proposal), options);
-    if (yes === true && options.replace !== true && pending.flatMap(takenNames).length > 0)
+    if (yes === true && options.replace !== true && pending.some(({ moves }) => moves.length > 0))
       throw refusal(["add --replace to take hostnames from other apps without a confirmation"]);
     await proposal.apply();
   }
   const unused = prune === true ? proposal : await propose(host, requests, "prune", options);
-  remark(unused.plans.flatMap(describeKept));
+  remark(unused.plans.flatMap((plan) => describeKept(plan, host)));
   if (unused.gaps !== null) remark(`no app is deleted: ${unused.gaps}`);
   const isPruned = prune === true || (await offerDeletions(host, unused, options));
   printResult(options, {
     approved: pending.flatMap((plan) => (plan.isDefined ? plan.app : [])),
-    conflicts: conflicting.flatMap((plan) =>
-      plan.conflicts.map(({ name }) => ({ app: plan.app, name })),
-    ),
+    conflicts: conflicting.flatMap((plan) => [
+      ...plan.conflicts.map(({ name }) => ({ app: plan.app, name })),
+      ...plan.moves.flatMap(({ id, isBlocked }) => (isBlocked ? { app: plan.app, name: id } : [])),
+    ]),
     deleted: isPruned ? listDeletions(unused) : [],
     unused: isPruned ? [] : listDeletions(unused),
   });
@@ -81,7 +82,7 @@ export async function revoke(
 ): Promise<void> {
   const proposal = await propose(host, NO_REQUESTS, "revoke", options);
   if (proposal.problems.length > 0) throw refusal(proposal.problems);
-  remark(proposal.plans.flatMap(describeKept));
+  remark(proposal.plans.flatMap((plan) => describeKept(plan, host)));
   if (proposal.pending.length === 0)
     throw refusal([
       `${host} has no grant of its own for ${options.app}, and nothing else can be removed`,
@@ -100,9 +101,7 @@ async function fetchRequests(host: string, options: ApproveOptions): Promise<Req
   const query = app === undefined ? "" : `?app=${encodeURIComponent(app)}`;
   const path = `/v1/grants/hosts/${encodeURIComponent(host)}/requests${query}`;
   const requests = await callJson<RequestsResponse>(apiTarget(options), { method: "GET", path });
-  // A file with an error keeps its previous definition, so the requests may lack the latest edit.
-  const errors = requests.problems.filter((line) => !line.includes("run patina grants approve"));
-  remark(errors.map((line) => visibleText(`from ${host}: ${line}`)));
+  remark(selectErrors(requests.problems).map((line) => visibleText(`from ${host}: ${line}`)));
   if (app === undefined) return requests;
   if (requests.is_partial) throw refusal([`the definition of ${app} is too large. ${PARTIAL}`]);
   // The host is not trusted to apply the filter.
@@ -145,8 +144,8 @@ async function propose(
 }
 
 /** Returns false for an app that has only a grant, as it does until a new host has read its files. */
-function isKnown({ isDefined, isRecorded, exists, kept }: AppPlan): boolean {
-  return isDefined || isRecorded || (exists && kept.size > 0);
+function isKnown({ isDefined, isRecorded, exists, kept, leftovers }: AppPlan): boolean {
+  return isDefined || isRecorded || (exists && kept.size + leftovers.length > 0);
 }
 
 /** Lists the unused objects, and deletes them if the operator agrees at a terminal. Returns true if so. */
@@ -216,8 +215,7 @@ function printResult(
   if (unused.length > 0)
     lines.push(`Unused objects that remain: ${unused.length}. Add --prune to delete them.`);
   const names = conflicts.map(({ app, name }) => `${name} in ${app}`).join(", ");
-  if (names !== "")
-    lines.push(`Not applied: ${names}. Add --override to replace the cluster's values.`);
+  if (names !== "") lines.push(`Not applied: ${names}. Add --override to apply these too.`);
   print(lines.length > 0 ? lines : "Nothing to approve");
 }
 

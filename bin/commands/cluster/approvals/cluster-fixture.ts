@@ -5,7 +5,7 @@ import type { AppRequests } from "../../../../proxy/control/hosts/uplink/app-req
 import { readDocumentFile } from "../../../../proxy/control/sources/files/document-file.ts";
 import { listWantedApps } from "../../../../proxy/control/sources/restricted/wanted-apps.ts";
 import { APP_SETTINGS } from "../../../../proxy/filters/settings.ts";
-import type { AppState, StoredApp, StoredHostname } from "./app-state.ts";
+import type { AppState, RecordedApp, StoredApp, StoredHostname } from "./app-state.ts";
 import { type HostPlan, type HostPlanOptions, planHost } from "./host-plan.ts";
 import { listWrites, type Write } from "./plan-writes.ts";
 
@@ -39,18 +39,28 @@ export class MemoryCluster {
 
   readApp(app: string, requested: Iterable<string>): Promise<AppState> {
     const names = new Set(requested);
+    const hostnames = new Map(
+      [...this.hostnames].filter(([id, one]) => one.app === app || names.has(id)),
+    );
+    const others = [...hostnames.values()].filter((one) => one.app !== app);
     return Promise.resolve({
-      app,
-      stored: this.apps.get(app) ?? null,
-      approvals: [...this.approvals.values()].filter((one) => one.app === app),
+      ...this.#readRecorded(app),
+      otherApps: new Map(others.map((one) => [one.app, this.#readRecorded(one.app)])),
       grants: [...this.grants].flatMap(([name, apps]) =>
         apps.has(app) ? { kind: "host" as const, name } : [],
       ),
       machines: this.machines.filter((one) => one.app === app),
-      hostnames: new Map(
-        [...this.hostnames].filter(([id, one]) => one.app === app || names.has(id)),
-      ),
+      hostnames,
     });
+  }
+
+  #readRecorded(app: string): RecordedApp {
+    const approvals = [...this.approvals.values()].filter((one) => one.app === app);
+    return { app, stored: this.apps.get(app) ?? null, approvals };
+  }
+
+  listAllApps() {
+    return Promise.resolve([...this.apps].map(([id, one]) => ({ ...one, id })));
   }
 
   listApps(host: string) {

@@ -16,6 +16,8 @@ export interface Definition {
   readonly values: ReadonlyMap<string, unknown>;
   /** The paths that the host knows it has removed, or that would exempt clients from its access rules. */
   readonly unset: ReadonlySet<string>;
+  /** The digests by path of the values that the host claims to have edited. */
+  readonly previous: ReadonlyMap<string, string>;
   readonly hostnames: ReadonlyMap<string, WantedHostname>;
 }
 
@@ -34,15 +36,16 @@ export function readDefinition(request: AppRequest): Result<Definition, string> 
     if (!id.ok) return id;
     hostnames.set(id.value, { id: id.value, ...fields });
   }
-  return success({ values, unset: new Set(request.unset), hostnames });
+  const previous = new Map(Object.entries(request.previous ?? {}));
+  return success({ values, unset: new Set(request.unset), previous, hostnames });
 }
 
 /** Returns the normalized name, or the reason why the API would reject the hostname. */
 export function checkHostname(written: string, body: object): Result<string, string> {
   const read = readDocument("hostnames", written, body, { isStrict: true });
-  if (!read.ok) return failure(`the hostname ${JSON.stringify(written)}: ${read.error[0]}`);
-  const { id } = read.value.document;
-  return /^\.+$/.test(id) ? failure(`the hostname ${id} is invalid`) : success(id);
+  return read.ok
+    ? success(read.value.document.id)
+    : failure(`the hostname ${JSON.stringify(written)}: ${read.error[0]}`);
 }
 
 /** Returns a `settings` column with values set and unset by path, or the reason why the result is invalid. */

@@ -1,8 +1,10 @@
 import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
 import { roundsOf } from "../../../../tests/support/rounds.ts";
+import { digestOfValue } from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
+import type { AppPlan } from "./app-plan.ts";
 import { MemoryCluster, requestsOf } from "./cluster-fixture.ts";
-import { describeKept } from "./plan-text.ts";
+import { describeConflicts, describeKept, selectErrors } from "./plan-text.ts";
 import { describeWarnings } from "./plan-warnings.ts";
 
 const SHOP = { app: "shop", hostnames: ["shop.test"], backends: "192.0.2.1:80" };
@@ -10,6 +12,9 @@ const TWO_NAMES = { ...SHOP, hostnames: ["shop.test", "staging.test"] };
 const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 const BLOCK = { match: [{ path_prefix: "/admin" }], respond: { status: 403 } };
 const PATHS = { paths: { "/api": "192.0.2.1:81" } };
+const LOGIN = {
+  basic_auth: ["alice:$2b$10$gsriOL5LPD1sPQqsw7rvEe1I6prTXH7JFMdBI7itnPs60yHENqIJG"],
+};
 const PRUNE = { deletion: "prune" } as const;
 const APPS = ["shop", "blog", "wiki"];
 
@@ -33,9 +38,9 @@ test.each([[["home"]], [["home", "spare"]]])(
         }
         await approveRandomly(prng, cluster, sites, prng.pick(hosts)!);
       }
-      // The host that has added an app can delete it only after the other hosts have left it.
+      // A host can delete an app and its access rules only after the other hosts have left it.
       for (const one of [cluster, fresh])
-        for (const host of [...hosts, ...hosts.slice(0, -1)]) {
+        for (const host of hosts.length > 1 ? [...hosts, ...hosts] : hosts) {
           const { plans, problems } = await one.approve(requestsOf(sites), { ...PRUNE, host });
           const conflicts = plans.flatMap((plan) => plan.conflicts);
           // No record shows that another host's approval has unset a value, and not the operator.
@@ -158,7 +163,7 @@ test.each<[string, (cluster: MemoryCluster) => unknown, string[], string]>([
   const { plans } = await cluster.approve(requestsOf([]), PRUNE);
   expect(cluster.apps.get("shop")?.settings).toEqual(OFFICE);
   expect([...cluster.hostnames.keys()]).toEqual(hostnames);
-  expect(plans.flatMap(describeKept).join()).toContain(reason);
+  expect(keptOf(plans).join()).toContain(reason);
 });
 
 test("a hostname and a rule that two hosts have asked for stay until both have removed them", async () => {
@@ -177,20 +182,20 @@ test("an auth app stays while the operator's forward_auth leads to it", async ()
   expect([cluster.apps.has("shop:auth"), cluster.grants.get("home")?.size]).toEqual([true, 2]);
 });
 
-test("after an approval of 0.7, edits apply unless they weaken a rule, and leftovers are only named", async () => {
-  const cluster = await approved({
-    ...TWO_NAMES,
-    ...OFFICE,
-    tls: "off",
-    compression: true,
-    via: true,
-  });
+test("after an approval of 0.7, reported edits apply unless they weaken a rule, and leftovers are only named", async () => {
+  const before = { ...OFFICE, compression: true };
+  const cluster = await approved({ ...TWO_NAMES, ...before, tls: "off", via: true });
   cluster.approvals.clear();
   const site = { ...SHOP, ip_allow: ["0.0.0.0/0"], compression: false, via: true };
   for (const via of [true, false]) {
-    const { plans } = await cluster.approve(requestsOf([{ ...site, via }]), PRUNE);
-    expect(plans.flatMap(describeKept)).toEqual([
-      "shop keeps tls=off of shop.test, staging.test, redirect_https (added by the operator, or by an approval of 0.7)",
+    const { plans } = await cluster.approve(claiming({ ...site, via }, before), PRUNE);
+    expect(keptOf(plans).map((line) => line.replace(/, which .*/, ""))).toEqual([
+      "shop keeps the hostname staging.test",
+      "  to remove: patina hostnames rm staging.test",
+      "shop keeps the setting redirect_https",
+      "  to remove: patina apps unset shop redirect_https",
+      "shop keeps tls=off on shop.test",
+      "  to remove: patina hostnames add shop.test --app shop --replace",
     ]);
     expect(cluster.apps.get("shop")?.settings).toMatchObject({
       ...OFFICE,
@@ -200,6 +205,112 @@ test("after an approval of 0.7, edits apply unless they weaken a rule, and lefto
   }
   await cluster.approve(requestsOf([]), PRUNE);
   expect([cluster.hostnames.size, cluster.grants.size]).toEqual([2, 1]);
+});
+
+test("the first approval of a prepared app keeps the operator's tls, routes and other values", async () => {
+  const own = {
+    body_timeout_ms: 9000,
+    redirect_https: true,
+    routes: [{ to: [{ service: "old" }] }],
+  };
+  const cluster = prepared(own);
+  const site = { ...SHOP, ...PATHS, tls: "off", body_timeout_ms: 5000 };
+  const { plans } = await cluster.approve(requestsOf([site]));
+  expect(plans[0]?.conflicts).toHaveLength(4);
+  expect(cluster.apps.get("shop")?.settings).toMatchObject(own);
+  expect(cluster.hostnames.get("shop.test")?.tls).toBe("internal");
+});
+
+test("a false claim of an earlier approval can tighten the operator's protection, but never removes it", async () => {
+  const headers = { response_headers: { "content-security-policy": "default-src 'self'" } };
+  const cluster = prepared({ ...OFFICE, ...LOGIN, ...headers });
+  const narrow = { ip_allow: ["10.1.0.0/16"] };
+  await cluster.approve(
+    claiming({ ...SHOP, ...narrow, ...LOGIN, ...headers, tls: "internal" }, OFFICE),
+  );
+  const { apps, ...rest } = requestsOf([SHOP]);
+  const unset = ["ip_allow", "basic_auth", "response_headers.content-security-policy"];
+  await cluster.approve({ ...rest, apps: [{ ...apps[0]!, unset }] }, PRUNE);
+  expect(cluster.apps.get("shop")?.settings).toEqual({ ...narrow, ...LOGIN, ...headers });
+  expect(cluster.hostnames.get("shop.test")?.tls).toBe("internal");
+});
+
+test.each([
+  { auth_paths: ["/admin"] },
+  { auth_public_paths: ["/api"] },
+  { auth_skip_networks: ["10.0.0.0/8"] },
+])("%j is a conflict with the operator's password, but not with the host's", async (exemption) => {
+  const requests = requestsOf([{ ...SHOP, ...LOGIN, ...exemption }]);
+  const cluster = await approved(SHOP);
+  cluster.set("shop", LOGIN);
+  const { plans } = await cluster.approve(requests);
+  expect(plans).toMatchObject([
+    { conflicts: [{ name: Object.keys(exemption)[0] }], isClosed: false },
+  ]);
+  expect(cluster.apps.get("shop")?.settings).toEqual(LOGIN);
+  await cluster.approve(requests, { shouldOverride: true });
+  expect(cluster.apps.get("shop")?.settings).toMatchObject(exemption);
+  const own = await approved({ ...SHOP, ...LOGIN });
+  own.set("shop", OFFICE);
+  await own.approve(requests);
+  expect(own.apps.get("shop")?.settings).toMatchObject(exemption);
+});
+
+test("a hostname leaves the operator's protection only with an override, and any lost rule is a warning", async () => {
+  const cluster = await approved({ ...SHOP, ...OFFICE });
+  cluster.set("shop", LOGIN);
+  const requests = requestsOf([{ ...SHOP, app: "store" }]);
+  const { plans: kept } = await cluster.approve(requests, PRUNE);
+  expect(describeConflicts(kept[0]!, "home")[0]).toContain("lacks the operator's basic_auth");
+  expect(cluster.hostnames.get("shop.test")?.app).toBe("shop");
+  expect(cluster.apps.get("shop")?.settings).toEqual({ ...OFFICE, ...LOGIN });
+  const { plans } = await cluster.approve(requests, { shouldOverride: true });
+  const grant = { apps: ["store"], networks: [] };
+  const context = { host: "home", grant, reservedDomains: [], shouldOverride: true };
+  expect(describeWarnings(plans, context)).toContain(
+    "warning: shop.test may admit requests that the app shop blocks (ip_allow, basic_auth)",
+  );
+  expect(cluster.hostnames.get("shop.test")?.app).toBe("store");
+});
+
+test.each([
+  ["10.1.0.0/16", false],
+  ["192.0.2.0/24", true],
+])(
+  "a conflict with the operator's ip_allow %s reports that the app stays closed: %s",
+  async (network, isClosed) => {
+    const cluster = await approved({ ...SHOP, ...OFFICE });
+    cluster.set("shop", { ip_allow: [network] });
+    const { plans } = await cluster.approve(requestsOf([{ ...SHOP, ...OFFICE }]));
+    expect(describeConflicts(plans[0]!, "home").join().includes("stays closed")).toBe(isClosed);
+  },
+);
+
+test.each(["revoke", "prune"] as const)(
+  "%s keeps a host's access rule while another host serves the app",
+  async (deletion) => {
+    const cluster = await approved({ ...SHOP, ...OFFICE, compression: true });
+    await cluster.approve(requestsOf([SHOP]), { host: "spare" });
+    const { plans } = await cluster.approve(requestsOf([]), { deletion });
+    expect(cluster.apps.get("shop")?.settings).toEqual(OFFICE);
+    expect(keptOf(plans)).toEqual([expect.stringContaining("shop keeps ip_allow")]);
+    expect([...cluster.grants.keys()]).toEqual(["spare"]);
+  },
+);
+
+test("a removed app stays while the operator's app routes to it", async () => {
+  const cluster = await approved(SHOP);
+  cluster.set("front", { routes: [{ to: [{ app: "shop" }] }] });
+  const { plans } = await cluster.approve(requestsOf([]), PRUNE);
+  expect(keptOf(plans).join()).toContain("the app front sends requests to this one");
+  expect([cluster.hostnames.size, cluster.grants.size]).toEqual([1, 1]);
+});
+
+test("a host's count of further problems is shown only after an error", () => {
+  const pending = "the app a is closed (run patina grants approve home there)";
+  const count = "5 more problems are not shown. To list them, run patina status on home.";
+  expect(selectErrors([pending, count])).toEqual([]);
+  expect(selectErrors(["a.yaml: invalid", pending, count])).toEqual(["a.yaml: invalid", count]);
 });
 
 test("each kind of serious warning is among the last lines, however many others a host causes", async () => {
@@ -220,6 +331,28 @@ async function approved(site: object): Promise<MemoryCluster> {
   const cluster = new MemoryCluster();
   await cluster.approve(requestsOf([site]));
   return cluster;
+}
+
+/** Returns a cluster in which the operator has created the app, its hostname and its grant. */
+function prepared(settings: object): MemoryCluster {
+  const cluster = new MemoryCluster();
+  cluster.grants.set("home", new Set(["shop"]));
+  cluster.hostnames.set("shop.test", { id: "shop.test", app: "shop", tls: "internal" });
+  cluster.set("shop", settings);
+  return cluster;
+}
+
+/** Returns the requests of a host that reports the `approved` values as its previous ones. */
+function claiming(site: object, approvedValues: object) {
+  const { apps, ...rest } = requestsOf([site]);
+  const digests = Object.entries(approvedValues).map(
+    ([name, value]) => [name, digestOfValue(value)] as const,
+  );
+  return { ...rest, apps: [{ ...apps[0]!, previous: Object.fromEntries(digests) }] };
+}
+
+function keptOf(plans: readonly AppPlan[]): string[] {
+  return plans.flatMap((plan) => describeKept(plan, "home"));
 }
 
 /** Deletes or rewrites one site. A hostname can move from one app to another. */

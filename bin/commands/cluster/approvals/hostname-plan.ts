@@ -1,10 +1,13 @@
 /** Plans the writes and deletions of an app's hostnames. */
 import { failure, type Result, success } from "#base/result.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { ApprovalRecord } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
 import type { WantedHostname } from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
+import { compareProtection } from "../../../../proxy/filters/protection-changes.ts";
 import type { StoredHostname } from "./app-state.ts";
 import { checkHostname } from "./definition.ts";
+import { isConsent, selectOperatorRules } from "./operator-rules.ts";
 import type { PlanDraft } from "./plan-draft.ts";
 
 export interface HostnameWrite {
@@ -14,7 +17,19 @@ export interface HostnameWrite {
   readonly current: StoredHostname | null;
 }
 
+/** A name that the host wants, and that another app serves. */
+export interface Move {
+  readonly id: string;
+  readonly from: StoredHostname;
+  /** The other app's rules that this app lacks or has in a weaker form. */
+  readonly weakened: readonly string[];
+  /** The operator's rules among them. They keep the name where it is, unless they are overridden. */
+  readonly operatorRules: readonly string[];
+  readonly isBlocked: boolean;
+}
+
 export interface HostnamePlan {
+  readonly moves: Move[];
   readonly written: HostnameWrite[];
   readonly deleted: string[];
   /** The hostnames of other hosts' approvals that enter or leave this host's record. */
@@ -23,12 +38,46 @@ export interface HostnamePlan {
   readonly recorded: ApprovalRecord["hostnames"][number][];
 }
 
-/** Returns the plan, or the reason why a hostname cannot be written. */
-export function planHostnames(draft: PlanDraft): Result<HostnamePlan, string> {
-  const { state, definition } = draft;
-  const plan: HostnamePlan = { written: [], deleted: [], adopted: [], released: [], recorded: [] };
-  for (const wanted of definition?.hostnames.values() ?? []) planWanted(draft, plan, wanted);
-  for (const id of draft.hostnames) if (!definition?.hostnames.has(id)) planOther(draft, plan, id);
+/** Plans the app's hostnames that the definition lacks. */
+export function planOtherHostnames(draft: PlanDraft): HostnamePlan {
+  const plan: HostnamePlan = {
+    moves: [],
+    written: [],
+    deleted: [],
+    adopted: [],
+    released: [],
+    recorded: [],
+  };
+  for (const id of draft.hostnames)
+    if (!draft.definition?.hostnames.has(id)) planOther(draft, plan, id);
+  return plan;
+}
+
+/** Adds the requested hostnames for an app with the `next` settings, or returns why one cannot be written. */
+export function planWantedHostnames(
+  draft: PlanDraft,
+  plan: HostnamePlan,
+  next: AppSettings,
+): Result<HostnamePlan, string> {
+  const { state, definition, options } = draft;
+  const lossByApp = new Map<string, Pick<Move, "weakened" | "operatorRules">>();
+  for (const other of state.otherApps.values()) {
+    const context = { defaults: options.defaults, appId: other.app };
+    const all = compareProtection(other.stored?.settings, next, context).weakened;
+    const weakened = all.filter((name) => !isConsent(name));
+    lossByApp.set(other.app, {
+      weakened,
+      operatorRules: selectOperatorRules(other, next, weakened),
+    });
+  }
+  for (const wanted of definition?.hostnames.values() ?? []) {
+    const from = state.hostnames.get(wanted.id);
+    const loss = from && lossByApp.get(from.app);
+    const isBlocked =
+      loss !== undefined && loss.operatorRules.length > 0 && !options.shouldOverride;
+    if (from && loss) plan.moves.push({ id: wanted.id, from, ...loss, isBlocked });
+    if (!isBlocked) planWanted(draft, plan, wanted);
+  }
   for (const { id, body, current } of plan.written) {
     if (current !== null && current.app !== state.app && isPortClaim(id))
       return failure(`the app ${current.app} has the port ${id}; remove it there first`);
@@ -59,7 +108,7 @@ function planOther(draft: PlanDraft, plan: HostnamePlan, id: string): void {
   const retain = () => mergeFields(draft, plan, { id }, { isAdded, unsetsValues: false });
   if (options.reserved?.hostnames.has(id) === true) return retain();
   if (!isAdded && record.has_gaps) {
-    draft.keepUnrecorded(id);
+    draft.keepUnrecorded({ kind: "hostname", name: id });
     return retain();
   }
   const isReleased = isAdded && unsetsValues && others.some((one) => hasAdded(one, id));
@@ -98,12 +147,25 @@ function mergeFields(
     fields[field] = values.merge(name, {
       current: value,
       wanted: wanted[field],
-      isAssumed: current === null || isUnrecorded,
+      // Without a record, the host gains control only of a value that it shares, and that enables no TLS.
+      isAssumed:
+        current === null ||
+        (isUnrecorded && value === wanted[field] && (field !== "tls" || value === "off")),
       removal: unsetsValues ? "certain" : "uncertain",
     });
-    const isLeftOver = unsetsValues && fields[field] !== undefined && wanted[field] === undefined;
-    if (isLeftOver && record.has_gaps && !values.isApproved(name, value))
-      draft.keepUnrecorded(`${field}=${value} of ${id}`);
+  }
+  const leftOver = FIELDS.filter(
+    (field) =>
+      fields[field] !== undefined &&
+      wanted[field] === undefined &&
+      !values.isApproved(fieldName(id, field), fields[field]),
+  );
+  if (unsetsValues && record.has_gaps && leftOver.length > 0) {
+    const text = leftOver.map((field) => `${field}=${fields[field]}`).join(" ");
+    const kept = Object.entries(fields).filter(
+      ([field, value]) => value && !leftOver.includes(field as Field),
+    );
+    draft.keepUnrecorded({ kind: "field", id, text, kept: Object.fromEntries(kept) });
   }
   if (isAdded || values.recorded.length > recordedBefore)
     plan.recorded.push({ id, is_added: isAdded });

@@ -4,6 +4,7 @@ import type {
   Approval,
   ApprovalRecord,
 } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
+import type { AppRequests } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
 import { isSiteMachine } from "../../../../proxy/control/sources/sites/site-machines.ts";
 import type { AppState } from "./app-state.ts";
 import type { Definition } from "./definition.ts";
@@ -14,8 +15,10 @@ export interface PlanOptions {
   readonly pool: string | null;
   /** The names that the host uses outside of the app's definition. Null if it could not list them. */
   readonly reserved: Readonly<Record<"settings" | "hostnames", ReadonlySet<string>>> | null;
-  /** Whether another app of the host sends requests or checks to this one. */
-  readonly isReferenced: boolean;
+  /** The reason why `reserved` is null. */
+  readonly gap: AppRequests["gap"];
+  /** Another app that sends requests or checks to this one. */
+  readonly referrer: string | undefined;
   /** The value of `proxy.app_defaults`. */
   readonly defaults: AppSettings;
   /** Whether unused objects are deleted. A revocation also removes a grant that no approval has added. */
@@ -23,6 +26,13 @@ export interface PlanOptions {
   /** Whether the host's values replace the operator's. */
   readonly shouldOverride: boolean;
 }
+
+/** Something that the host does not ask for, and that no record attributes to it. */
+export type Leftover =
+  | { readonly kind: "grant" }
+  | { readonly kind: "hostname" | "setting"; readonly name: string }
+  /** `kept` has the hostname's other fields. */
+  | { readonly kind: "field"; readonly id: string; readonly text: string; readonly kept: object };
 
 export class PlanDraft {
   readonly state: AppState;
@@ -36,7 +46,7 @@ export class PlanDraft {
   /** The names of the app's hostnames. */
   readonly hostnames: readonly string[];
   readonly isGranted: boolean;
-  /** True if only 0.7, which kept no record, may have approved the app. */
+  /** True if the app has no record, but looks approved. 0.7 or the operator may have written its objects. */
   readonly isUnrecorded: boolean;
   /** The reason why nothing may be removed, or null. */
   readonly obstacle: string | null;
@@ -46,6 +56,7 @@ export class PlanDraft {
   readonly unsetsValues: boolean;
   readonly values: ValueMerge;
   readonly kept = new Map<string, string[]>();
+  readonly leftovers: Leftover[] = [];
 
   constructor(state: AppState, definition: Definition | null, options: PlanOptions) {
     const { host, pool, deletion, shouldOverride } = options;
@@ -78,17 +89,17 @@ export class PlanDraft {
   }
 
   /** Like `keep`, for something that is not in the record. */
-  keepUnrecorded(name: string): void {
-    if (this.definition !== null || this.obstacle === null)
-      this.keep(name, "added by the operator, or by an approval of 0.7");
+  keepUnrecorded(leftover: Leftover): void {
+    if (this.definition !== null || this.obstacle === null) this.leftovers.push(leftover);
   }
 
   #findObstacle(): string | null {
-    const { host, reserved, isReferenced, deletion } = this.options;
-    if (reserved === null) return describeGaps(host);
+    const { host, reserved, gap, referrer, deletion } = this.options;
+    if (reserved === null) return describeGap(host, gap);
     if (this.definition !== null || deletion === "revoke") return null;
     // The record of another host keeps the app anyway.
-    if (isReferenced && this.others.length === 0) return "another app sends requests to this one";
+    if (referrer !== undefined && this.others.length === 0)
+      return `the app ${referrer} sends requests to this one`;
     // The backends of a site can be waiting for this approval. Other machines come from the host's API.
     const hasMachines = this.state.machines.some(
       ({ id, node }) => node === host && !isSiteMachine({ kind: "machines", id }),
@@ -108,8 +119,12 @@ export class PlanDraft {
 }
 
 /** Explains why a host may still use something that its requests lack. */
-export function describeGaps(host: string): string {
-  return `${host} has not listed everything, because a source has a problem, the list is too long, or it or its member runs 0.7`;
+export function describeGap(host: string, gap: AppRequests["gap"]): string {
+  if (gap === "source")
+    return `a source on ${host} is missing or has a problem; run patina status there`;
+  if (gap === "size")
+    return `${host} has more apps or hostnames than one run covers; select one with --app`;
+  return `${host} or its member runs 0.7, which cannot list everything that the host uses`;
 }
 
 export const EMPTY_RECORD: ApprovalRecord = {

@@ -2,7 +2,7 @@
 import { isWithin } from "#base/net/public-names.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import { type AppPlan, takenNames } from "./app-plan.ts";
+import type { AppPlan } from "./app-plan.ts";
 
 export interface WarningContext {
   readonly host: string;
@@ -21,6 +21,7 @@ const SERIOUS = [
   "access",
   "taken",
   "override",
+  "exposed",
   "weakened",
 ] as const;
 
@@ -80,15 +81,18 @@ function* appWarnings(plan: AppPlan, { host, grant }: WarningContext): Generator
 
 function* settingWarnings(plan: AppPlan, { shouldOverride }: WarningContext): Generator<Warning> {
   const { app, changes, weakened, conflicts, body } = plan;
-  for (const { name } of shouldOverride ? conflicts : [])
-    yield ["override", `this replaces the operator's ${name} in ${app}`];
+  for (const { name, weakened: rules } of shouldOverride ? conflicts : []) {
+    const effect =
+      rules.length > 0 ? `weakens the operator's protection with` : "replaces the operator's";
+    yield ["override", `this ${effect} ${name} in ${app}`];
+  }
   for (const name of weakened) {
     const isLost = !(name in body.settings);
     yield [
       "weakened",
       isLost
         ? `${app} loses the access rule ${name}`
-        : `${app} may admit requests that its access rule ${name} has blocked`,
+        : `${app} may admit requests that it blocks now (${name})`,
     ];
   }
   for (const { name, after } of changes) {
@@ -103,10 +107,15 @@ function* settingWarnings(plan: AppPlan, { shouldOverride }: WarningContext): Ge
 }
 
 function* hostnameWarnings(plan: AppPlan, { reservedDomains }: WarningContext): Generator<Warning> {
-  const { app, hostnames } = plan;
-  for (const { id, current } of takenNames(plan)) {
-    const through = current?.id === id ? "" : ` through ${current?.id}`;
-    yield ["taken", `${app} takes ${id} from the app ${current?.app}, which serves it${through}`];
+  const { app, hostnames, moves } = plan;
+  for (const { id, from, weakened } of moves.filter(({ isBlocked }) => !isBlocked)) {
+    const through = from.id === id ? "" : ` through ${from.id}`;
+    yield ["taken", `${app} takes ${id} from the app ${from.app}, which serves it${through}`];
+    if (weakened.length > 0)
+      yield [
+        "exposed",
+        `${id} may admit requests that the app ${from.app} blocks (${weakened.join(", ")})`,
+      ];
   }
   for (const { id, body } of hostnames) {
     const domain = reservedDomains.find((one) => isWithin(id, one));

@@ -10,6 +10,12 @@ export interface Change {
   readonly after: unknown;
 }
 
+/** A change that needs `--override`. */
+export interface Conflict extends Change {
+  /** The operator's rules that the change would weaken, if the value itself is not the operator's. */
+  readonly weakened: readonly string[];
+}
+
 interface Versions<Value = unknown> {
   readonly current: Value;
   readonly wanted: Value;
@@ -19,6 +25,10 @@ interface Versions<Value = unknown> {
   readonly isShared: boolean;
   /** Whether the current value is treated as the host's, although no record has it. */
   readonly isAssumed: boolean;
+  /** Whether the host may replace the current value without gaining control of it. */
+  readonly isReplaceable?: boolean;
+  /** The operator's rules that the wanted value would weaken. */
+  readonly weakened?: readonly string[];
   /** Whether the host is certain to have removed the value, or requires that it is unset. */
   readonly removal: "uncertain" | "certain" | "required";
 }
@@ -36,6 +46,10 @@ type Outcome =
   | "held"
   /** The value is replaced or unset. */
   | "changed"
+  /** The value is replaced with one that is at least as strict, and that stays the operator's. */
+  | "tightened"
+  /** The host may change the value, but that would weaken a rule of the operator. */
+  | "weakening"
   /** The operator has set or unset the value, and the host wants another. */
   | "conflict";
 
@@ -53,7 +67,9 @@ function compareVersions(versions: Versions): Outcome {
     if (isShared) return own.length > 0 ? "released" : "unrelated";
   }
   const isUnused = current === undefined && own.length === 0;
-  return isOwn || isShared || isAssumed || isUnused ? "changed" : "conflict";
+  if (isOwn || isShared || isAssumed || isUnused)
+    return versions.weakened?.length ? "weakening" : "changed";
+  return versions.isReplaceable === true ? "tightened" : "conflict";
 }
 
 /** Merges the values of one app, and collects the results for its plan. */
@@ -62,7 +78,7 @@ export class ValueMerge {
   readonly recorded: ApprovalRecord["values"][number][] = [];
   /** The old and new value of each change, which are both recorded until the approval has finished. */
   readonly interim: ApprovalRecord["values"][number][] = [];
-  readonly conflicts: Change[] = [];
+  readonly conflicts: Conflict[] = [];
   readonly adopted: string[] = [];
   readonly released: string[] = [];
   readonly #own: Map<string, ApprovalRecord["values"]>;
@@ -93,10 +109,14 @@ export class ValueMerge {
     const own = this.#own.get(name) ?? [];
     const isShared = hasValue(this.#shared.get(name), current);
     let outcome = compareVersions({ ...versions, own: own.map(({ digest }) => digest), isShared });
-    if (outcome === "conflict") this.conflicts.push({ name, before: current, after: wanted });
-    if (outcome === "conflict" && this.#shouldOverride) outcome = "changed";
+    if (outcome === "tightened") return wanted;
+    if (outcome === "conflict" || outcome === "weakening") {
+      const weakened = outcome === "weakening" ? (versions.weakened ?? []) : [];
+      this.conflicts.push({ name, before: current, after: wanted, weakened });
+      outcome = this.#shouldOverride ? "changed" : "held";
+    }
     if (outcome === "adopted" || outcome === "released") this[outcome].push(name);
-    if (outcome === "held" || outcome === "conflict") this.recorded.push(...own);
+    if (outcome === "held") this.recorded.push(...own);
     else if (outcome !== "unrelated" && wanted !== undefined)
       this.recorded.push({ name, digest: digestOfValue(wanted) });
     if (outcome !== "changed") return current;
@@ -106,7 +126,7 @@ export class ValueMerge {
   }
 }
 
-function hasValue(values: ApprovalRecord["values"] = [], value: unknown): boolean {
+export function hasValue(values: ApprovalRecord["values"] = [], value: unknown): boolean {
   const wanted = digestOfValue(value);
   return values.some(({ digest }) => digest === wanted);
 }

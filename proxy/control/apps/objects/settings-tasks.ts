@@ -6,9 +6,10 @@ import { PatinaError } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { patchSettingsColumn, type SettingsPatch } from "#model/settings/settings-patch.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { type ErrorRecord, errorToRecord } from "../../../../replica/store/errors.ts";
 import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
-import { compareProtection } from "../../../filters/protection-changes.ts";
+import { compareProtection, coversRules } from "../../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { assertSettingsAllowed, assertValuesAllowed } from "../tokens/app-limits.ts";
 import {
@@ -58,6 +59,8 @@ const TASKS = {
   authorizePatch: (columns: Columns) => assertValuesAllowed(APP_SETTINGS, columns),
   hasBlockingRoutes: ({ id, settings }: Pick<AppDocument, "id" | "settings">) =>
     compareProtection(null, settings, { appId: id }).tightened.includes("routes"),
+  coversRules: ({ id, column, rules }: { id: string; column: string; rules: AppSettings }) =>
+    coversRules(APP_SETTINGS.decodeColumn(column).stored ?? {}, rules, id),
   read: (column: string) => APP_SETTINGS.readColumn(column).settings,
   print: (app: StoredObject) => JSON.stringify(printObject("apps", app, APP_SETTINGS)),
 };

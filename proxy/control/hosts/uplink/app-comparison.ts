@@ -1,6 +1,6 @@
 /**
  * Defines how a restricted host compares the apps in its files and labels with the cluster's. The host sends
- * digests, and the member returns the names of those that differ, so no setting's value crosses the uplink.
+ * digests, and the member returns the names of those that differ, so the host never receives a setting's value.
  */
 import { hash } from "node:crypto";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
@@ -11,6 +11,8 @@ export interface AppQuery {
   /** Digests by path. A path is a setting, one key of a map, or `DEFAULT_SERVICE`. */
   readonly settings: Readonly<Record<string, string>>;
   readonly hostnames: readonly WantedHostname[];
+  /** Access rules that differ from the cluster's, with null for those that must be unset. Members of 0.7 ignore them. */
+  readonly rules?: Readonly<Record<string, unknown>> | undefined;
 }
 
 /** A hostname with the API's fields. An absent field matches any value. */
@@ -26,6 +28,8 @@ export interface AppDifferences {
   readonly isGranted: boolean;
   readonly settings: readonly string[];
   readonly hostnames: readonly string[];
+  /** Whether the cluster protects the app at least as well as the query's `rules` do. */
+  readonly coversRules?: boolean | undefined;
   /** The units of the host's message allowance that the member has charged for its reads. */
   readonly cost: number;
 }
@@ -41,15 +45,22 @@ export function digestOfValue(value: unknown): string {
 
 /** Returns null if the query is malformed. */
 export function readAppQuery(value: unknown): AppQuery | null {
-  const { app, settings, hostnames } = isObject(value) ? value : {};
+  const { app, settings, hostnames, rules } = isObject(value) ? value : {};
   if (typeof app !== "string" || !OBJECT_ID.test(app)) return null;
   if (!isTextFields(settings) || !Array.isArray(hostnames)) return null;
+  if (rules !== undefined && !(isObject(rules) && isWithinDepth(rules))) return null;
   const isHostname = (one: unknown): one is WantedHostname => isTextFields(one) && "id" in one;
   return hostnames.length <= QUERY_HOSTNAMES_MAX && hostnames.every(isHostname)
-    ? { app, settings, hostnames }
+    ? { app, settings, hostnames, rules }
     : null;
 }
 
-function isTextFields(value: unknown): value is Record<string, string> {
+/** Returns false for a value that is nested more deeply than any setting, and could overflow the stack. */
+export function isWithinDepth(value: unknown, depth = 12): boolean {
+  if (typeof value !== "object" || value === null) return true;
+  return depth > 0 && Object.values(value).every((one) => isWithinDepth(one, depth - 1));
+}
+
+export function isTextFields(value: unknown): value is Record<string, string> {
   return isObject(value) && Object.values(value).every((one) => typeof one === "string");
 }

@@ -4,13 +4,15 @@
  */
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import type { WantedHostname } from "./app-comparison.ts";
+import { isTextFields, isWithinDepth, type WantedHostname } from "./app-comparison.ts";
 
 /** The definition of one app in a host's sources. Paths are those of `AppQuery`. */
 export interface AppRequest {
   readonly app: string;
   readonly set: Readonly<Record<string, unknown>>;
   readonly unset: readonly string[];
+  /** The digests of the values that the host claims to have replaced with those in `set`. 0.7 omits them. */
+  readonly previous?: Readonly<Record<string, string>> | undefined;
   readonly hostnames: readonly WantedHostname[];
 }
 
@@ -24,14 +26,16 @@ export interface ReservedNames {
 
 export interface AppRequests {
   readonly apps: readonly AppRequest[];
-  /**
-   * The host uses nothing except `apps` and these names. Null if that is unknown, because a source has a
-   * problem, the list is truncated, or the host or its member runs 0.7.
-   */
+  /** The host uses nothing except `apps` and these names. Null if that is unknown. */
   readonly reserved: readonly ReservedNames[] | null;
+  /** The reason why `reserved` is null. It is absent if the host or its member runs 0.7. */
+  readonly gap?: (typeof GAPS)[number] | undefined;
   /** Whether the host has omitted an app that waits for approval, because of the limits. */
   readonly is_partial: boolean;
 }
+
+/** A source cannot be read completely, or the list exceeds a limit. */
+export const GAPS = ["source", "size"] as const;
 
 /** The limits of one response keep the command's output readable, and bound its API calls. */
 export const REQUESTED_APPS_MAX = 100;
@@ -43,7 +47,7 @@ export function namesOf({ app, hostnames }: AppRequest): ReservedNames {
 
 /** Returns a copy that has only the known fields, or null if the value is malformed or exceeds a limit. */
 export function readAppRequests(value: unknown): AppRequests | null {
-  const { apps: sent, reserved, is_partial: isPartial } = isObject(value) ? value : {};
+  const { apps: sent, reserved, gap, is_partial: isPartial } = isObject(value) ? value : {};
   if (!Array.isArray(sent) || sent.length > REQUESTED_APPS_MAX) return null;
   const apps = sent.flatMap((one) => readAppRequest(one) ?? []);
   if (new Set(apps.map(({ app }) => app)).size !== sent.length) return null;
@@ -51,6 +55,7 @@ export function readAppRequests(value: unknown): AppRequests | null {
   return {
     apps,
     reserved: isPartial === true ? null : readReserved(reserved),
+    gap: GAPS.find((one) => one === gap),
     is_partial: isPartial === true,
   };
 }
@@ -68,12 +73,13 @@ function readReserved(sent: unknown): ReservedNames[] | null {
 }
 
 function readAppRequest(value: unknown): AppRequest | null {
-  const { app, set, unset, hostnames: sent } = isObject(value) ? value : {};
+  const { app, set, unset, previous, hostnames: sent } = isObject(value) ? value : {};
   if (typeof app !== "string" || !OBJECT_ID.test(app)) return null;
-  if (!isObject(set) || !isWithinDepth(set, DEPTH_MAX)) return null;
+  if (!isObject(set) || !isWithinDepth(set)) return null;
   if (!isStrings(unset) || !Array.isArray(sent)) return null;
   const hostnames = sent.flatMap((one) => readHostname(one) ?? []);
-  return hostnames.length === sent.length ? { app, set, unset, hostnames } : null;
+  if (hostnames.length !== sent.length) return null;
+  return { app, set, unset, hostnames, ...(isTextFields(previous) && { previous }) };
 }
 
 function readHostname(value: unknown): WantedHostname | null {
@@ -87,11 +93,3 @@ function readHostname(value: unknown): WantedHostname | null {
 function isStrings(value: unknown): value is string[] {
   return Array.isArray(value) && value.every((one) => typeof one === "string");
 }
-
-function isWithinDepth(value: unknown, depth: number): boolean {
-  if (typeof value !== "object" || value === null) return true;
-  return depth > 0 && Object.values(value).every((one) => isWithinDepth(one, depth - 1));
-}
-
-/** No setting is nested this deeply. A much deeper value would overflow the stack in `JSON.stringify`. */
-const DEPTH_MAX = 12;

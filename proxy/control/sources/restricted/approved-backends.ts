@@ -23,8 +23,8 @@ export function createEarlyCheck(
 ): (machine: Declaration) => boolean {
   const defaultByApp = new Map<string, unknown>();
   for (const { query, rules, rulesKey, values } of wanted) {
-    const hasDefault = keys.has(rulesKey) || approved.get(query.app)?.has(DEFAULT_SERVICE);
-    if (rules.includes(DEFAULT_SERVICE) && hasDefault !== true)
+    const hasDefault = approved.get(query.app)?.has(DEFAULT_SERVICE) ?? keys.has(rulesKey);
+    if (rules.includes(DEFAULT_SERVICE) && !hasDefault)
       defaultByApp.set(query.app, values.get(DEFAULT_SERVICE));
   }
   return ({ document }) => {

@@ -16,7 +16,7 @@ import {
 import type { WantedApp } from "./wanted-apps.ts";
 
 export class ConfirmedRules {
-  /** The `rulesKey` of each definition whose access rules the cluster has. */
+  /** The `rulesKey` of each definition for which the cluster has the same or stricter access rules. */
   readonly keys = new Set<string>();
   /**
    * The values by app and path that the source defines or has defined, and that the cluster has. Undefined
@@ -67,7 +67,8 @@ export class ConfirmedRules {
     const { query, values, rules, rulesKey } = one;
     const differing = new Set(differences.settings);
     const isMet = rules.length > 0 && !rules.some((path) => differing.has(path));
-    if (differences.isGranted && isMet) this.keys.add(rulesKey);
+    if (differences.isGranted && (isMet || differences.coversRules === true))
+      this.keys.add(rulesKey);
     else this.keys.delete(rulesKey);
     if (!differences.isGranted) return void this.approved.delete(query.app);
     const approved = this.approved.getOrInsert(query.app, new Map());

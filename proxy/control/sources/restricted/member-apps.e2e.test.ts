@@ -7,7 +7,7 @@ import { success } from "#base/result.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { listRequests, type SourceDefinitions } from "../../hosts/uplink/agent/request-list.ts";
-import { type AppQuery, readAppQuery } from "../../hosts/uplink/app-comparison.ts";
+import { type AppQuery, digestOfValue, readAppQuery } from "../../hosts/uplink/app-comparison.ts";
 import type { AppRequest } from "../../hosts/uplink/app-requests.ts";
 import { findDifferences } from "../../hosts/uplink/member/app-differences.ts";
 import { declareApp, declareRequiredRules } from "../docker/settings-labels.ts";
@@ -108,6 +108,17 @@ test.each([
     expect(await host.ids()).toContain(BACKEND);
   },
 );
+
+test("a site stays open while the member's rule is stricter than its own, and reports its confirmed values", async () => {
+  start("files");
+  await setOnMember({ ip_allow: ["10.0.0.1"], compression: true });
+  await writeSite({ ...OFFICE, compression: true });
+  await expectState([BACKEND]);
+  await writeSite({ ...OFFICE, compression: false });
+  expect(requests()[0]?.previous).toEqual({ compression: digestOfValue(true) });
+  await setOnMember({ ip_allow: ["10.0.0.1", "192.0.2.1"] });
+  await expectState([], "is closed");
+});
 
 test("a site with a weakened rule is closed once the member loses the approved rule", async () => {
   start("files");
@@ -259,6 +270,7 @@ test("a member's responses do not depend on other apps or their hostnames", asyn
     { app: "settings/@grant/host/other" },
     { settings: { ip_allow: [] } },
     { hostnames: [{}] },
+    { rules: { routes: JSON.parse(`${"[".repeat(20)}${"]".repeat(20)}`) as unknown } },
     { hostnames: Array.from({ length: 51 }, () => ({ id: "shop.test" })) },
   ];
   for (const fields of invalid)

@@ -9,7 +9,8 @@ import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import type { AppQueries } from "../../hosts/uplink/agent/app-queries.ts";
 import type { SourceDefinitions } from "../../hosts/uplink/agent/request-list.ts";
-import type { AppDifferences } from "../../hosts/uplink/app-comparison.ts";
+import { FRAME_BYTES_MAX } from "../../hosts/uplink/frame-socket.ts";
+import { type AppDifferences, DEFAULT_SERVICE } from "../../hosts/uplink/app-comparison.ts";
 import type { AppHolds } from "../app-holds.ts";
 import type { Admission, DeclarationsByUnit, SourceState } from "../source-policy.ts";
 import type { SourceName } from "../source-update.ts";
@@ -175,7 +176,9 @@ export class MemberApps {
       const set = Object.fromEntries(values.filter(([, value]) => value !== undefined));
       const unset = values.flatMap(([path, value]) => (value === undefined ? path : []));
       const isPending = this.#comparisons.get(one.key)?.missing !== null || removed.length > 0;
-      return { app, set, unset: [...unset, ...removed], hostnames, isPending };
+      const edited = this.#confirmed.listEdited(one).filter(([path]) => Object.hasOwn(set, path));
+      const previous = Object.fromEntries(edited);
+      return { app, set, unset: [...unset, ...removed], previous, hostnames, isPending };
     });
     return { apps, reserved: hasAllUnits(source) && !source.hasGaps ? reserved : null };
   }
@@ -214,8 +217,10 @@ export class MemberApps {
     const replaced = await this.#findReplaced(one);
     const differences = replaced && (await queries.compare(one.query));
     if (replaced === null || differences === null) return;
+    const coversRules = await this.#askCoverage(one, differences);
+    if (coversRules === null) return;
     const before = [this.#confirmed.covers(one), this.#comparisons.get(one.key)?.missing ?? null];
-    this.#confirmed.record(one, differences, replaced);
+    this.#confirmed.record(one, { ...differences, coversRules }, replaced);
     const isOpen = this.#confirmed.covers(one);
     const { canApprove } = queries;
     const missing = describeMissing(one, differences, { host: node, isOpen, canApprove });
@@ -223,6 +228,17 @@ export class MemberApps {
     this.#comparisons.set(one.key, comparison);
     comparison.dueMs += this.#stateOf(one).intervalMs;
     if (!isDeepStrictEqual(before, [isOpen, missing])) onChange();
+  }
+
+  /** Returns whether the cluster's differing rules are at least as strict, or null without a response. */
+  async #askCoverage(one: WantedApp, { settings }: AppDifferences): Promise<boolean | null> {
+    const names = one.rules.filter((name) => name !== DEFAULT_SERVICE);
+    if (!names.some((name) => settings.includes(name))) return false;
+    const rules = Object.fromEntries(names.map((name) => [name, one.values.get(name) ?? null]));
+    if (Buffer.byteLength(JSON.stringify(rules)) > RULES_BYTES_MAX) return false;
+    const query = { app: one.query.app, settings: {}, hostnames: [], rules };
+    const response = await this.#options.queries.compare(query);
+    return response && response.coversRules === true;
   }
 
   /** Returns the edited paths whose confirmed value the cluster no longer has, or null without a response. */
@@ -257,5 +273,7 @@ function hasAllUnits({ units, declarations }: SourceState): boolean {
   return units?.isSubsetOf(declarations) === true;
 }
 
+/** Leaves space for the other fields of the message. */
+const RULES_BYTES_MAX = FRAME_BYTES_MAX - 512;
 /** Maximum time for which a new access rule delays the source's other changes. */
 const FIRST_RESPONSE_MS = 1_000;

@@ -41,9 +41,9 @@ export class AppQueries {
   }
 
   /** Accepts any number of hostnames. Resolves with null if no member has responded. */
-  async compare({ app, settings, hostnames }: AppQuery): Promise<AppDifferences | null> {
+  async compare({ app, settings, hostnames, rules }: AppQuery): Promise<AppDifferences | null> {
     const rest = hostnames.slice(QUERY_HOSTNAMES_MAX);
-    const query = { app, settings, hostnames: hostnames.slice(0, QUERY_HOSTNAMES_MAX) };
+    const query = { app, settings, rules, hostnames: hostnames.slice(0, QUERY_HOSTNAMES_MAX) };
     const response = this.#idle.then(() => this.#send(query));
     const sizeCost = Math.ceil(JSON.stringify(query).length / BYTES_PER_UNIT);
     this.#idle = response.then((one) => one && sleep((sizeCost + one.cost) * PAUSE_PER_UNIT_MS));

@@ -16,7 +16,7 @@ test("the names of other apps are reserved, unless a source is incomplete or mis
     readAppRequests(listRequests(sources, "shop"))?.reserved;
   expect(reservedOf(files)).toEqual([{ app: "blog", settings: [], hostnames: ["blog.test"] }]);
   expect(reservedOf(files, { apps: [], reserved: null })).toBeNull();
-  expect(reservedOf()).toBeNull();
+  expect(readAppRequests(listRequests([]))).toMatchObject({ reserved: null, gap: "source" });
   const hostnames = Array.from({ length: 20_000 }, (_, at) => ({ id: `n${at}.test` }));
   expect(reservedOf(files, source(define("many", { hostnames })))).toBeNull();
 });
@@ -25,7 +25,7 @@ test("a pending definition overrides an approved one, and a value overrides its 
   const old = define("shop", { set: { via: true, cache: true } });
   const next = define("shop", { set: { via: false }, unset: ["cache", "cors"], isPending: true });
   expect(listRequests([source(old, next, define("other"))], "shop").apps).toEqual([
-    { app: "shop", set: { via: false, cache: true }, unset: ["cors"], hostnames: [] },
+    { app: "shop", set: { via: false, cache: true }, unset: ["cors"], previous: {}, hostnames: [] },
   ]);
 });
 
@@ -33,7 +33,11 @@ test("a host with too many or too large apps sends a valid list that starts with
   const approved = Array.from({ length: 150 }, (_, at) => define(`app-${at}`));
   const all = [...approved, define("new", { isPending: true })];
   const large = define("large", { set: { routes: "x".repeat(200_000) }, isPending: true });
-  expect(listRequests([source(...all)])).toMatchObject({ is_partial: false, reserved: null });
+  expect(listRequests([source(...all)])).toMatchObject({
+    is_partial: false,
+    reserved: null,
+    gap: "size",
+  });
   const requests = readAppRequests(listRequests([source(large, ...all)]));
   expect([requests?.apps[0]?.app, requests?.is_partial]).toEqual(["new", true]);
 });

@@ -34,7 +34,8 @@ export function listRequests(sources: readonly SourceDefinitions[], only?: strin
   let hostnamesLeft = REQUESTED_HOSTNAMES_MAX;
   let isPartial = false;
   // A host without sources may have lost that part of its config.
-  let isComplete = sources.length > 0 && sources.every(({ reserved }) => reserved !== null);
+  const isRead = sources.length > 0 && sources.every(({ reserved }) => reserved !== null);
+  let isComplete = isRead;
   for (const [app, definitions] of Map.groupBy(sorted, (one) => one.app)) {
     const request = merge(app, definitions);
     const bytes = Buffer.byteLength(JSON.stringify(request)) + 1;
@@ -53,7 +54,8 @@ export function listRequests(sources: readonly SourceDefinitions[], only?: strin
     ...all.filter((one) => !isSelected(one)).map(namesOf),
   ];
   isComplete &&= Buffer.byteLength(JSON.stringify(reserved)) <= bytesLeft;
-  return { apps, reserved: isComplete ? reserved : null, is_partial: isPartial };
+  if (isComplete) return { apps, reserved, is_partial: isPartial };
+  return { apps, reserved: null, gap: isRead ? "size" : "source", is_partial: isPartial };
 }
 
 /** Earlier definitions win, so a new container's labels replace those of the one that it succeeds. */
@@ -62,7 +64,8 @@ function merge(app: string, definitions: readonly AppRequest[]): AppRequest {
   const set = Object.fromEntries(ordered.flatMap((one) => Object.entries(one.set)));
   const unset = new Set(ordered.flatMap((one) => one.unset)).difference(new Set(Object.keys(set)));
   const hostnames = new Map(ordered.flatMap((one) => one.hostnames).map((one) => [one.id, one]));
-  return { app, set, unset: [...unset], hostnames: [...hostnames.values()] };
+  const previous = Object.fromEntries(ordered.flatMap((one) => Object.entries(one.previous ?? {})));
+  return { app, set, unset: [...unset], previous, hostnames: [...hostnames.values()] };
 }
 
 /** Space for the other fields of the message. */

@@ -3,6 +3,7 @@ import type { StoreClient } from "../../../../../replica/store/thread/store-clie
 import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
 import { APP_SETTINGS, valuesByPath } from "../../../../filters/settings.ts";
 import { printTarget } from "../../../apps/objects/documents/hostname-target.ts";
+import { runSettingsTask } from "../../../apps/objects/settings-runner.ts";
 import {
   type AppDifferences,
   type AppQuery,
@@ -19,7 +20,8 @@ export async function findDifferences(
 ): Promise<AppDifferences> {
   if (!isGranted) return { isGranted, settings: [], hostnames: [], cost: 0 };
   const wanted = Object.entries(query.settings);
-  const app = wanted.length > 0 ? await store.getObject("apps", query.app) : null;
+  const { app: id, rules } = query;
+  const app = wanted.length > 0 || rules ? await store.getObject("apps", id) : null;
   const column = app?.settings ?? "";
   // The API stores normalized values, and validating them again would compile the app's rules.
   const values = valuesByPath(APP_SETTINGS.decodeColumn(column).stored ?? {});
@@ -33,7 +35,13 @@ export async function findDifferences(
     if (stored?.appId !== query.app || !hasFields(stored, one)) hostnames.push(one.id);
   }
   const cost = 1 + query.hostnames.length + Math.floor(column.length / CHARACTERS_PER_UNIT);
-  return { isGranted, settings, hostnames, cost };
+  if (rules === undefined) return { isGranted, settings, hostnames, cost };
+  const startMs = performance.now();
+  const texts = [column, JSON.stringify(rules)];
+  const coversRules = await runSettingsTask("coversRules", { id, column, rules }, { texts });
+  // Short rules can be slow to compare, so the host pays one unit for each millisecond.
+  const durationMs = Math.floor(performance.now() - startMs);
+  return { isGranted, settings, hostnames, coversRules, cost: cost + durationMs };
 }
 
 function hasFields(stored: HostnameDocument, wanted: WantedHostname): boolean {

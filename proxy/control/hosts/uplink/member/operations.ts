@@ -1,5 +1,6 @@
 /** Describes the route that fetches a restricted host's requests. */
 import { z } from "zod";
+import { GAPS } from "../app-requests.ts";
 import type { ApiDescription } from "../../../../../replica/api/api-description.ts";
 
 const field = z.string().optional();
@@ -8,6 +9,10 @@ const AppRequest = z.object({
   app: z.string(),
   set: z.record(z.string(), z.unknown()).describe("Values by path, which are not validated."),
   unset: z.array(z.string()),
+  previous: z
+    .record(z.string(), z.string())
+    .optional()
+    .describe("The digests of the values that the host has edited."),
   hostnames: z.array(z.object({ id: z.string(), service: field, tcp: field, tls: field })),
 });
 
@@ -22,6 +27,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
         .array(z.object({ app: z.string(), settings: names, hostnames: names }))
         .nullable()
         .describe("All other names that the host uses, or null if it could not list them."),
+      gap: z.enum(GAPS).optional().describe("The reason why `reserved` is null."),
       is_partial: z.boolean(),
       problems: z.array(z.string()).describe("The problems that the host reports for its sources."),
       pool: z.string().nullable(),

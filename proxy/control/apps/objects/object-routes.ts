@@ -119,7 +119,8 @@ async function writeDocument(
   read: ObjectBody<"document">,
 ): Promise<void> {
   if (!read.ok) {
-    const isBadName = kind === "hostnames" && readHostnameOrPort(id) === null;
+    const isOfApp = request.token?.scope === "app";
+    const isBadName = isOfApp && kind === "hostnames" && readHostnameOrPort(id) === null;
     const reason = isBadName ? describeBadName(id) : { error: "the document is invalid" };
     return sendJson(request.response, 422, { ...reason, places: read.error });
   }

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { protect } from "#model/settings/protected-settings.ts";
 import { guardColumn, guardToId } from "#model/rows/route-guards.ts";
 import { RoutingTable } from "../../routing-table.ts";
-import { hostnameRow, rowOf, rowsEvent, settingsRow } from "../../rows-fixture.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "../../rows-fixture.ts";
 import { SIZE as TABLE_SIZE } from "../../table-changes-fixture.ts";
 import type { RowChange } from "../../types.ts";
 import { appRouteOf } from "../app-routes.ts";
@@ -87,6 +87,34 @@ test("a guard from the global cluster applies only while the app has no regional
     after(0, removal(guard("a.test"))),
     after(0, removal(open)),
   ]).toEqual([CLOSED, columnOf(open), CLOSED, columnOf(open), CLOSED]);
+});
+
+test("another region's row opens a deleted app, except while the deleting region has a machine", () => {
+  const table = new RoutingTable({ standpoint: { region: "ams" } });
+  const after = (stream: 0 | 1, ...rows: RowChange[]): string | undefined => {
+    table.apply(rowsEvent(rows), stream);
+    return table.reader.settingsOf(appRouteOf("a"))?.column;
+  };
+  const id = guardToId({ appId: "a", kind: "deleted", id: "" }, "ip_allow");
+  const deletion = rowOf("apps", [id], { id, settings: CLOSED });
+  const [open, machine] = [settingsRow({ via: true }), machineRows("m")];
+  expect([
+    after(0, deletion),
+    after(1, deletion, open),
+    after(0, ...machine),
+    after(0, ...machine.map(removal)),
+    after(1, removal(open)),
+    after(1, open),
+    after(0, ...machine, removal(deletion)),
+  ]).toEqual([
+    CLOSED,
+    columnOf(open),
+    CLOSED,
+    columnOf(open),
+    CLOSED,
+    columnOf(open),
+    columnOf(open),
+  ]);
 });
 
 test("a routing table from a memory image still applies its guards", () => {

@@ -30,6 +30,7 @@ export class Apps {
   readonly #region: string;
   readonly #ruleTargets = new SettingsCache(hasRuleSettings);
   readonly #guards = new GuardCounts();
+  readonly #deletions = new GuardCounts();
   #dirty: number[] = [];
 
   constructor(memory: TableMemory, names: Names, region: string) {
@@ -94,7 +95,34 @@ export class Apps {
 
   /** Returns the access rules that an app's guards name, in either change stream. */
   guardedRules(appId: string): readonly string[] {
-    return this.#guards.rulesOf(appId, { isRegional: false });
+    return this.#rulesOf(appId, { column: "", isRegional: false });
+  }
+
+  /** Call it when an app has got its first machine, or has lost its last one. */
+  machinesChanged(app: number): void {
+    if (!this.hasRow(app) || this.#isRegional(app)) return;
+    const id = this.id(app);
+    if (this.#deletions.rulesOf(id, { isRegional: true }).length === 0) return;
+    const stored = this.#stored(app);
+    this.#memory.withReserve(() => this.#publish(app, stored.column, this.#rulesOf(id, stored)));
+  }
+
+  /**
+   * Returns the rules that an app with this row must have. If the global cluster has settings for a deleted app,
+   * another region defines it, so the deletion closes only the machines that are left in the deleting region.
+   */
+  #rulesOf(appId: string, { column, isRegional }: StoredColumn): readonly string[] {
+    const rules = this.#guards.rulesOf(appId, { isRegional });
+    const isReplaced = !isRegional && column !== "";
+    const deleted = this.#deletions.rulesOf(appId, { isRegional: isRegional || isReplaced });
+    if (deleted.length === 0) return rules;
+    if (isReplaced && detailOf(this.#memory.words, this.find(appId), APP_DETAILS.machines) === 0)
+      return rules;
+    return [...new Set([...rules, ...deleted])].toSorted();
+  }
+
+  #countsOf({ kind }: Guard): GuardCounts {
+    return kind === "deleted" ? this.#deletions : this.#guards;
   }
 
   /** Returns how many of an app's candidate upstreams need rebuilding, as a `DIRTY` level. */
@@ -198,20 +226,18 @@ export class Apps {
     const nameBefore = words[at] as number;
     const isSame = nameBefore === this.#names.find(after.column);
     if (isSame && this.#isRegional(app) === after.isRegional) return;
-    const guards = this.#guards;
     const guard = this.#guardOf(id);
-    const rules = guards.rulesOf(id, after);
+    const rules = this.#rulesOf(id, after);
     if (
       isSame &&
       guard === null &&
-      rules.join() === guards.rulesOf(id, { isRegional: !after.isRegional }).join()
+      rules.join() === this.#rulesOf(id, { ...after, isRegional: !after.isRegional }).join()
     )
       return;
     const name = this.#names.intern(after.column);
     try {
       if (guard === null) this.#publish(app, after.column, rules);
-      else
-        this.#replaceGuard(guard.appId, counted(guard, this.#stored(app)), counted(guard, after));
+      else this.#replaceGuard(guard, counted(guard, this.#stored(app)), counted(guard, after));
     } catch (error) {
       this.#names.release(name);
       throw error;
@@ -228,13 +254,13 @@ export class Apps {
   }
 
   /** Replaces one guard of an app. */
-  #replaceGuard(appId: string, before: StoredColumn, after: StoredColumn): void {
-    const guards = this.#guards;
-    const isRegional = this.#isRegional(this.find(appId));
-    const rulesBefore = guards.rulesOf(appId, { isRegional }).join();
+  #replaceGuard(guard: Guard, before: StoredColumn, after: StoredColumn): void {
+    const [{ appId }, guards] = [guard, this.#countsOf(guard)];
+    const stored = this.#stored(this.find(appId));
+    const rulesBefore = this.#rulesOf(appId, stored).join();
     guards.add(appId, after, 1);
     guards.add(appId, before, -1);
-    const rules = guards.rulesOf(appId, { isRegional });
+    const rules = this.#rulesOf(appId, stored);
     if (rules.join() === rulesBefore) return;
     try {
       this.#memory.withReserve(() => {
@@ -269,12 +295,12 @@ export class Apps {
 
   /** Counts the guards of a routing table that was loaded from a memory image. Call it before any change. */
   restore(): void {
-    const guards = this.#guards;
     for (const app of this.all()) {
       if (!startsWith(this.#memory, app + APP.text, GUARD_PREFIX)) continue;
       if (detailOf(this.#memory.words, app, APP_DETAILS.column) === 0) continue;
       const guard = this.#guardOf(this.id(app));
-      if (guard !== null) guards.add(guard.appId, counted(guard, this.#stored(app)), 1);
+      if (guard !== null)
+        this.#countsOf(guard).add(guard.appId, counted(guard, this.#stored(app)), 1);
     }
   }
 

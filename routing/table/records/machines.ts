@@ -246,7 +246,8 @@ export class Machines {
 
   #setFirst(app: number, machine: number): void {
     const details = this.#parts.apps.needDetails(app);
-    Atomics.store(this.#memory.words, details + APP_DETAILS.machines, machine);
+    const before = Atomics.exchange(this.#memory.words, details + APP_DETAILS.machines, machine);
+    if (before === 0 || machine === 0) this.#parts.apps.machinesChanged(app);
   }
 
   /** Removes a machine from its app's list. */

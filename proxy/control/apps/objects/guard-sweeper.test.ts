@@ -54,6 +54,17 @@ test.each([
   },
 );
 
+test("the status names every closed app, although it shows only three conflicts", async () => {
+  const { act, host, lost } = start(() => true);
+  for (const app of ["a", "b", "c", "d", "e"])
+    lost.push({ app, rule: "ip_allow", owner: "one", isClosed: true });
+  await sweepsWithin(1, act);
+  expect(host.messages().join()).toContain("also closed: b, c, d, e");
+  lost.shift();
+  await sweepsWithin(1, act);
+  expect(host.messages().join()).toContain("also closed: c, d, e");
+});
+
 function start(hasGuards: () => boolean) {
   vi.useFakeTimers();
   const port = Object.assign(new EventEmitter(), { close: () => undefined });

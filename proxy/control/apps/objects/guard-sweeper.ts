@@ -57,14 +57,19 @@ export class GuardSweeper {
 
   #report(lostRules: readonly LostRule[]): void {
     const { log } = this.#options;
-    const closed = new Set<string>();
+    const current = new Set(lostRules.flatMap(({ app, isClosed }) => (isClosed ? app : [])));
+    const closed = new Set([...this.#closed, ...current].filter((app) => current.has(app)));
+    // The status shows only the oldest instances of a condition, so the first one names the others.
+    const [first, ...others] = closed;
+    const more = others.length > 0 ? `; also closed: ${others.join(", ")}` : "";
     const open = new Set<string>();
     for (const [app, all] of Map.groupBy(lostRules, (one) => one.app)) {
       const isClosed = all.some((one) => one.isClosed);
       const rules = [...new Set(all.map(({ rule }) => rule))].toSorted();
       const text = describeLoss({ app, rules, owner: all[0]?.owner ?? "", isClosed });
-      (isClosed ? closed : open).add(app);
-      if (isClosed) setCondition(log, "access-rule-conflict", text, { app });
+      if (!isClosed) open.add(app);
+      if (isClosed)
+        setCondition(log, "access-rule-conflict", app === first ? text + more : text, { app });
       else listCondition(log, "access-rule-removed", text, { app });
       if (!isClosed && !this.#open.has(app)) log.warn?.("access-rule-removed", text, { app });
     }

@@ -58,6 +58,8 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     // The cache must drop the certificate even if no client requests it again.
     await expect.poll(() => edge.lookups.slice(3), { timeout: 20_000 }).toEqual(["found", "none"]);
     await expect(edge.served("a.test")).rejects.toThrow(/unrecognized name/);
+    // The deletion left no entry behind, so that handshake needed a lookup.
+    expect(edge.lookups.slice(5)).toEqual(["none"]);
   });
 
   test("a stored default certificate serves unknown names and clients without SNI", async () => {

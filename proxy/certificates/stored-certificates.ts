@@ -114,7 +114,9 @@ export class StoredCertificates implements StoredCertificateSource {
     const entry = this.#found.get(name);
     if (entry === undefined) return;
     entry.staleAtMs = 0;
-    if (this.#pending.size < PENDING_MAX) void this.#load(name, entry);
+    if (this.#pending.size >= PENDING_MAX) return;
+    // No client has requested the name, so its absence is not cached.
+    void this.#load(name, entry).then(() => this.#missing.delete(name));
   }
 
   #invalidateAll(): void {

@@ -20,12 +20,13 @@ import type {
   TlsTrust,
 } from "./types.ts";
 import { LruCache } from "#base/lru-cache.ts";
+import { WeakLruCache } from "#base/weak-lru-cache.ts";
 
 /** Creates native TLS servers and client connections. There is one instance per thread. */
 export class NativeTls {
   readonly #buffers: TlsBuffers;
   readonly #contextByTrust = new WeakMap<TlsTrust, TlsContext>();
-  readonly #credentials = new LruCache<readonly TlsCertificate[], TlsCredential[]>(
+  readonly #credentials = new WeakLruCache<readonly TlsCertificate[], TlsCredential[]>(
     CREDENTIALS_MAX,
     (evicted) => evicted.forEach((credential) => this.#buffers.calls.releaseCredential(credential)),
   );

@@ -5,7 +5,7 @@
 import { constants, randomBytes } from "node:crypto";
 import type { Socket } from "node:net";
 import { createServer, type Server } from "node:tls";
-import { LruCache } from "#base/lru-cache.ts";
+import { WeakLruCache } from "#base/weak-lru-cache.ts";
 import { listenerCiphers } from "./cipher-list.ts";
 import type { NodeHandle } from "./node-handle.ts";
 import { SESSION_ID_CONTEXT } from "./resumption-scope.ts";
@@ -19,7 +19,7 @@ import type {
 
 export class NodeTlsServer implements TlsServer {
   readonly #settings: TlsSettings;
-  readonly #servers = new LruCache<readonly TlsCertificate[], Server>(SERVERS_MAX);
+  readonly #servers = new WeakLruCache<readonly TlsCertificate[], Server>(SERVERS_MAX);
   readonly #handleByStream = new WeakMap<Socket, NodeHandle>();
   #ticketKeys: Buffer = randomBytes(KEY_BYTES);
 

@@ -40,6 +40,17 @@ test("an announced timeout is trusted, also after a close that immediately follo
   expect(timeouts.observeOpen(idle, 3_900)).toBe(false);
 });
 
+test("a learned timeout expires for an unused upstream, but not for one that is in use", () => {
+  const timeouts = new IdleTimeouts();
+  for (const key of ["used", "unused"]) timeouts.observeClosed(connection({ key }), 500);
+  const mayBeClosing = (key: string, minute: number): boolean => {
+    const idleSinceMs = minute * 60_000;
+    return timeouts.observeOpen({ ...connection({ key }), idleSinceMs }, idleSinceMs + 400);
+  };
+  for (let minute = 1; minute <= 30; minute += 1) expect(mayBeClosing("used", minute)).toBe(true);
+  expect(mayBeClosing("unused", 30)).toBe(false);
+});
+
 function connection({ key = "a", rttMs = 1, keptIdleMs = Infinity } = {}) {
   return { upstream: { key, rttMs }, keptIdleMs, idleSinceMs: 0 };
 }

@@ -24,7 +24,6 @@ export class UsageReader {
   readonly #commonMachines: AtomicRecords;
   /** Rows are numbered in the order in which apps were first seen. */
   readonly #rowByApp = new Map<string, number>();
-  readonly #slotsByApp = new Map<string, { readonly bank: Bank; readonly slot: number }[]>();
   /** For each row, the app's common record, 0 if that is not known yet, or `IN_BANK`. */
   readonly #recordByRow: number[] = [];
   /** Common records are indexed backwards, from `first` to `end`, where the previous pass began. */
@@ -34,6 +33,7 @@ export class UsageReader {
     this.#banks = Object.values(banks).map(({ apps, machines }) => ({
       apps: new RecordArena(apps, APP.fields),
       machines: new RecordArena(machines, MACHINE.fields),
+      slotByApp: new Map(),
       unindexed: FIRST_SLOT,
     }));
     this.#commonApps = new AtomicRecords(common.apps, APP.fields);
@@ -74,7 +74,9 @@ export class UsageReader {
       for (let at = 0; at < APP.fields; at++)
         into[at] = this.#commonApps.read(record, at) / (COMMON_UNITS[at] as number);
     }
-    for (const { bank, slot } of this.#slotsByApp.get(appId) ?? []) {
+    for (const bank of this.#banks) {
+      const slot = bank.slotByApp.get(appId);
+      if (slot === undefined) continue;
       const { values } = bank.apps;
       for (let at = 0; at < APP.fields; at++) (into[at] as number) += values[slot + at] as number;
     }
@@ -91,10 +93,10 @@ export class UsageReader {
   *machinesOf(appIds: Iterable<string>): Generator<MachineRecord> {
     const ids = [...appIds];
     const sources = this.#banks.length + 1;
-    const all = ids.flatMap((id) => this.#slotsByApp.get(id)?.map((one) => ({ ...one, id })) ?? []);
-    for (const [bank, slots] of Map.groupBy(all, (one) => one.bank)) {
-      const [{ machines }, source] = [bank, this.#banks.indexOf(bank) + 1];
-      const appBySlot = new Map(slots.map(({ slot, id }) => [slot, id]));
+    for (const [index, { machines, slotByApp }] of this.#banks.entries()) {
+      const appBySlot = new Map(ids.map((id) => [slotByApp.get(id), id]));
+      appBySlot.delete(undefined);
+      if (appBySlot.size === 0) continue;
       for (let slot = FIRST_SLOT, { end } = machines; slot < end; slot = machines.next(slot)) {
         const version = machines.versionOf(slot);
         const appId = appBySlot.get(machines.values[slot + MACHINE.app] as number);
@@ -102,7 +104,7 @@ export class UsageReader {
         const machineId = machines.nameOf(slot);
         const counts = [...machines.values.subarray(slot, slot + MACHINE.counters)];
         if (!machines.hasVersion(slot, version)) continue;
-        yield { appId, machineId, recordId: version * sources + source, counts };
+        yield { appId, machineId, recordId: version * sources + index + 1, counts };
       }
     }
     const common = this.#commonMachines;
@@ -126,7 +128,7 @@ export class UsageReader {
       for (const { end } = apps; bank.unindexed < end; bank.unindexed = apps.next(bank.unindexed)) {
         if (++count > recordsMax) return false;
         const appId = apps.nameOf(bank.unindexed);
-        this.#slotsByApp.getOrInsert(appId, []).push({ bank, slot: bank.unindexed });
+        bank.slotByApp.set(appId, bank.unindexed);
         this.#recordByRow[this.#rowOf(appId)] = IN_BANK;
       }
     }
@@ -156,6 +158,7 @@ export class UsageReader {
 interface Bank {
   readonly apps: RecordArena;
   readonly machines: RecordArena;
+  readonly slotByApp: Map<string, number>;
   /** The slot of the first app record that is not in the index yet. */
   unindexed: number;
 }

@@ -4,6 +4,7 @@ import { connect as connectHttp2 } from "node:http2";
 import type { Socket } from "node:net";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
+import { queryObjects } from "node:v8";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
@@ -32,6 +33,28 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     const replies = await Promise.all(links.map((link, at) => link.exchange(`${at}`)));
     expect(replies).toEqual(links.map((_link, at) => `${at}`));
     expect(counts.relay).toBeLessThanOrEqual(4);
+  });
+
+  test("an open session does not retain the buffer of its ClientHello", async () => {
+    const hellos: WeakRef<Buffer>[] = [];
+    const create = sockets.createTlsServer.bind(sockets);
+    const spy = vi.spyOn(sockets, "createTlsServer").mockImplementation((settings) => {
+      const server = create(settings);
+      const secure = server.secure.bind(server);
+      server.secure = (handle, first, handshake) => {
+        hellos.push(new WeakRef(first));
+        return secure(handle, first, handshake);
+      };
+      return server;
+    });
+    onTestFinished(() => spy.mockRestore());
+    const link = await (await setUp()).open();
+    const [hello] = hellos;
+    expect(await link.exchange("hi")).toBe("hi");
+    // The query collects all garbage.
+    queryObjects(HostSession, { format: "count" });
+    expect(hello).toBeDefined();
+    expect(hello?.deref()).toBeUndefined();
   });
 
   test("a reader that has paused stops its service, but no other stream of the session", async () => {

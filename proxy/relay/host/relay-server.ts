@@ -184,6 +184,8 @@ export class RelayServer {
       this.#options.peers.onProgress();
       const [server, certificates] = this.#currentTls(isOutbound);
       const handshake = { first, certificates, resumptionName: null, isAcmeChallenge: false };
+      // The `close` listener retains this scope, and the bytes would pin a slab of Node's buffer pool.
+      first = NO_BYTES;
       socket.secure(server, handshake, onSecure);
     };
     // An edge sends nothing more until it has received the response to its ClientHello.

@@ -59,7 +59,7 @@ export function findInFlightCause(context: Context, targets: readonly Target[]):
   });
 }
 
-/** Returns the drain that has closed the request's connection. No response takes as long as a drain may. */
+/** Returns the drain that has closed the request's connection. */
 export function findDrainCause(context: Context): Fault | undefined {
   const { history, limits, visit, receipts } = context;
   const edges = [visit.edge, ...receipts.map(({ host }) => history.gateways[host])];
@@ -69,7 +69,8 @@ export function findDrainCause(context: Context): Fault | undefined {
       return false;
     const isStop = kind === "stop" || kind === "wipe";
     const isRelayStopped = isStop && receipts.some((receipt) => receipt.host === host);
-    if (visit.failure === "closed with 1001")
+    const hasExpired = visit.endMs >= startMs + limits.drainMs - limits.closeMs;
+    if (visit.failure === "closed with 1001" || (hasExpired && isStalledByOutage(context)))
       return isRelayStopped || (edges.includes(host) && (isStop || isHandover(kind)));
     if (visit.protocol === "tcp") return isRelayStopped && visit.endMs >= startMs + TCP_DRAIN_MS;
     // HTTP/1.1 cannot announce that an idle connection is about to close.
@@ -109,6 +110,15 @@ export function explainNoMachine(
 /** Returns whether a request's failure is a complete response, rather than a broken connection. */
 export function hasStatus({ failure }: Visit): boolean {
   return /^\d{3}\b/.test(failure ?? "");
+}
+
+/** Only an outage between the edge and the backend can make a response take as long as a drain. */
+function isStalledByOutage(context: Context): boolean {
+  return unrecovered(context).some(
+    (fault) =>
+      fault.kind === "interrupt" &&
+      context.receipts.some((receipt) => isOnPath(context, fault, receipt)),
+  );
 }
 
 function unrecovered({ history, limits, visit }: Context): Fault[] {

@@ -279,6 +279,14 @@ describe("promise 4", () => {
     expect(findingsOf({ requests, faults })).toEqual(["outlasted a drain", 4]);
   });
 
+  test("a drain may abort a download only at its timeout, and only if an outage has stalled it", () => {
+    const requests = [30, 50].map((until) => ({ at: 18, until, failure: "aborted" }));
+    const stop = { ...fault("stop", "edge-1", 20, 52), appliedMs: 50_000 };
+    const outage = fault("interrupt", "worker-1", 19, 39);
+    expect(findingsOf({ requests, faults: [outage, stop] })).toEqual(["outlasted a drain", 4]);
+    expect(findingsOf({ requests, faults: [stop] })).toEqual([4, 4]);
+  });
+
   test("a restarted edge may reach no machine only if the app's machines have just changed", () => {
     const history = {
       faults: [fault("stop", "edge-1", 20, 22)],

@@ -144,9 +144,8 @@ export class CheckRunner {
     if (definition.type !== "tcp") return this.#answerTo(question, this.#options.probeHttp);
     if (definition.port !== null || !HTTP_PROTOCOLS.has(service.protocol))
       return this.#answerTo(question, probeTcp);
-    const neverMs = 2 * definition.timeoutMs;
     return this.#answerTo(question, (probe, signal) =>
-      probeServer(probe, signal, neverMs, neverMs),
+      probeServer(probe, signal, 2 * definition.timeoutMs, { needsResponse: true }),
     );
   }
 

@@ -104,7 +104,7 @@ export async function planReplacement(deploy: Deploy, request: DeployRequest): P
       .map((machine) => ({
         machine,
         isNew: false,
-        isAdmitted: !request.replace || !deploy.publisher.cordonOwners.has(machine.id),
+        isAdmitted: !request.replace || !deploy.publisher.handoverCordons.has(machine.id),
       })),
   ];
   if (next.length === 0) throw new PatinaError("DEPLOY_FAILED", "the machines are not published");
@@ -112,7 +112,8 @@ export async function planReplacement(deploy: Deploy, request: DeployRequest): P
     ({ id }) => replace.includes(id) && !next.some(({ machine }) => machine.id === id),
   );
   for (const { id } of old) assertNotDeclared(deploy, id);
-  return { next, old };
+  const services = next.flatMap(({ machine }) => machine.services.map(({ name }) => name));
+  return { next, old, services: request.replace ? services : [] };
 }
 
 /**

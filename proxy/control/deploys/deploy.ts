@@ -3,8 +3,10 @@ import { PatinaError } from "#base/errors.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import type { AppGrant } from "../apps/tokens/token-documents.ts";
+import { timeoutText } from "./core/handover-machine.ts";
+import { EdgeWatch } from "./edge-watch.ts";
 import type { HandoverReader } from "./handover-route.ts";
-import { Handover, type HandoverOptions, INTERRUPTED } from "./handover.ts";
+import { Handover, type HandoverOptions, hasReplaced, INTERRUPTED } from "./handover.ts";
 import { addressOf, type Machine, type MachineProbes, STARTING_CHECK } from "./machine-health.ts";
 import type { DeployEvent, DeployResult } from "./operations.ts";
 
@@ -31,14 +33,14 @@ export interface Deploy extends DeployHost {
   readonly send: (event: DeployEvent) => void;
 }
 
-export type DeployPlan = Pick<HandoverOptions, "next" | "old" | "removed">;
+export type DeployPlan = Pick<HandoverOptions, "next" | "old" | "removed" | "services">;
 
 /**
  * Publishes the machines that are not admitted yet, and hands over to them. The machines' rows show how far a
  * deploy has come, so repeating it resumes it. Throws the cause of a failure, followed by its outcome.
  */
 export async function runDeploy(deploy: Deploy, plan: DeployPlan): Promise<DeployResult> {
-  const { backend, startMs, drainMs, send } = deploy;
+  const { backend, publisher, startMs, drainMs, send } = deploy;
   const { next, old } = plan;
   const added = next.flatMap(({ machine, isNew, isAdmitted }) =>
     isNew && !isAdmitted ? machine : [],
@@ -59,12 +61,17 @@ export async function runDeploy(deploy: Deploy, plan: DeployPlan): Promise<Deplo
       cause: error,
     });
   }
-  const handover = new Handover({
+  const resumed = next.flatMap(({ machine }) =>
+    hasReplaced(publisher, machine.id, old) ? machine : [],
+  );
+  const handover: Handover = new Handover({
     ...deploy,
     ...plan,
     rules: { startMs, drainMs, patienceMs: Infinity, isUnattended: false, mayRollBack: true },
     async onAction(action) {
-      for (const { id } of action.kind === "withdraw" ? added : []) await withdraw(deploy, id);
+      // An earlier deploy's machines stay unless the old ones have returned.
+      const failed = handover.performed.has("restore") ? [...added, ...resumed] : added;
+      for (const { id } of action.kind === "withdraw" ? failed : []) await withdraw(deploy, id);
       const admitted = action.kind === "admit" && next.find((one) => one.machine.id === action.id);
       if (!admitted) return;
       if (!("nodeId" in admitted.machine)) await put(admitted.machine);
@@ -73,9 +80,20 @@ export async function runDeploy(deploy: Deploy, plan: DeployPlan): Promise<Deplo
   });
   const { error } = await handover.finished;
   if (handover.machine.state !== "done" || error !== undefined)
-    throw errorOf(handover, error, old.length > 0);
+    throw errorOf(handover, error, { app: deploy.app, hasOld: old.length > 0 });
   const [machines, removed] = [next.map(({ machine }) => machine.id), old.map(({ id }) => id)];
   return { machines, removed, streams: handover.machine.streams };
+}
+
+/** Waits until the live edges have this host's writes, such as the hostnames that lead to the new machines. */
+export async function awaitOwnWrites({ publisher, startMs, interruption }: Deploy): Promise<void> {
+  const { backend } = publisher;
+  const id = `${backend.actorId}:${backend.versions.head(backend.actorId)}`;
+  const signal = AbortSignal.any([interruption, AbortSignal.timeout(startMs)]);
+  const watch = new EdgeWatch(backend, { id, goal: "applied" }, signal);
+  await watch.finished;
+  if (watch.facts?.reason !== null)
+    throw new PatinaError("DEPLOY_FAILED", timeoutText(startMs, watch.facts?.reason ?? null));
 }
 
 /** Returns this host's machines of the app. */
@@ -104,11 +122,15 @@ async function withdraw({ backend, send }: Deploy, id: string): Promise<boolean>
   return true;
 }
 
-function errorOf({ machine, performed }: Handover, cause: unknown, hasOld: boolean): unknown {
+function errorOf(
+  { machine, performed }: Handover,
+  cause: unknown,
+  { app, hasOld }: { app: string; hasOld: boolean },
+): unknown {
   if (cause !== undefined && !(cause instanceof PatinaError)) return cause;
   const isDrain = performed.has("cordon") && !machine.isFailing;
   const code = cause?.code ?? (isDrain ? "DRAIN_TIMEOUT" : "DEPLOY_FAILED");
-  let outcome = "The old machines are unchanged";
+  let outcome = `The old machines of ${app} are unchanged`;
   if (cause !== undefined && performed.has("cordon"))
     outcome = "Keep the old process running, and repeat the deploy";
   else if (isDrain)

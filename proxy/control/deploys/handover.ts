@@ -7,6 +7,7 @@ import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import {
   type EdgeFacts,
+  type Fallback,
   type HandoverAction,
   HandoverMachine,
   type HandoverRules,
@@ -30,6 +31,13 @@ export interface NextMachine {
 }
 
 type OldMachine = Pick<MachineDocument, "id" | "services">;
+
+interface Problem {
+  readonly id: string;
+  readonly text: string;
+  /** True if only a check has failed. */
+  readonly isRunning?: boolean;
+}
 
 export interface HandoverOptions {
   readonly publisher: Publisher;
@@ -63,16 +71,18 @@ export class Handover {
   readonly #backend: ObjectBackend;
   #watches: { readonly subject: OldMachine; readonly watch: EdgeWatch }[] = [];
   #watching = new AbortController();
-  #hasFallback = false;
+  #fallback: Fallback = "none";
+  /** For each service, the time of the cordon that a rollback removes, or Infinity if an old machine serves. */
+  #restorable = new Map<string, number>();
   #enteredMs = performance.now();
   #wake = (): void => undefined;
 
   constructor(options: HandoverOptions) {
-    const next = options.next.map(({ machine: { id, services }, ...flags }) => ({
-      id,
-      services: services.map(({ name }) => name),
-      ...flags,
-    }));
+    const next = options.next.map(({ machine: { id, services }, isNew, isAdmitted }) => {
+      const isResumed = hasReplaced(options.publisher, id, options.old);
+      const names = services.map(({ name }) => name);
+      return { id, services: names, isNew: isNew || isResumed, isAdmitted, isResumed };
+    });
     const { services = [], rules } = options;
     this.#options = options;
     this.#backend = options.backend ?? options.publisher.backend;
@@ -91,13 +101,13 @@ export class Handover {
     const { stopping, interruption, rules, send } = this.#options;
     let changedMs = performance.now();
     while (machine.state !== "done" && machine.state !== "failed" && !stopping.aborted) {
-      const { state, reason } = machine;
+      const { state, reason, isCheckDue } = machine;
       try {
-        const facts = await this.#observeInTime();
+        const facts = await this.#observe();
         if (stopping.aborted) break;
         const actions =
           interruption?.aborted === true && state !== "restoring"
-            ? machine.abort(INTERRUPTED, this.#hasFallback, performance.now())
+            ? machine.abort(INTERRUPTED, this.#fallback, performance.now())
             : machine.observe(facts, performance.now());
         if (machine.state !== state && machine.failure === null) this.#reportProgress(state);
         await this.#perform(actions);
@@ -107,12 +117,13 @@ export class Handover {
         if (machine.state !== state || actions.length > 0) changedMs = performance.now();
       } catch (error) {
         if (rules.isUnattended) return { error };
-        const actions = machine.abort(errorText(error), this.#hasFallback, performance.now());
+        const actions = machine.abort(errorText(error), this.#fallback, performance.now());
         await this.#perform(actions).catch((cause: unknown) => {
           send?.({ warning: `the rollback is incomplete: ${errorText(cause)}` });
         });
         return { error };
       }
+      if (machine.isCheckDue && !isCheckDue && !machine.isFailing) continue;
       const { promise: woken, resolve } = Promise.withResolvers<void>();
       this.#wake = resolve;
       // The pauses double after each step, whose writes usually take effect within milliseconds.
@@ -123,65 +134,87 @@ export class Handover {
     return {};
   }
 
-  /** Abandons the probes after an interruption or the limit, because a check's own timeout can be a day. */
-  async #observeInTime(): Promise<Observation> {
+  async #observe(): Promise<Observation> {
     const { stopping, interruption = stopping } = this.#options;
-    const { watched, deadlineMs } = this.machine;
     const edges = this.#readEdges();
+    const found = await this.#probeInTime();
+    if (found.length > 0 && !stopping.aborted && !interruption.aborted)
+      this.#fallback = await this.#findFallback(found);
+    return {
+      edges,
+      problems: new Map(found.map(({ id, text }) => [id, text])),
+      isRunning: found.every(({ isRunning }) => isRunning),
+      fallback: this.#fallback,
+    };
+  }
+
+  /** Abandons the probes after an interruption or the limit, because a check's own timeout can be a day. */
+  async #probeInTime(): Promise<Problem[]> {
+    const { next, stopping, interruption = stopping } = this.#options;
+    const { watched, deadlineMs } = this.machine;
     const ending = new AbortController();
-    const { promise: abandoned, resolve } = Promise.withResolvers<Observation>();
+    const { promise: abandoned, resolve } = Promise.withResolvers<Problem[]>();
     const abandon = (): void => {
-      const problems = new Map(watched.map(({ id }) => [id, "a check has not finished"]));
-      resolve({ edges, problems, hasFallback: this.#hasFallback });
+      resolve(watched.map(({ id }) => ({ id, text: "a check has not finished" })));
       ending.abort();
     };
     const leftMs = Math.max(deadlineMs - performance.now(), 0);
     using _timer = setTimeout(abandon, Math.min(leftMs, PROBE_MS_MAX) + GRACE_MS);
     using _stop = addAbortListener(stopping, abandon);
     using _interruption = addAbortListener(interruption, abandon);
-    return await Promise.race([abandoned, this.#observe(edges, ending.signal)]);
-  }
-
-  async #observe(edges: EdgeFacts | null, signal: AbortSignal): Promise<Observation> {
-    const ids = new Set(this.machine.watched.map(({ id }) => id));
-    const found = this.#options.next
+    const ids = new Set(watched.map(({ id }) => id));
+    const found = next
       .filter(({ machine }) => ids.has(machine.id))
-      .map(async ({ machine }) => [machine.id, await this.#findProblem(machine, signal)] as const);
-    const problems = new Map<string, string>();
-    for (const [id, problem] of await Promise.all(found)) if (problem) problems.set(id, problem);
-    if (problems.size > 0) this.#hasFallback = await this.#findFallback();
-    return { edges, problems, hasFallback: this.#hasFallback };
+      .map(async ({ machine }) => (await this.#findProblem(machine, ending.signal)) ?? []);
+    return (await Promise.race([abandoned, Promise.all(found)])).flat();
   }
 
   /** A machine is probed before it is admitted, so that a wrong check cannot take an existing one out of service. */
-  async #findProblem(wanted: MachineDocument, signal: AbortSignal): Promise<string | null> {
+  async #findProblem(wanted: MachineDocument, signal: AbortSignal): Promise<Problem | null> {
     const { probes } = this.#options;
-    const isAdmitted = this.machine.admitted.has(wanted.id);
-    const stored = await this.#backend.get("machines", wanted.id);
-    if (stored?.appId !== wanted.appId) return `${addressOf(wanted)} is not published`;
-    if (isAdmitted && stored.cordonedAtMs !== undefined) return `${addressOf(stored)} is cordoned`;
+    const { admitted, isCheckDue, state } = this.machine;
+    const { id, appId, checks } = wanted;
+    const stored = await this.#backend.get("machines", id);
+    if (stored?.appId !== appId) return { id, text: `${addressOf(wanted)} is not published` };
+    if (admitted.has(id) && stored.cordonedAtMs !== undefined)
+      return { id, text: `${addressOf(stored)} is cordoned` };
     const failure =
-      probes &&
-      (await (this.machine.state === "starting"
-        ? findFailingCheck(probes, { ...stored, checks: wanted.checks }, signal)
-        : findExit(probes, stored)));
-    return failure ?? (isAdmitted ? findStoredProblem(stored) : null);
+      probes && isCheckDue ? await findFailingCheck(probes, { ...stored, checks }, signal) : null;
+    const exit = probes && (failure || !isCheckDue) ? await findExit(probes, stored) : null;
+    const down = exit ?? (admitted.has(id) ? findStoredProblem(stored) : null);
+    const text = state === "starting" ? (failure ?? down) : (down ?? failure);
+    return text === null ? null : { id, text, isRunning: down === null };
   }
 
-  async #findFallback(): Promise<boolean> {
+  /** Only the running machines that were in service last can return, because the others have an older version. */
+  async #findFallback(problems: readonly Problem[]): Promise<Fallback> {
     const { old, probes, publisher } = this.#options;
+    const latest = new Map<string, number>();
     for (const { id } of old) {
       const stored = await this.#backend.get("machines", id);
       if (stored === null || findStoredProblem(stored) !== null) continue;
-      // Another cordon is the operator's, or belongs to a process that may have been stopped.
-      if (stored.cordonedAtMs !== undefined && publisher.cordonOwners.get(id) !== this) continue;
-      if (probes === null || (await findExit(probes, stored)) === null) return true;
+      const atMs =
+        stored.cordonedAtMs === undefined ? Infinity : publisher.handoverCordons.get(id)?.atMs;
+      // Another cordon is the operator's, or precedes a restart.
+      if (atMs === undefined) continue;
+      const names = stored.services.flatMap(({ name }) =>
+        (latest.get(name) ?? 0) < atMs ? name : [],
+      );
+      if (names.length === 0 || (probes && (await findExit(probes, stored)) !== null)) continue;
+      for (const name of names) latest.set(name, atMs);
     }
-    return false;
+    this.#restorable = latest;
+    const times = this.machine.watched
+      .filter(({ id }) => problems.some((one) => one.id === id))
+      .flatMap(({ services }) => services.flatMap((name) => latest.get(name) ?? []));
+    if (times.length === 0) return "none";
+    return times.some(Number.isFinite) ? "cordoned" : "serving";
   }
 
   async #perform(actions: readonly HandoverAction[]): Promise<void> {
     const { old, publisher, onAction, send } = this.#options;
+    const successors = this.machine.watched.flatMap(({ id, isNew }) => (isNew ? id : []));
+    const cordon = { atMs: performance.now(), successors };
     for (const action of actions) {
       const { kind } = action;
       this.performed.add(kind);
@@ -194,9 +227,11 @@ export class Handover {
           send?.({ progress: `${addressOf(stored)}: removed; you can stop its process` });
         } else if (kind === "cordon" && stored.cordonedAtMs === undefined) {
           await this.#backend.act({ kind: "cordon", id, isCordoned: true });
-          publisher.cordonOwners.set(id, this);
-        } else if (kind === "restore" && publisher.cordonOwners.get(id) === this) {
-          await this.#backend.act({ kind: "cordon", id, isCordoned: false });
+          publisher.handoverCordons.set(id, cordon);
+        } else if (kind === "restore") {
+          const atMs = publisher.handoverCordons.get(id)?.atMs;
+          if (atMs && stored.services.some(({ name }) => this.#restorable.get(name) === atMs))
+            await this.#backend.act({ kind: "cordon", id, isCordoned: false });
         }
       }
     }
@@ -259,6 +294,11 @@ export class Handover {
       });
     }
   }
+}
+
+/** Returns whether an unfinished handover has cordoned one of the `old` machines for the machine `id`. */
+export function hasReplaced(publisher: Publisher, id: string, old: readonly OldMachine[]): boolean {
+  return old.some((one) => publisher.handoverCordons.get(one.id)?.successors.includes(id));
 }
 
 export const INTERRUPTED = "the deploy was interrupted";

@@ -63,7 +63,7 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
     throw scopeError(`the token is for the app ${token.app}, not ${app}`);
   const timeout = url.searchParams.get("timeout") ?? "60s";
   const startMs = readTimeout(timeout);
-  const drainMs = readTimeout(url.searchParams.get("drain_timeout") ?? timeout);
+  const drainMs = readTimeout(url.searchParams.get("drain_timeout") ?? timeout, "drain_timeout");
   const { value } = await bodies.read(message, { kind: "json" });
   const body = parse((await loadOperations()).DeployRequest, value);
   if (!body.ok)
@@ -109,7 +109,9 @@ async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Prom
   const plan = await (to
     ? planDeploy(deploy, { ...request, to })
     : planReplacement(deploy, request));
-  const result = await (await import("./deploy.ts")).runDeploy(deploy, plan);
+  const { awaitOwnWrites, runDeploy } = await import("./deploy.ts");
+  const result = await runDeploy(deploy, plan);
+  if (kept && !replace && !deploy.isRestricted) await awaitOwnWrites(deploy);
   if (to && plan.old.length === 0)
     deploy.send({ progress: "this host has no old machine to remove" });
   return result;

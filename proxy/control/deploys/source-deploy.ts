@@ -39,7 +39,12 @@ export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
       removed: removed.filter(({ id }) => !released.has(id)),
     },
   );
-  for (const { id } of removed) publisher.removedMachines.delete(id);
+  for (const machine of removed) {
+    publisher.removedMachines.delete(machine.id);
+    // A new first hostname replaces a machine with one at the same address.
+    if (!declared.some((one) => addressOf(one) === addressOf(machine)))
+      send({ progress: `${addressOf(machine)}: removed; you can stop its process` });
+  }
   if (removed.length === 0) send({ progress: "this host has no old machine to drain" });
   return {
     ...result,
@@ -87,9 +92,13 @@ async function followSources(deploy: Deploy) {
     ];
     // A drain has no reason while its edges are about to report.
     const graceMs = drains.some(({ machine }) => machine.reason === null) ? CONFIRMATION_MS : 0;
-    if (leftMs[limit] + graceMs > 0) continue;
+    // A failing machine soon recovers or is rolled back, which decides the result.
+    if (leftMs[limit] + graceMs > 0 || drains.some(({ machine }) => machine.isFailing)) continue;
     if (drains.length === 0 || drains.some(({ machine }) => machine.streams === 0))
-      throw new PatinaError(code, timeoutText(deploy[limit], reason));
+      throw new PatinaError(
+        code,
+        `${timeoutText(deploy[limit], reason)}. Keep the old process running`,
+      );
     for (const { id } of draining) released.add(id);
     for (const { machine, finished } of drains) {
       streams += machine.streams;

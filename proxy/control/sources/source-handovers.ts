@@ -12,7 +12,7 @@ import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import type { HandoverRules } from "../deploys/core/handover-machine.ts";
 import type { SourceMachine } from "../deploys/handover-route.ts";
-import { Handover, type NextMachine } from "../deploys/handover.ts";
+import { Handover, hasReplaced, type NextMachine } from "../deploys/handover.ts";
 import {
   addressOf,
   isServing,
@@ -118,7 +118,7 @@ export class SourceHandovers {
     for (const { handover } of this.#running.values()) await handover?.finished;
   }
 
-  /** Groups the old machines by the services that have a newer machine. The others can be removed immediately. */
+  /** Groups the old machines whose services have a newer machine by app. The others can be removed immediately. */
   #group({ machines, old, weakened }: HandoverPass) {
     const groups = new Map<string, { old: Machine[]; next: Declared[]; services: string[] }>();
     if (this.#options.source === "docker") return groups;
@@ -173,14 +173,12 @@ export class SourceHandovers {
       .filter(
         ({ machine, services }) => services.length > 0 || this.#claimOf(machine.id)?.isDraining,
       );
-    for (const all of Map.groupBy(
-      replaced,
-      (one) => `${one.machine.appId}/${one.services.join()}`,
-    ).values()) {
-      const {
-        machine: { appId },
-        services,
-      } = all[0] as (typeof all)[number];
+    // The services of an edit succeed or fail together, but those from Consul change independently.
+    const keyOf = ({ machine, services }: (typeof replaced)[number]): string =>
+      `${machine.appId}/${this.#options.source === "consul" ? services.join() : services.length > 0}`;
+    for (const all of Map.groupBy(replaced, keyOf).values()) {
+      const { appId } = (all[0] as (typeof all)[number]).machine;
+      const services = [...new Set(all.flatMap((one) => one.services))];
       const next = withService(appId, services);
       const inputs = next.map(({ document: { id }, digest }) => [
         id,
@@ -257,7 +255,10 @@ export class SourceHandovers {
       machine.checks.length === 0 &&
       machine.services.some(({ protocol }) => HTTP_PROTOCOLS.has(protocol));
     const isUnproven = this.#options.source === "files" && published === undefined && isUnchecked;
-    const isNew = isWithheld || (isRecent && old.some((one) => this.#isNewer(machine, one)));
+    const isNew =
+      isWithheld ||
+      hasReplaced(this.#options.publisher, machine.id, old) ||
+      (isRecent && old.some((one) => this.#isNewer(machine, one)));
     return { machine, isNew, isAdmitted: !isWithheld && !isUnproven };
   }
 

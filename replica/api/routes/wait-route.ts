@@ -68,11 +68,11 @@ function readVersion(text: string): VersionName {
 }
 
 /** Parses a timeout into milliseconds. A bare number means seconds, as on the other routes. */
-export function readTimeout(text: string): number {
+export function readTimeout(text: string, name = "timeout"): number {
   const ms = readDuration(/^[\d.]+$/.test(text) ? `${text}s` : text);
   if (ms !== null && ms > 0 && ms <= TIMEOUT_MAX_MS) return ms;
   const allowed = "seconds, or a duration from 1ms to 10m";
-  throw new HttpProblem(400, `timeout: found ${JSON.stringify(text)}; allowed: ${allowed}`);
+  throw new HttpProblem(400, `${name}: found ${JSON.stringify(text)}; allowed: ${allowed}`);
 }
 
 export const VERSION_HEADER = "patina-version";

@@ -69,8 +69,8 @@ export class Publisher {
   onLocalChange: (id: string) => void = () => undefined;
   /** The recently removed machines of sources, which may still have requests in flight, by ID. */
   readonly removedMachines = new Map<string, MachineDocument>();
-  /** The handover that has cordoned each machine, until anything else cordons or uncordons it. */
-  readonly cordonOwners = new Map<string, object>();
+  /** When and for which new machines a handover has cordoned each machine, until anything else cordons or uncordons it. */
+  readonly handoverCordons = new Map<string, { atMs: number; successors: readonly string[] }>();
   readonly #options: PublisherOptions;
   /** The last origin of each object whose save has not finished. */
   readonly #saving = new Map<string, Origin>();
@@ -103,7 +103,7 @@ export class Publisher {
         return backend.patchApp(id, ...rest).finally(() => this.#noteEdit("apps", id));
       },
       act: async (action, ...rest) => {
-        if (action.kind === "cordon") this.cordonOwners.delete(action.id);
+        if (action.kind === "cordon") this.handoverCordons.delete(action.id);
         const result = await backend.act(action, ...rest);
         if (action.kind === "cordon" && !action.isCordoned)
           clearCondition(options.log, "machine-address-reused", action.id);
@@ -116,7 +116,7 @@ export class Publisher {
         const result = await backend.remove(kind, id, ...rest);
         if (machine !== null && !this.removedMachines.has(id))
           this.noteRemoval(this.#withNames("machines", machine));
-        if (kind === "machines") this.cordonOwners.delete(id);
+        if (kind === "machines") this.handoverCordons.delete(id);
         if (kind === "machines") clearCondition(options.log, "machine-address-reused", id);
         await this.forget(kind, id);
         return result;

@@ -1,5 +1,10 @@
 import { describe, expect, test } from "vitest";
-import { HandoverMachine, type HandoverRules, type Successor } from "./handover-machine.ts";
+import {
+  type Fallback,
+  HandoverMachine,
+  type HandoverRules,
+  type Successor,
+} from "./handover-machine.ts";
 
 const COMMAND: HandoverRules = {
   startMs: 60_000,
@@ -23,7 +28,7 @@ describe.each([
     expect(run(rules, { isDown: (_id, ms) => ms < 20_000 }).log).toEqual([
       "20000 admit new",
       "20500 cordon",
-      "20750 remove",
+      "21000 remove",
     ]);
   });
 
@@ -49,15 +54,42 @@ describe.each([
     expect(log.slice(2)).toEqual(["5250 remove"]);
   });
 
+  test.each([
+    ["as the drain ends", 3_000, 18_250],
+    ["during a long drain", Infinity, 20_500],
+  ])("rolls back a running machine that fails its check %s", (_name, drainedMs, atMs) => {
+    const { log } = run(rules, { drainedMs, isSick: (ms) => ms >= 3_000 });
+    expect(log.slice(2)).toEqual([`${atMs} restore`, `${atMs} withdraw`]);
+  });
+
+  test("keeps the old machine until a busy one passes its check again", () => {
+    const { log } = run(rules, { drainedMs: 3_000, isSick: (ms) => ms >= 2_000 && ms < 14_000 });
+    expect(log.slice(2)).toEqual(["14000 remove"]);
+  });
+
+  test.each<[string, World, number]>([
+    ["has crashed", { isDown: () => true }, 500],
+    ["fails its check", { isSick: () => true }, 15_000],
+  ])("rolls back an earlier handover whose new machine %s", (_name, world, atMs) => {
+    const next = [{ ...successor("new"), isAdmitted: true, isResumed: true }];
+    const { log } = run(rules, { ...world, next, fallback: "cordoned" });
+    expect(log).toEqual([`${atMs} restore`, `${atMs} withdraw`]);
+  });
+
+  test("restores a cordoned machine while nothing else serves, and still awaits the new one", () => {
+    const { log } = run(rules, { fallback: "cordoned", isDown: (_id, ms) => ms < 9_000 });
+    expect(log.slice(0, 3)).toEqual(["500 restore", "9000 admit new", "9500 cordon"]);
+  });
+
   test("does not restore an old machine that cannot serve", () => {
-    const world = { drainedMs: Infinity, hasFallback: false, untilMs: 9_000 };
+    const world = { drainedMs: Infinity, fallback: "none", untilMs: 9_000 } as const;
     const { log, machine } = run(rules, { ...world, isDown: (_id, ms) => ms >= 5_000 });
     expect([log.slice(2), machine.failure]).toEqual([[], expect.stringContaining("down")]);
   });
 
   test("succeeds at the drain's limit if only streams remain", () => {
     const { log, machine } = run(rules, { drainedMs: Infinity, streams: 2 });
-    expect([log.at(-1), machine.state, machine.streams]).toEqual(["30500 remove", "done", 2]);
+    expect([log.at(-1), machine.state, machine.streams]).toEqual(["30750 remove", "done", 2]);
   });
 });
 
@@ -69,7 +101,7 @@ test("a command that times out before the drain withdraws the new machine", () =
 test("a request that outlasts the drain fails a command, but does not keep an edit's old machine", () => {
   const { log, machine } = run(COMMAND, { drainedMs: Infinity });
   expect([log.at(-1), machine.state]).toEqual(["500 cordon", "failed"]);
-  expect(run(EDIT, { drainedMs: Infinity }).log.at(-1)).toBe("30500 remove");
+  expect(run(EDIT, { drainedMs: Infinity }).log.at(-1)).toBe("30750 remove");
 });
 
 test.each([
@@ -82,7 +114,7 @@ test.each([
   ],
 ])("an interruption %s leaves one version in service", (_name, world, kinds) => {
   const { machine } = run(COMMAND, { ...world, untilMs: 2_000 });
-  expect(machine.abort("interrupted", true, 2_000).map(({ kind }) => kind)).toEqual(kinds);
+  expect(machine.abort("interrupted", "cordoned", 2_000).map(({ kind }) => kind)).toEqual(kinds);
 });
 
 test("an edit that may not roll back reports a crash, and finishes its drain", () => {
@@ -94,7 +126,7 @@ test("an edit that may not roll back reports a crash, and finishes its drain", (
 test("an edit withholds an unhealthy machine only while an old one serves", () => {
   const world = { isDown: () => true, untilMs: 600_000 };
   expect(run(EDIT, world).log).toEqual([]);
-  expect(run(EDIT, { ...world, hasFallback: false }).log).toEqual(["500 admit new"]);
+  expect(run(EDIT, { ...world, fallback: "none" }).log).toEqual(["500 admit new"]);
 });
 
 test("an edit waits a minute for all new machines, and then for one of each service", () => {
@@ -114,7 +146,10 @@ interface World {
   readonly next?: readonly Successor[];
   readonly services?: readonly string[];
   readonly isDown?: (id: string, nowMs: number) => boolean;
-  readonly hasFallback?: boolean;
+  /** Whether the new machines fail their checks although they are running. */
+  readonly isSick?: (nowMs: number) => boolean;
+  /** The state of the old machines at the start. */
+  readonly fallback?: Fallback;
   /** The times from which the edges confirm. */
   readonly routedMs?: number;
   readonly drainedMs?: number;
@@ -124,18 +159,24 @@ interface World {
 
 /** Observes a world every 250 ms of virtual time, and logs the actions. */
 function run(rules: HandoverRules, world: World) {
-  const { next = [successor("new")], services = ["web"], hasFallback = true } = world;
+  const { next = [successor("new")], services = ["web"] } = world;
+  let { fallback = "serving" } = world;
   const { routedMs = 0, drainedMs = 0, streams = 0, untilMs = 120_000 } = world;
   const machine = new HandoverMachine({ next, services }, rules, 0);
   const log: string[] = [];
   for (let nowMs = 0; nowMs < untilMs; nowMs += 250) {
     const down = machine.watched.filter(({ id }) => world.isDown?.(id, nowMs));
-    const problems = new Map(down.map(({ id }) => [id, "down"]));
+    const sick = machine.isCheckDue && world.isSick?.(nowMs) ? machine.watched : [];
+    const problems = new Map([...sick, ...down].map(({ id }) => [id, "down"]));
     const isDraining = machine.state === "draining";
     const isConfirmed = nowMs >= (isDraining ? drainedMs : routedMs);
     const edges = { reason: isConfirmed ? null : "lag", streams: isDraining ? streams : 0 };
-    for (const action of machine.observe({ edges, problems, hasFallback }, nowMs))
+    const isRunning = down.length === 0;
+    for (const action of machine.observe({ edges, problems, isRunning, fallback }, nowMs)) {
       log.push([nowMs, ...Object.values(action)].join(" "));
+      if (action.kind === "cordon" && fallback === "serving") fallback = "cordoned";
+      if (action.kind === "restore") fallback = "serving";
+    }
   }
   return { log, machine };
 }

@@ -4,15 +4,14 @@
  *
  * ```
  * starting ─► publishing ─► draining ─► done
- *     │            │            ├─► restoring ─┐
- *     └────────────┴────────────┴──────────────┴─► failed
+ *     └────────────┴────────────┴─► restoring (if the old machines are cordoned) ─► failed
  * ```
  *
  * | State | Waits until |
  * |---|---|
  * | `starting` | The new machines are healthy. Each receives traffic once it has passed a probe |
  * | `publishing` | Every live edge can route to them. A cordon is urgent, and could otherwise arrive first |
- * | `draining` | No edge has a request in flight to the old machines, which are cordoned |
+ * | `draining` | No edge has a request in flight to the old machines, which are cordoned, and the new ones then pass their checks |
  * | `restoring` | The edges route to the old machines again, after a new one has failed |
  */
 import { printDuration } from "#base/text/duration.ts";
@@ -46,6 +45,8 @@ export interface Successor {
   readonly isNew: boolean;
   /** False while the machine is published in a form that receives no traffic. */
   readonly isAdmitted: boolean;
+  /** True if an earlier, unfinished handover has already cordoned the old machines for it. */
+  readonly isResumed?: boolean;
 }
 
 /** The combined reports of the edges for the current state. */
@@ -61,9 +62,14 @@ export interface Observation {
   readonly edges: EdgeFacts | null;
   /** Why each of the `watched` machines cannot serve, by ID. */
   readonly problems: ReadonlyMap<string, string>;
-  /** Whether an old machine is running, and is in service or can return to it. It matters only if there is a problem. */
-  readonly hasFallback: boolean;
+  /** True if each problem is a failed check of a server that is still running. */
+  readonly isRunning: boolean;
+  /** It matters only if there is a problem. */
+  readonly fallback: Fallback;
 }
+
+/** Whether an old machine is running and in service, is running and can be uncordoned, or neither. */
+export type Fallback = "serving" | "cordoned" | "none";
 
 /** `restore` uncordons the old machines, and `withdraw` takes the new ones out of service. */
 export type HandoverAction =
@@ -83,12 +89,15 @@ export class HandoverMachine {
   readonly admitted: Set<string>;
   /** The time at which the current state's limit expires. */
   deadlineMs: number;
+  /** Whether the next observation must run the machines' checks, in addition to detecting an exit. */
+  isCheckDue = true;
   readonly #rules: HandoverRules;
   readonly #next: readonly Successor[];
   readonly #services: readonly string[];
   readonly #startedMs: number;
   /** The time since which a problem has been observed without interruption, or Infinity. */
   #failingMs = Infinity;
+  #checkedMs = -Infinity;
   #isReleased = false;
 
   /** Each of the `services` needs a healthy machine among `next`. */
@@ -108,6 +117,7 @@ export class HandoverMachine {
 
   /** Returns the writes to perform, in order, before the next observation. */
   observe(facts: Observation, nowMs: number): HandoverAction[] {
+    if (this.isCheckDue) this.#checkedMs = nowMs;
     if (this.state === "starting") return this.#start(facts, nowMs);
     if (this.state === "publishing" || this.state === "draining") return this.#switch(facts, nowMs);
     if (this.state === "restoring" && (facts.edges?.reason === null || nowMs >= this.deadlineMs))
@@ -116,13 +126,14 @@ export class HandoverMachine {
   }
 
   /** Fails the handover. During the drain, the new machines stay in service unless one is failing. */
-  abort(failure: string, hasFallback: boolean, nowMs: number): HandoverAction[] {
+  abort(failure: string, fallback: Fallback, nowMs: number): HandoverAction[] {
     if (this.state === "done" || this.state === "failed" || this.state === "restoring") return [];
     const isDraining = this.state === "draining";
     this.failure = failure;
     this.state = "failed";
-    if (!isDraining) return [{ kind: "withdraw" }];
-    if (!this.isFailing || !hasFallback || !this.#rules.mayRollBack) return [];
+    const canRestore = isDraining ? fallback !== "none" : fallback === "cordoned";
+    if (!this.isFailing || !canRestore || !this.#rules.mayRollBack)
+      return isDraining ? [] : [{ kind: "withdraw" }];
     this.state = "restoring";
     this.watched = [];
     this.deadlineMs = nowMs + RESTORE_MS;
@@ -138,23 +149,33 @@ export class HandoverMachine {
     return this.#failingMs < Infinity;
   }
 
-  #start({ problems, hasFallback }: Observation, nowMs: number): HandoverAction[] {
-    const { isUnattended, patienceMs } = this.#rules;
+  #start({ problems, isRunning, fallback }: Observation, nowMs: number): HandoverAction[] {
+    const { isUnattended, mayRollBack, patienceMs } = this.#rules;
     const ready = this.#next.filter(({ id }) => this.admitted.has(id) && !problems.has(id));
-    const isOldDown = this.#hasLasted(isUnattended && problems.size > 0 && !hasFallback, nowMs);
+    const isCovered =
+      ready.length >= Math.min(this.#next.length, 1) &&
+      this.#services.every((name) => ready.some(({ services }) => services.includes(name)));
+    const failing = this.#next.find(({ id, isResumed }) => isResumed && problems.has(id));
+    const canRestore = mayRollBack && fallback === "cordoned" && (!isCovered || !!failing);
+    const isOldDown = this.#hasLasted(
+      problems.size > 0 && fallback !== "serving",
+      nowMs,
+      canRestore && !!failing && isRunning,
+    );
+    if (isOldDown && canRestore)
+      return failing
+        ? this.abort(`the new machine failed: ${problems.get(failing.id)}`, fallback, nowMs)
+        : [{ kind: "restore" }];
     const due = this.#next.filter(
-      ({ id }) => !this.admitted.has(id) && (isOldDown || !problems.has(id)),
+      ({ id }) => !this.admitted.has(id) && ((isOldDown && isUnattended) || !problems.has(id)),
     );
     for (const { id } of due) this.admitted.add(id);
     if (due.length > 0) return due.map(({ id }) => ({ kind: "admit", id }));
     const isPatient = nowMs < this.#startedMs + patienceMs;
     const late = this.#next.find((one) => one.isNew && !ready.includes(one));
-    const isCovered =
-      ready.length >= Math.min(this.#next.length, 1) &&
-      this.#services.every((name) => ready.some(({ services }) => services.includes(name)));
     if (!isCovered || (late && isPatient)) {
       this.reason = problems.get(late?.id ?? "") ?? problems.values().next().value ?? null;
-      return nowMs >= this.deadlineMs ? this.#expire(hasFallback, nowMs) : [];
+      return nowMs >= this.deadlineMs ? this.#expire(fallback, nowMs) : [];
     }
     const added = ready.filter(({ isNew }) => isNew);
     this.watched = added.length > 0 ? added : ready;
@@ -162,28 +183,30 @@ export class HandoverMachine {
     return this.#rules.isExclusive === true ? this.#cordon(nowMs) : [];
   }
 
-  #switch({ edges, problems, hasFallback }: Observation, nowMs: number): HandoverAction[] {
+  #switch({ edges, problems, isRunning, fallback }: Observation, nowMs: number): HandoverAction[] {
     const { isUnattended, mayRollBack } = this.#rules;
     const [problem = null] = problems.values();
-    const hasFailed = this.#hasLasted(problem !== null, nowMs);
+    const hasFailed = this.#hasLasted(problem !== null, nowMs, isRunning);
     const isDraining = this.state === "draining";
+    const isConfirmed = edges?.reason === null || (isDraining && this.#isReleased);
+    const isOver = isConfirmed || nowMs >= this.deadlineMs + (edges === null ? REPORT_MS : 0);
+    const wasChecked = this.isCheckDue;
+    this.isCheckDue = isOver || this.isFailing || nowMs >= this.#checkedMs + CHECK_MS;
     this.reason = problem ?? edges?.reason ?? null;
     this.streams = edges?.streams ?? 0;
     this.failure = hasFailed
       ? `the new machine failed${isDraining ? " during the drain" : ""}: ${problem}`
       : null;
-    if (this.failure !== null && (!isUnattended || (mayRollBack && hasFallback)))
-      return this.abort(this.failure, hasFallback, nowMs);
+    if (this.failure !== null && (!isUnattended || (mayRollBack && fallback !== "none")))
+      return this.abort(this.failure, fallback, nowMs);
     if (hasFailed && !isDraining) {
       this.watched = this.#next;
       return this.#enter("starting");
     }
     // Neither a success nor a timeout is reported while it is unknown whether the new machine has failed.
-    if (problem !== null && !hasFailed) return [];
-    if (edges?.reason === null || (isDraining && this.#isReleased))
-      return isDraining ? this.#finish() : this.#cordon(nowMs);
-    if (nowMs < this.deadlineMs + (edges === null ? REPORT_MS : 0)) return [];
-    return this.streams > 0 ? this.#finish() : this.#expire(hasFallback, nowMs);
+    if (!isOver || (problem !== null && !hasFailed) || (isDraining && !wasChecked)) return [];
+    if (isConfirmed) return isDraining ? this.#finish() : this.#cordon(nowMs);
+    return this.streams > 0 ? this.#finish() : this.#expire(fallback, nowMs);
   }
 
   #cordon(nowMs: number): HandoverAction[] {
@@ -197,25 +220,26 @@ export class HandoverMachine {
     return [{ kind: "remove" }];
   }
 
-  #expire(hasFallback: boolean, nowMs: number): HandoverAction[] {
+  #expire(fallback: Fallback, nowMs: number): HandoverAction[] {
     const { isUnattended, startMs, drainMs } = this.#rules;
     if (isUnattended) return this.#finish();
     const limitMs = this.state === "draining" ? drainMs : startMs;
-    return this.abort(timeoutText(limitMs, this.reason), hasFallback, nowMs);
+    return this.abort(timeoutText(limitMs, this.reason), fallback, nowMs);
   }
 
   #enter(state: HandoverState): HandoverAction[] {
     this.state = state;
     this.reason = null;
     this.failure = null;
+    this.isCheckDue = state === "starting";
     this.#failingMs = Infinity;
     return [];
   }
 
   /** Returns whether a condition has held in several observations in a row. */
-  #hasLasted(isTrue: boolean, nowMs: number): boolean {
+  #hasLasted(isTrue: boolean, nowMs: number, mayBeBusy: boolean): boolean {
     this.#failingMs = isTrue ? Math.min(this.#failingMs, nowMs) : Infinity;
-    return nowMs - this.#failingMs >= FAILURE_MS;
+    return nowMs - this.#failingMs >= (mayBeBusy ? BUSY_MS : FAILURE_MS);
   }
 }
 
@@ -225,6 +249,10 @@ export function timeoutText(limitMs: number, reason: string | null): string {
 
 /** Covers three probes, which is the default `failure_threshold` of a check. */
 const FAILURE_MS = 500;
+/** Time for which a running server may fail its checks, because all its workers can be busy. */
+const BUSY_MS = 15_000;
+/** Interval of the checks of a machine that has passed them. */
+const CHECK_MS = 5_000;
 /** Time after a limit in which the first reports can still arrive, so that the error has its reason. */
 const REPORT_MS = 5_000;
 /** Maximum delay of a failure's report while the old machines return. */

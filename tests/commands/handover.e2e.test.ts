@@ -121,6 +121,31 @@ describe.each<Way>(["--to", "an edit", "apply"])("a deploy with %s", (way) => {
     expect([await site.versions(), (await site.machines()).length]).toEqual([["old"], 1]);
   });
 
+  test("keeps the old machine after the drain until the new version responds again", async () => {
+    const site = await Site.start(way);
+    const download = await site.open("/download");
+    const deploying = callPatina(site.change());
+    await site.untilDraining();
+    site.next.isHanging = true;
+    download.destroy();
+    await until("a probe has timed out", () => site.next.dropped > 1);
+    expect(await site.isDraining()).toBe(true);
+    site.next.isHanging = false;
+    expect(await deploying).toMatchObject({ code: 0 });
+  });
+
+  test("restores the old version when it is repeated after a drain timeout and a crash", async () => {
+    const site = await Site.start(way);
+    await site.open("/download");
+    expect(await callPatina(site.change("--drain-timeout", "1s"))).toMatchObject({ code: 12 });
+    site.next.close();
+    // The host rolls an edit back by itself, and the command then tries it again.
+    const flags = way === "an edit" ? ["--timeout", "2s"] : [];
+    expect(await callPatina(site.change(...flags))).toMatchObject({ code: 12 });
+    await expect.poll(() => site.versions(), POLL).toEqual(["old"]);
+    expect(await site.machines()).toHaveLength(way === "an edit" ? 2 : 1);
+  });
+
   test("succeeds if only a WebSocket and an event stream remain, and counts them", async () => {
     const site = await Site.start(way);
     await site.open("/events");
@@ -128,6 +153,77 @@ describe.each<Way>(["--to", "an edit", "apply"])("a deploy with %s", (way) => {
     const { code, stdout, stderr } = await callPatina(site.change("--drain-timeout", "1s"));
     expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/event streams .*: 2\n/)]);
     expect([await site.versions(), (await site.machines()).length]).toEqual([["new"], 1]);
+  });
+});
+
+describe.each<Way>(["an edit", "apply"])("a change of a site with %s", (way) => {
+  test("restores all services if one crashes while another drains", async () => {
+    const site = await Site.start(way);
+    const [oldApi, newApi] = [new Backend("old api"), new Backend("new api")];
+    for (const backend of [oldApi, newApi]) await backend.listen();
+    const pathsOf = ({ port }: Backend) => ({ paths: { "/api": `127.0.0.1:${port}` } });
+    const readApi = async () => (await edge.request(site.hostname, "/api")).text;
+    expect(await callPatina(site.command(site.old.port, pathsOf(oldApi)))).toMatchObject({
+      code: 0,
+    });
+    await expect.poll(readApi, POLL).toBe("old api");
+    await site.open("/download");
+    const deploying = callPatina(site.command(site.next.port, pathsOf(newApi)));
+    await site.untilDraining();
+    await expect.poll(readApi, POLL).toBe("new api");
+    newApi.close();
+    expect((await deploying).stderr).toContain("failed during the drain");
+    await expect.poll(readApi, POLL).toBe("old api");
+    await expect.poll(() => site.versions(), POLL).toEqual(["old"]);
+  });
+
+  test("moves a hostname to another app only when that app's backend responds", async () => {
+    const site = await Site.start(way);
+    site.next.isStarted = false;
+    const deploying = callPatina(site.command(site.next.port, { app: `${site.app}-renamed` }));
+    await until("the new backend is probed repeatedly", () => site.next.dropped > 8);
+    expect([await site.versions(), site.next.visits]).toEqual([["old"], 0]);
+    site.next.isStarted = true;
+    expect(await deploying).toMatchObject({ code: 0 });
+    expect(await site.versions()).toEqual(["new"]);
+  });
+});
+
+test("a third edit that never starts does not prevent the rollback of the second", async () => {
+  const site = await Site.start("an edit");
+  await site.open("/download");
+  site.change();
+  await site.untilDraining();
+  const third = new Backend("third");
+  third.isStarted = false;
+  await third.listen();
+  site.command(third.port);
+  await until("the third backend is probed", () => third.dropped > 0);
+  expect(await site.versions()).toEqual(["new"]);
+  site.next.close();
+  await expect.poll(() => site.versions(), POLL).toEqual(["old"]);
+});
+
+test("a rollback restores only the version that was in service last", async () => {
+  const site = await Site.start("--to");
+  await site.open("/download");
+  expect(await callPatina(site.change("--drain-timeout", "1s"))).toMatchObject({ code: 12 });
+  const third = new Backend("third");
+  await third.listen();
+  const deploying = callPatina(site.command(third.port));
+  await expect.poll(() => site.versions(), POLL).toEqual(["third"]);
+  third.close();
+  expect(await deploying).toMatchObject({ code: 12 });
+  expect(await site.versions()).toEqual(["new"]);
+});
+
+test("apply warns about a backend that replaces none and is not running", async () => {
+  const site = await Site.start("apply");
+  expect(await callPatina(site.command(site.old.port))).toMatchObject({ code: 0, stderr: "" });
+  site.old.close();
+  expect(await callPatina(site.command(site.old.port))).toMatchObject({
+    code: 0,
+    stderr: expect.stringMatching(/^warning: .*ECONNREFUSED/),
   });
 });
 
@@ -171,14 +267,15 @@ class Site {
   }
 
   /** Writes the site's file, if it has one, and returns the arguments that deploy the port. */
-  command(port: number): string[] {
-    const { app, hostname: hostnames } = this;
+  command(port: number, fields: { app?: string; paths?: object } = {}): string[] {
+    const { app = this.app } = fields;
+    const hostnames = this.hostname;
     const config = ["--config", worker.configFile];
     if (this.#way === "--to") return ["deploy", app, "--to", `127.0.0.1:${port}`, ...config];
-    const path = join(directory, this.#way === "apply" ? "" : "sites", `${app}.json`);
+    const path = join(directory, this.#way === "apply" ? "" : "sites", `${this.app}.json`);
     writeFileSync(
       path,
-      JSON.stringify({ sites: [{ hostnames, app, backends: `127.0.0.1:${port}` }] }),
+      JSON.stringify({ sites: [{ hostnames, app, backends: `127.0.0.1:${port}`, ...fields }] }),
     );
     return this.#way === "apply" ? ["apply", path, ...config] : ["deploy", app, ...config];
   }
@@ -226,10 +323,12 @@ class Backend {
   port = 0;
   /** While this is false, the server accepts connections and closes them without a response, as Gunicorn can. */
   isStarted = true;
+  /** While this is true, the app's code does not respond, although Node still rejects invalid requests. */
+  isHanging = false;
   dropped = 0;
   visits = 0;
   readonly #sockets = new Set<Socket>();
-  readonly #server = createServer({ requireHostHeader: false });
+  readonly #server = createServer();
 
   constructor(text: string) {
     this.#server.on("connection", (socket) => this.#sockets.add(socket));
@@ -241,7 +340,8 @@ class Backend {
     });
     this.#server.on("request", ({ url, socket }: IncomingMessage, response: ServerResponse) => {
       this.visits += Number(url === "/visit");
-      this.dropped += Number(!this.isStarted);
+      this.dropped += Number(!this.isStarted || this.isHanging);
+      if (this.isHanging) return;
       if (!this.isStarted) socket.destroy();
       else if (url === "/events")
         response.writeHead(200, { "content-type": "text/event-stream" }).write(":\n\n");

@@ -15,25 +15,28 @@ import {
 } from "../../../proxy/control/sources/sites/site-machines.ts";
 import { compareProtection } from "../../../proxy/filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";
-import { type DeployLimits, followDeploy, requestDeploy } from "./deploy.ts";
+import { type DeployLimits, followDeploy, readEvents, requestDeploy } from "./deploy.ts";
 
 export interface AppliedSites {
   readonly objects: readonly FileObject[];
   readonly handovers: readonly Handover[];
 }
 
-/** A service that now has other backends. */
+/** An app that now has other backends. Its services succeed or fail together. */
 export interface Handover {
   readonly app: string;
   /** The machines to delete. It omits those that a source hands over itself. */
   readonly old: readonly string[];
-  readonly next: readonly string[];
+  /** The declared machines of each changed service. */
+  readonly next: readonly (readonly string[])[];
   /** The machines among `next` that have never been in service. */
   readonly added: readonly FileObject[];
+  /** The hostnames that lead to another app's backends until the new machines serve. */
+  readonly moving: readonly FileObject[];
   /**
    * `evict` deletes the old machines before anything is written, because neither version of the access rules suits
    * both backends. `delay` writes the app after they are deleted, because they need its previous settings.
@@ -47,9 +50,6 @@ export async function matchBackends(
   api: ApiOptions,
   node: string,
 ): Promise<AppliedSites> {
-  const declared = objects.flatMap(({ site, declaration: { kind, document } }) =>
-    site !== undefined && kind === "machines" ? (document as MachineDocument) : [],
-  );
   const listed = await listObjects<
     Omit<Backend, "appId"> & { app: string; checks: { name: string }[] }
   >(api, "machines", {
@@ -58,7 +58,7 @@ export async function matchBackends(
   const published = listed
     .filter(({ id }) => isSiteMachine({ kind: "machines", id }))
     .map((one) => ({ ...one, appId: one.app }));
-  const ids = findPublishedIds(declared, published);
+  const ids = findPublishedIds(objects.flatMap(machineOf), published);
   const matched = objects.map((object) => {
     const id = ids.get(object.declaration.document.id);
     return id ? { ...object, declaration: withMachineId(object.declaration, id) } : object;
@@ -68,29 +68,38 @@ export async function matchBackends(
       checks.some(({ name }) => name === STARTING_CHECK.name) ? [] : id,
     ),
   );
-  const used = new Set(declared.map(({ id }) => ids.get(id) ?? id));
-  const serviceOf = ({ appId, services }: Backend): string => `${appId}/${services[0]?.name}`;
+  const declared = matched.flatMap(machineOf);
+  const used = new Set(declared.map(({ id }) => id));
   const services = new Set(declared.map(serviceOf));
   const unused = published.filter((one) => !used.has(one.id) && services.has(serviceOf(one)));
+  const oldByApp = Map.groupBy(unused, ({ appId }) => appId);
+  const starting = new Set(declared.flatMap(({ id, appId }) => (admitted.has(id) ? [] : appId)));
+  const moves = await findMoves(api, objects, {
+    from: new Set(published.map(({ appId }) => appId)),
+    to: starting,
+  });
   const handovers: Handover[] = [];
-  for (const [app, all] of Map.groupBy(unused, ({ appId }) => appId)) {
+  for (const app of new Set([...oldByApp.keys(), ...moves.keys()])) {
     const ofSources = await listSourceMachines(api, app);
-    const order = await chooseOrder(api, app, objects);
-    const own = all.filter(({ id }) => !ofSources.includes(id));
-    for (const [service, old] of Map.groupBy(own, serviceOf)) {
-      const next = declared.flatMap((one) =>
-        serviceOf(one) === service ? (ids.get(one.id) ?? one.id) : [],
-      );
-      const added = matched.filter(
-        ({
-          declaration: {
-            kind,
-            document: { id },
-          },
-        }) => kind === "machines" && next.includes(id) && !admitted.has(id),
-      );
-      handovers.push({ app, old: old.map(({ id }) => id), next, added, order });
-    }
+    const old = (oldByApp.get(app) ?? []).filter(({ id }) => !ofSources.includes(id));
+    const moved = moves.get(app) ?? [];
+    const isChanged = (one: Backend): boolean =>
+      one.appId === app &&
+      (moved.length > 0 || old.some((other) => serviceOf(other) === serviceOf(one)));
+    const next = [...Map.groupBy(declared.filter(isChanged), serviceOf).values()];
+    if (next.length === 0) continue;
+    const moving = moved.flatMap(({ hostname, isStricter }) => (isStricter ? [] : hostname));
+    handovers.push({
+      app,
+      old: old.map(({ id }) => id),
+      next: next.map((machines) => machines.map(({ id }) => id)),
+      // If nothing else serves in the meantime, a failure must not remove the new machines.
+      added: (old.length + moving.length > 0 ? matched : []).filter((object) =>
+        machineOf(object).some((one) => isChanged(one) && !admitted.has(one.id)),
+      ),
+      moving,
+      order: chooseOrder(await compareApps(api, objects, { from: app, to: app })),
+    });
   }
   return { objects: matched, handovers };
 }
@@ -110,7 +119,7 @@ export async function handOver(
     ...(body as object),
     id: declaration.document.id,
   }));
-  const kept = next.filter((id) => !publish.some((one) => one.id === id));
+  const kept = next.flat().filter((id) => !publish.some((one) => one.id === id));
   const body = { publish, replace: [...old], ...(kept.length > 0 && { wait_for: kept }) };
   const response = await requestDeploy(api, app, body, limits);
   if (response.status === 422) return (await response.text(), false);
@@ -118,34 +127,90 @@ export async function handOver(
   return true;
 }
 
-/** Waits until one of the new machines is in service. */
+/** Waits until one new machine of each service is in service. */
 export async function awaitReplacement(
   api: ApiOptions,
   { app, next }: Handover,
   limits: DeployLimits,
 ): Promise<void> {
-  await followDeploy(await requestDeploy(api, app, { wait_for: [...next] }, limits), remark);
+  for (const ids of next)
+    await followDeploy(await requestDeploy(api, app, { wait_for: [...ids] }, limits), remark);
 }
 
-async function chooseOrder(
+/** Warns about failing backends that replace none. They are no error, because a site can precede its backend. */
+export async function warnAboutFailingBackends(
   api: ApiOptions,
-  app: string,
+  { objects, handovers }: AppliedSites,
+): Promise<void> {
+  const replacing = new Set(handovers.flatMap(({ next }) => next.flat()));
+  const machines = objects
+    .flatMap(machineOf)
+    .filter(({ id, state }) => state === "started" && !replacing.has(id));
+  const probe = async ({ id, appId }: MachineDocument): Promise<void> => {
+    const response = await requestDeploy(api, appId, { wait_for: [id] }, { timeout: "1ms" });
+    // An earlier release may not have the route.
+    if (response.status !== 200) return void (await response.text());
+    for await (const { error = "" } of readEvents(response)) {
+      const [failure] = /the check of .*/.exec(error) ?? [];
+      if (failure) remark(`warning: app ${appId}: ${failure}`);
+    }
+  };
+  await Promise.all(machines.slice(0, PROBED_MAX).map(probe));
+}
+
+/** Returns the hostnames that move between the given apps, as after a change of a site's first hostname, by new app. */
+async function findMoves(
+  api: ApiOptions,
   objects: readonly FileObject[],
-): Promise<Handover["order"]> {
+  apps: Readonly<Record<"from" | "to", ReadonlySet<string>>>,
+) {
+  const moves = new Map<string, { hostname: FileObject; isStricter: boolean }[]>();
+  for (const hostname of apps.from.size > 0 ? objects : []) {
+    const { id, appId: to } = hostname.declaration.document as HostnameDocument;
+    if (hostname.declaration.kind !== "hostnames" || !apps.to.has(to)) continue;
+    const from = (await getIfExists<{ app: string }>(api, objectPath("hostnames", id)))?.app ?? to;
+    if (from === to || !apps.from.has(from)) continue;
+    remark(`${id} moves from the app ${from}, whose backends are neither drained nor removed`);
+    const isStricter = (await compareApps(api, objects, { from, to }))?.isTightened === true;
+    moves.getOrInsert(to, []).push({ hostname, isStricter });
+  }
+  return moves;
+}
+
+/** Compares the stored app `from` with the declared app `to`. Returns null if either is missing. */
+async function compareApps(
+  api: ApiOptions,
+  objects: readonly FileObject[],
+  { from, to }: Readonly<Record<"from" | "to", string>>,
+) {
   const declared = objects.find(
-    ({ declaration: { kind, document } }) => kind === "apps" && document.id === app,
+    ({ declaration: { kind, document } }) => kind === "apps" && document.id === to,
   );
-  if (declared === undefined) return "normal";
-  const stored = await getIfExists(api, objectPath("apps", app));
-  if (stored === null) return "normal";
+  const stored = declared && (await getIfExists(api, objectPath("apps", from)));
+  if (!declared || !stored) return null;
   const [before, after] = [stored, printDeclaration(declared.declaration, APP_SETTINGS)].map(
     (one) => JSON.stringify((one as { settings?: unknown }).settings),
   );
-  const { tightened, weakened } = compareProtection(before, after, { appId: app });
-  const isWeakened = weakened.length > 0;
-  if (tightened.length > 0) return isWeakened ? "evict" : "normal";
-  if (changesOnlyHosts(before, after)) return "switch";
-  return isWeakened ? "delay" : "normal";
+  const { tightened, weakened } = compareProtection(before, after, { appId: to });
+  return {
+    isTightened: tightened.length > 0,
+    isWeakened: weakened.length > 0,
+    isSwitched: changesOnlyHosts(before, after),
+  };
+}
+
+function chooseOrder(change: Awaited<ReturnType<typeof compareApps>>): Handover["order"] {
+  if (change?.isTightened) return change.isWeakened ? "evict" : "normal";
+  if (change?.isSwitched) return "switch";
+  return change?.isWeakened ? "delay" : "normal";
+}
+
+function machineOf({ site, declaration: { kind, document } }: FileObject): MachineDocument[] {
+  return site !== undefined && kind === "machines" ? [document as MachineDocument] : [];
+}
+
+function serviceOf({ appId, services }: Backend): string {
+  return `${appId}/${services[0]?.name}`;
 }
 
 async function listSourceMachines(api: ApiOptions, app: string): Promise<string[]> {
@@ -153,3 +218,6 @@ async function listSourceMachines(api: ApiOptions, app: string): Promise<string[
   // A host of 0.6 does not have the route.
   return (await getIfExists<AppHandover>(api, path))?.machines.map(({ id }) => id) ?? [];
 }
+
+/** Number of concurrent probes, each of which uses one of the API's connections. */
+const PROBED_MAX = 32;

@@ -26,6 +26,7 @@ import {
   type Handover,
   handOver,
   matchBackends,
+  warnAboutFailingBackends,
 } from "./applied-sites.ts";
 import type { DeployLimits } from "./deploy.ts";
 import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts";
@@ -81,20 +82,17 @@ export async function apply(
   const gradual = handovers.filter(({ order }) => order !== "evict");
   const added = new Set(gradual.flatMap((one) => one.added));
   const delayed = new Set(gradual.flatMap(({ app, order }) => (order === "normal" ? [] : app)));
-  const { first = [], last = [] } = Object.groupBy(objects, ({ declaration: { kind, document } }) =>
-    kind === "apps" && delayed.has(document.id) ? "last" : "first",
+  const moving = new Set(gradual.flatMap((one) => one.moving));
+  const isLast = ({ declaration: { kind, document } }: FileObject): boolean =>
+    kind === "apps" && delayed.has(document.id);
+  const { first = [], last = [] } = Object.groupBy(objects, (one) =>
+    isLast(one) || moving.has(one) ? "last" : "first",
   );
-  for (const batch of batchesOf(first.filter((one) => !added.has(one)))) {
-    const results = await Promise.allSettled(batch.map((object) => applyObject(object, run)));
-    for (const [at, result] of results.entries())
-      if (result.status === "fulfilled") record(batch[at] as FileObject, result.value);
-    for (const [at, result] of results.entries()) {
-      if (result.status === "fulfilled") continue;
-      if (batch.length === 1) throw result.reason;
-      // The API may have rejected the request only because of the concurrent ones.
-      record(batch[at] as FileObject, await applyObject(batch[at] as FileObject, run));
-    }
-  }
+  await applyAll(
+    first.filter((one) => !added.has(one)),
+    run,
+    record,
+  );
   progress.clear();
   for (const one of gradual) {
     const isDone = !dryRun && (await handOver(api, one, limits));
@@ -105,6 +103,9 @@ export async function apply(
   }
   for (const object of last) record(object, await applyObject(object, run));
   progress.clear();
+  for (const one of dryRun ? [] : gradual)
+    if (one.moving.length > 0) await awaitReplacement(api, one, limits);
+  if (!dryRun) await warnAboutFailingBackends(api, { objects, handovers });
   for (const [app, lines] of dryRun ? await checkRules(api, objects) : ruleWarnings)
     remark(lines.map((line) => `app ${app}: ${line}`));
   const { created, changed, unchanged } = counts;
@@ -127,6 +128,24 @@ interface Outcome {
   /** The differences from the stored object. */
   readonly lines: readonly string[];
   readonly warnings: readonly string[];
+}
+
+async function applyAll(
+  objects: readonly FileObject[],
+  run: Run,
+  record: (object: FileObject, outcome: Outcome) => void,
+): Promise<void> {
+  for (const batch of batchesOf(objects)) {
+    const results = await Promise.allSettled(batch.map((object) => applyObject(object, run)));
+    for (const [at, result] of results.entries())
+      if (result.status === "fulfilled") record(batch[at] as FileObject, result.value);
+    for (const [at, result] of results.entries()) {
+      if (result.status === "fulfilled") continue;
+      if (batch.length === 1) throw result.reason;
+      // The API may have rejected the request only because of the concurrent ones.
+      record(batch[at] as FileObject, await applyObject(batch[at] as FileObject, run));
+    }
+  }
 }
 
 /**

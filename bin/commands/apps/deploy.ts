@@ -58,8 +58,7 @@ export async function followDeploy(
   report: (line: string) => void,
 ): Promise<DeployResult> {
   if (response.status !== 200) await requireSupported(response);
-  for await (const line of createInterface({ input: Readable.from(response.body) })) {
-    const { progress, warning, result, error, code = "" } = JSON.parse(line) as DeployEvent;
+  for await (const { progress, warning, result, error, code = "" } of readEvents(response)) {
     if (progress !== undefined) report(progress);
     if (warning !== undefined) remark(`warning: ${warning}`);
     if (error !== undefined)
@@ -74,6 +73,13 @@ export async function followDeploy(
     "API_UNREACHABLE",
     "the host stopped during the deploy; repeat the command",
   );
+}
+
+export async function* readEvents({
+  body,
+}: Awaited<ReturnType<typeof callApi>>): AsyncGenerator<DeployEvent> {
+  for await (const line of createInterface({ input: Readable.from(body) }))
+    yield JSON.parse(line) as DeployEvent;
 }
 
 /** The errors that have an exit code. */

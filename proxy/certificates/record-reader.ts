@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
 import { databaseFileId, stagedPath } from "../../replica/database/staged-database.ts";
-import type { RecordKind } from "./records.ts";
+import { parseRecord, type RecordKind } from "./records.ts";
 
 /** All methods throw if the database or its certificate table does not exist yet. */
 export class RecordReader {
@@ -47,6 +47,15 @@ export class RecordReader {
   hasHostname(name: string): boolean {
     const sql = `SELECT 1 FROM ${this.#builtIn("hostnames")} WHERE hostname = ?`;
     return this.#all(sql, name).length > 0;
+  }
+
+  /** Returns whether a hostname is published, and has neither `tls: "off"` nor `tls: "internal"`. */
+  isPublic(name: string): boolean {
+    const sql = `SELECT app_id, (${TLS_RECORD}) FROM ${this.#builtIn("hostnames")} WHERE hostname = ?`;
+    const [row] = this.#all<[string, string | null]>(sql, name);
+    if (row === undefined) return false;
+    const tls = parseRecord("tls", row[1] ?? undefined);
+    return tls?.app !== row[0] || tls.mode === "auto";
   }
 
   /** Returns the number of the cluster's edges whose names sort before `node`. */
@@ -94,6 +103,8 @@ export class RecordReader {
 const RECORDS = "SELECT kind, CAST(record AS TEXT) FROM patina_certificates WHERE name = ?";
 const RECORDS_OF_EACH = `SELECT name, kind, CAST(record AS TEXT) FROM patina_certificates
   WHERE name IN (SELECT value FROM json_each(?)) ORDER BY name`;
+const TLS_RECORD =
+  "SELECT CAST(record AS TEXT) FROM patina_certificates WHERE name = hostname AND kind = 'tls'";
 const NAMES = `SELECT DISTINCT name FROM patina_certificates
   WHERE name > ? AND typeof(name) = 'text' ORDER BY name LIMIT ?`;
 const TABLE = "SELECT name FROM sqlite_master WHERE type = 'table' AND name = ?";

@@ -19,6 +19,9 @@ export const RECORDS_CHANGED = eventTopic<readonly RecordKey[] | null>("changed"
 /** Finds the certificate that is stored under a hostname or wildcard. */
 export const FIND_CERTIFICATE = callTopic<string, LookupResult>("lookup");
 
+/** Returns `RecordReader.isPublic` for the regional database. */
+export const IS_PUBLIC_IN_REGION = callTopic<string, boolean>("public-in-region");
+
 /** Returns the TLS-ALPN-01 challenge certificate for a hostname. */
 export const FIND_TLS_CHALLENGE = callTopic<string, TlsCertificate | null>("challenge");
 

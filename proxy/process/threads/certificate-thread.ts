@@ -12,7 +12,12 @@ import { RecordReader } from "../../certificates/record-reader.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import type { CertificateThreadData } from "../certificate-thread-handle.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
-import { FIND_CERTIFICATE, PUBLISH_RECORDS, RECORDS_CHANGED } from "../../certificates/topics.ts";
+import {
+  FIND_CERTIFICATE,
+  IS_PUBLIC_IN_REGION,
+  PUBLISH_RECORDS,
+  RECORDS_CHANGED,
+} from "../../certificates/topics.ts";
 import { createThreadLog } from "./thread-log.ts";
 
 const REFRESH_MS = 5_000;
@@ -35,6 +40,7 @@ await Atomics.waitAsync(isActive, 0, 0).value;
 const edgeKeys = new EdgeKeyFile(keyFile, log);
 const lookup = new CertificateLookup({ readers, edgeKeys, log });
 bus.serve(FIND_CERTIFICATE, (name) => lookup.find(name));
+bus.serve(IS_PUBLIC_IN_REGION, (name) => regional.isPublic(name));
 if (global !== null) startCopier(global);
 setInterval(() => edgeKeys.refresh(), REFRESH_MS);
 watchExpiry({

@@ -15,7 +15,7 @@ import type { CertificateService } from "../../../certificates/certificate-servi
 import { ClockSteps } from "../../../certificates/clock-steps.ts";
 import type { ThreadBus } from "../../../threads/thread-bus.ts";
 import type { AcmeConfig } from "../../../config/acme-section.ts";
-import { FIND_HTTP_CHALLENGE } from "../../../certificates/topics.ts";
+import { FIND_HTTP_CHALLENGE, IS_PUBLIC_IN_REGION } from "../../../certificates/topics.ts";
 import { Challenges } from "./challenges.ts";
 import { EdgeRoster } from "./core/edge-roster.ts";
 import { OrderSchedule } from "./core/order-schedule.ts";
@@ -26,12 +26,15 @@ import { DnsLookup } from "./dns/dns-lookup.ts";
 import { EdgeLink, type Question } from "./edge-link.ts";
 import { allHostnames, readFacts } from "./hostname-facts.ts";
 import { Issuer } from "./issuer.ts";
+import { RegionConsent } from "./region-consent.ts";
 import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 
 interface AcmeDriverOptions {
   readonly config: AcmeConfig;
   /** The name of this edge. */
   readonly node: string;
+  /** The region of this edge if `replica` belongs to the global cluster, and otherwise null. */
+  readonly region: string | null;
   readonly replica: Pick<Replica, "actorId" | "direct" | "query" | "watchTable">;
   readonly certificates: Pick<CertificateService, "store" | "onChange" | "answerChallenges">;
   /** The driver closes the bus when it stops. */
@@ -54,6 +57,8 @@ export class AcmeDriver {
   readonly #issuer: Issuer;
   readonly #dns: DnsCheck;
   readonly #dnsChallenges: DnsChallenges;
+  readonly #isPublicHere: (hostname: string) => Promise<boolean>;
+  readonly #consent: RegionConsent | null;
   #cleanups: PeriodicTask | undefined;
   /** Hostnames to read again, each with the earliest time at which to do so. */
   readonly #changed = new Map<string, number>();
@@ -125,14 +130,10 @@ export class AcmeDriver {
         if (isEdge) this.#roster.received(sender, performance.now());
         return isEdge;
       },
-      answer: (question) => {
-        const { kind, app = "", token } = question;
-        if (kind === "budget")
-          return String(this.#schedule.grantOrder(app, token, performance.now()));
-        if (kind !== "is-handling") return this.#challenges.answer(question);
-        return this.#schedule.isHandling(question.hostname, performance.now()) ? "yes" : null;
-      },
+      answer: (question) => this.#answer(question),
     });
+    this.#isPublicHere = options.bus.caller(IS_PUBLIC_IN_REGION, LOOKUP_TIMEOUT_MS);
+    this.#consent = options.region === null ? null : this.#createConsent(options.region);
   }
 
   async start(): Promise<void> {
@@ -175,6 +176,45 @@ export class AcmeDriver {
     for (const watch of this.#watches) watch?.close();
     this.#cleanups?.stop();
     this.#options.bus.close();
+  }
+
+  #answer(question: Question): string | null | Promise<string> {
+    const { kind, hostname, app = "", token } = question;
+    if (kind === "budget") return String(this.#schedule.grantOrder(app, token, performance.now()));
+    // The other edge repeats its question after a failure, as after any "false".
+    if (kind === "is-public") return this.#isPublicHere(hostname).then(String, () => "false");
+    if (kind !== "is-handling") return this.#challenges.answer(question);
+    return this.#schedule.isHandling(hostname, performance.now()) ? "yes" : null;
+  }
+
+  #createConsent(region: string): RegionConsent {
+    const { replica } = this.#options;
+    return new RegionConsent({
+      region,
+      query: (statement) => replica.query(statement),
+      members: () => replica.direct.members(),
+      isPublicHere: this.#isPublicHere,
+      isPublicAt: async (edges, hostname) => {
+        const answer = await this.#link.ask(edges, { kind: "is-public", hostname, token: "" });
+        return answer === null ? null : answer === "true";
+      },
+    });
+  }
+
+  /** Returns whether the hostname's region allows an order. If not, the schedule skips the name for a while. */
+  async #confirm(hostname: string): Promise<boolean> {
+    const isAllowed = await this.#consent
+      ?.allows(hostname, performance.now())
+      .catch((error: unknown) => {
+        if (!(error instanceof PatinaError)) throw error;
+        const text = `cannot read the tls value of ${hostname}, and will retry: ${errorText(error)}`;
+        if (!this.#stopping.signal.aborted) this.#options.log.warn?.("acme-store-failed", text);
+        return false;
+      });
+    if (isAllowed !== false) return true;
+    this.#schedule.suspend(hostname);
+    this.#hostnameChanged(hostname, FAILED_TICK_MS, false);
+    return false;
   }
 
   #hostnameChanged(name: string, delayMs: number, affectsCoverage: boolean): void {
@@ -293,6 +333,8 @@ export class AcmeDriver {
         );
       }
       case "check-dns": {
+        const precedesOrder = task.purpose === "check" || task.purpose === "check-and-read";
+        if (precedesOrder && !(await this.#confirm(hostname))) return;
         const { problem, records } = await this.#dns.check(task);
         return schedule.dnsChecked(hostname, problem, performance.now(), records);
       }
@@ -328,6 +370,7 @@ const ANY_PUBLISHED =
 const CLEANUP_RETRIES = 15;
 const TICK_MS = 250;
 const FAILED_TICK_MS = 5_000;
+const LOOKUP_TIMEOUT_MS = 1_500;
 const METRICS_MS = 2_000;
 const SETTLE_MS = 2_000;
 /** Time between complete scans, which notice uploaded certificates that are about to expire. */

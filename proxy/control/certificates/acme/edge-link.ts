@@ -15,7 +15,8 @@ interface EdgeLinkOptions {
   readonly direct: DirectMessages;
   /** Called for each message. The message is ignored unless it returns true. */
   readonly accept: (sender: ActorId) => boolean;
-  readonly answer: (question: Question) => string | null;
+  /** Must not reject. */
+  readonly answer: (question: Question) => string | null | Promise<string | null>;
 }
 
 export class EdgeLink {
@@ -68,8 +69,10 @@ export class EdgeLink {
     const message = messageSchema.safeParse(parseJson(new TextDecoder().decode(payload))).data;
     if (message === undefined || !this.#options.accept(sender)) return;
     const { id } = message;
-    if ("question" in message)
-      return this.#send(sender, { id, answer: this.#options.answer(message.question) });
+    if ("question" in message) {
+      const response = Promise.resolve(this.#options.answer(message.question));
+      return void response.then((answer) => this.#send(sender, { id, answer }));
+    }
     const pending = this.#pending.get(id);
     if (pending === undefined || !pending.waiting.delete(sender)) return;
     if (message.answer !== null || pending.waiting.size === 0) pending.resolve(message.answer);
@@ -86,7 +89,7 @@ interface PendingQuestion {
 }
 
 const questionSchema = z.object({
-  kind: z.enum(["ping", "is-handling", "budget", "http-01", "tls-alpn-01"]),
+  kind: z.enum(["ping", "is-handling", "is-public", "budget", "http-01", "tls-alpn-01"]),
   hostname: z.string().regex(/^[\w.*-]{0,255}$/),
   token: z.string().regex(/^[\w-]{0,256}$/),
   /** For `budget`, the app that needs an order. The token then identifies the request. */

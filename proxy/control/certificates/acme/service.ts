@@ -5,7 +5,7 @@ import type { ControlService } from "../../service.ts";
 
 export const ACME_SERVICE: ControlService = {
   name: "acme",
-  async start({ config, replica, synced, stateFolder, log, metrics, find }) {
+  async start({ config, cluster, replica, synced, stateFolder, log, metrics, find }) {
     const certificates = find(CERTIFICATES_SERVICE);
     if (config.acme === undefined || !certificates?.isHome) return null;
     const { AcmeDriver } = await import("./acme-driver.ts");
@@ -13,6 +13,7 @@ export const ACME_SERVICE: ControlService = {
     const driver = new AcmeDriver({
       config: config.acme,
       node: config.replica.node,
+      region: cluster === "global" ? config.replica.region : null,
       replica,
       certificates,
       bus,

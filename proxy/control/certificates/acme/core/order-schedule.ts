@@ -247,6 +247,12 @@ export class OrderSchedule {
       entry.waitingSinceMs = null;
   }
 
+  /** Ends a DNS check without a result, and treats the hostname as unmanaged until its next `update`. */
+  suspend(hostname: string): void {
+    const entry = this.#finish(hostname, this.#entries.get(hostname)?.lookup.step ?? "checking");
+    entry.facts = { ...entry.facts, isManaged: false };
+  }
+
   orderFinished(hostname: string, ca: number, result: OrderResult, nowMs: number): void {
     const entry = this.#finish(
       hostname,

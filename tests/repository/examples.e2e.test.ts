@@ -2,7 +2,7 @@
  * Runs the manual's examples against real Patina processes. Every page in docs/guides is included
  * automatically, and starts from the cluster that the first tutorial page leaves running.
  */
-import { readdirSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { LIMIT_MS } from "../support/request-fixture.ts";
@@ -46,6 +46,7 @@ const QUICK_PAGES = new Set([
 ]);
 /** Pages that continue from another guide. */
 const PREVIOUS_PAGES = new Map([["docs/guides/client-certificates.md", "docs/guides/https.md"]]);
+const GLOBAL_COMMAND = /patina --global [^`\n]+/g;
 const hasTools = isInstalled("curl") && isInstalled("openssl");
 const options = { timeout: 3 * LIMIT_MS };
 
@@ -99,5 +100,42 @@ test.runIf(hasTools)(
     expect(await session.runOn(edge, "patina hosts list")).toMatch(/^edge-2 .* removed$/m);
     expect([await tokenOf(edge), await tokenOf(worker)]).toEqual(tokens);
     await session.runOn(worker, "patina tls renew");
+  },
+);
+
+test.runIf(hasTools && IS_FULL)(
+  "the steps in docs/operations/backup.md keep the internal CA of a cluster per region (needs curl and openssl)",
+  { timeout: 6 * LIMIT_MS },
+  async () => {
+    const [page, edge, worker] = ["docs/operations/backup.md", "192.0.2.1", "192.0.2.2"];
+    await using session = new ExampleSession();
+    const repeat = (host: string, command: string) =>
+      session.runOn(host, `for _ in $(seq 100); do ${command} && exit; sleep 0.5; done; exit 1`);
+    const init = `patina init --secure --cluster-per-region --region ams --name edge-1 --addr ${edge}`;
+    const [token] = /patina1_[\w-]+/.exec(await session.runOn(edge, `${init}; patina run &`))!;
+    const respond = "patina respond hello --listen 127.0.0.1:3000 &";
+    const sites = [
+      "{hostnames: hello.test, backends: 127.0.0.1:3000}",
+      "{hostnames: nas.internal, backends: 127.0.0.1:3000, tls: internal}",
+    ];
+    await session.runOn(worker, `patina join ${token} --name worker-1 --addr ${worker}`);
+    await session.runOn(worker, `echo 'sites: [${sites.join(", ")}]' >sites/a.yaml`);
+    await session.runOn(worker, `patina agent & ${respond}`);
+    await repeat(edge, "patina certs root >/mnt/root.pem");
+    const request = `curl --cacert /mnt/root.pem --connect-to ::${edge}:8443 https://nas.internal/`;
+    await repeat(edge, request);
+    // The page's other commands are for one cluster, and it adds these to them.
+    const [backup, restore, accept] = readFileSync(join(ROOT, page), "utf8").match(GLOBAL_COMMAND)!;
+    await session.runPage(page, {
+      "## Recover from the loss of every disk": async () => {
+        await session.runOn(edge, backup);
+        await session.loseDisks(edge, worker);
+        await session.runOn(worker, respond);
+        await session.setVariable(edge, "PATINA__SIGNER__NAME_GRACE_MS", "1s");
+      },
+      "2. Start it.": async () => void (await session.runOn(edge, restore!)),
+      "5. Check a site.": async () => void (await repeat(edge, accept!)),
+    });
+    expect(await repeat(edge, request)).toContain("hello");
   },
 );

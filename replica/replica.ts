@@ -141,6 +141,8 @@ export interface Replica {
   onChangesets(handler: (changesets: readonly Changeset[]) => void): void;
   /** Replaces the pins of the keys that are rejected, and closes the connections that use them. */
   revokeKeys(pins: ReadonlySet<string>): void;
+  /** Stops reporting isolation until a peer has responded, because all others have been removed. */
+  expectNoPeer(): void;
   /** Sets a further test that rejects peers during their handshake. It must not throw. */
   rejectCertificates(isRejected: (certificate: X509Certificate) => boolean): void;
   /** Sets the handler for the streams on which `patina hosts remove` delivers removals. */
@@ -393,6 +395,10 @@ class RunningReplica implements Replica {
   revokeKeys(pins: ReadonlySet<string>): void {
     this.#revokedKeys = pins;
     if (this.#transport instanceof QuicTransport) this.#transport.closeRevoked();
+  }
+
+  expectNoPeer(): void {
+    this.#driver?.isolation.expectNoPeer();
   }
 
   rejectCertificates(isRejected: (certificate: X509Certificate) => boolean): void {

@@ -88,3 +88,13 @@ function secondsReported(isolation: Isolation, untilMs: number): number[] {
   }
   return reported;
 }
+
+test("a replica whose peers have all been removed expects a response only after a new one has responded", () => {
+  const isolation = new Isolation(60_000);
+  isolation.handle({ kind: "bootstrap", addresses: ["192.0.2.2:8787"], problems: [] }, 0);
+  isolation.handle({ kind: "othersRemoved" }, 1);
+  isolation.handle({ kind: "memberKnown" }, 2);
+  expect(isolation.silentSinceMs).toBeNull();
+  isolation.handle({ kind: "answered", address: "192.0.2.3:8787" }, 3);
+  expect(isolation.silentSinceMs).toBe(3);
+});

@@ -27,6 +27,8 @@ export type IsolationInput =
   | { readonly kind: "memberKnown" }
   /** The last other member has left gracefully. */
   | { readonly kind: "lastLeft" }
+  /** Every other member has been removed, so no response is expected until one arrives. */
+  | { readonly kind: "othersRemoved" }
   /** An address could not be reached, for the given reason. */
   | { readonly kind: "unreached"; readonly address: Address; readonly reason: string }
   /**
@@ -63,6 +65,7 @@ export class Isolation implements StateMachine<IsolationInput, IsolationOutput> 
   #bootstrap: readonly Address[] = [];
   #problems: readonly string[] = [];
   #knowsMembers = false;
+  #isLast = false;
   readonly #own = new Set<Address>();
   /** The latest failure for each address, most recent last. */
   readonly #causes = new Map<Address, Cause>();
@@ -91,6 +94,10 @@ export class Isolation implements StateMachine<IsolationInput, IsolationOutput> 
         return this.#expect(nowMs);
       case "itself":
         this.#own.add(input.address);
+        return this.#expect(nowMs);
+      case "othersRemoved":
+        this.#isLast = true;
+        this.#reportAfterMs = this.#limitMs;
         return this.#expect(nowMs);
       case "unreached":
       case "stranger":
@@ -132,7 +139,7 @@ export class Isolation implements StateMachine<IsolationInput, IsolationOutput> 
 
   #expect(nowMs: number): void {
     const isExpecting = this.#knowsMembers || this.#others.length > 0 || this.#problems.length > 0;
-    if (isExpecting) this.#sinceMs ??= nowMs;
+    if (isExpecting && !this.#isLast) this.#sinceMs ??= nowMs;
     // Once isolation has been reported, only a response ends it.
     else if (!this.#isReported) this.#sinceMs = null;
   }
@@ -153,6 +160,7 @@ export class Isolation implements StateMachine<IsolationInput, IsolationOutput> 
       this.#outbox.push({ kind: "joined", address, afterMs });
     }
     this.#knowsMembers = true;
+    this.#isLast = false;
     this.#sinceMs = nowMs;
     this.#reportAfterMs = this.#limitMs;
     if (this.#causes.size > 0) this.#causes.clear();

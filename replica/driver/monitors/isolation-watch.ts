@@ -66,6 +66,10 @@ export class IsolationWatch {
     this.#isolation.handle({ kind: "bootstrap", addresses, problems }, performance.now());
   }
 
+  expectNoPeer(): void {
+    this.#isolation.handle({ kind: "othersRemoved" }, performance.now());
+  }
+
   /** Handles a SWIM membership event. */
   swimEvent(event: SwimEvent): void {
     if (event.kind === "memberDown")

@@ -18,6 +18,7 @@ import { isAboutHost, isTakeover, type Removal } from "../../../removals/removal
 import { certificatesIn } from "../../../tls/pem-files.ts";
 import { retentionNowMs } from "../../retention-clock.ts";
 import type { ControlContext } from "../../service.ts";
+import { stopWaitingIfLast } from "./last-member.ts";
 import type { MemberReport, Survey } from "./member-report.ts";
 import { forgetExpired } from "./removal-expiry.ts";
 import { RemovalGossip, REMOVALS_TOPIC } from "./removal-gossip.ts";
@@ -38,6 +39,8 @@ export class RemovalEnforcer {
   readonly #authorityFile: FileWatch;
   readonly #timer: NodeJS.Timeout;
   readonly #maintenance: PeriodicTask;
+  /** Runs on a joined host until its first sync. */
+  readonly #peerCheck: PeriodicTask | null;
   readonly #stopListening: () => void;
   readonly #saveFailures = new Repeats();
   #authorities: ReadonlyMap<string, KeyObject>;
@@ -67,7 +70,11 @@ export class RemovalEnforcer {
       this.#gossip.receive(sender, message),
     );
     replica.onRemovalStream((stream) => this.#serve(stream));
-    void context.synced.then(() => (this.#hasSynced = true));
+    this.#peerCheck = config.renewal === undefined ? null : this.#checkPeers();
+    void context.synced.then(() => {
+      this.#hasSynced = true;
+      this.#peerCheck?.stop();
+    });
     this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
     this.#maintenance = every(
       MAINTENANCE_MS,
@@ -104,9 +111,19 @@ export class RemovalEnforcer {
   async stop(): Promise<void> {
     clearInterval(this.#timer);
     this.#maintenance.stop();
+    this.#peerCheck?.stop();
     this.#stopListening();
     this.#store.close();
     await this.#save();
+  }
+
+  #checkPeers(): PeriodicTask {
+    const { replica, log } = this.#context;
+    return every(
+      PEER_CHECK_MS,
+      () => stopWaitingIfLast(replica, this.removals),
+      (error) => log.debug?.("survey-failed", `cannot list the members: ${errorText(error)}`),
+    );
   }
 
   #enforce(): void {
@@ -197,5 +214,7 @@ function readAuthorities(file: string): Map<string, KeyObject> {
 
 const SURVEY_PREFIX = Buffer.from('{"survey":');
 const TICK_MS = 1_000;
+/** Leaves time for a member that this host does not know yet to respond. */
+const PEER_CHECK_MS = 2_000;
 /** Interval for checking files, retrying failed writes and dropping expired removals. */
 const MAINTENANCE_MS = 10_000;

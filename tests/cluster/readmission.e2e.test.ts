@@ -66,6 +66,7 @@ test("a token for another name or role, an expired one or a revoked one does not
     const { code, stderr } = await platform.run("w", "join", token);
     expect([code, stderr]).toEqual([12, expect.stringContaining("--role worker --name w")]);
   }
+  expect((await platform.run("w", "join", tokens[1]!)).stderr).toContain("the join token expired");
   expect(isValid(platform, "w")).toBe(false);
   await platform.stopSigner("first");
   expect(await platform.succeed("w", "join", revoked)).toContain("has already joined");
@@ -87,6 +88,23 @@ test("a host gets new keys if a removal of its key could have expired", async ()
   await platform.expire("w", 401);
   const token = await platform.token("--name=w");
   expect(await platform.succeed("w", "join", token)).toContain("with new keys");
+  expect(await platform.signer("first").hosts.isRemoved(key)).toBe(true);
+  const listed = await platform.succeed("first", "hosts", "list");
+  expect(listed.match(/^w .*/gm)).toEqual([expect.stringContaining("joined")]);
+});
+
+test("a readmission that the cluster postpones removes nothing, and works later with the same token", async () => {
+  await using platform = await Platform.create(...(await freePortFlags()));
+  await platform.addOnFreePorts("r", "--role=restricted", "--name=r");
+  const key = keyOf(platform, "r");
+  await platform.expire("r", 500);
+  const token = await platform.token("--role=restricted", "--name=r");
+  platform.restrictedObstacle = "not now";
+  const { code, stderr } = await platform.run("r", "join", token);
+  expect([code, stderr]).toEqual([12, expect.stringContaining("not now")]);
+  expect(await platform.signer("first").hosts.isRemoved(key)).toBe(false);
+  platform.restrictedObstacle = null;
+  expect(await platform.succeed("r", "join", token)).toContain("with new keys");
   expect(await platform.signer("first").hosts.isRemoved(key)).toBe(true);
 });
 

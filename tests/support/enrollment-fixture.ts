@@ -49,6 +49,8 @@ export class Platform implements AsyncDisposable {
   readonly addresses = new Map<string, string>();
   /** The signed identities in the stand-in's full reports. */
   readonly identities: string[] = [];
+  /** The reason why the signers' cluster rejects new restricted hosts. */
+  restrictedObstacle: string | null = null;
   readonly #signers = new Map<string, Signer>();
   readonly #directory = mkdtempSync(join(tmpdir(), "patina-join-"));
   readonly #servers = new Map<string, SignerServer>();
@@ -139,6 +141,7 @@ export class Platform implements AsyncDisposable {
       config,
       own,
       census,
+      restrictedObstacle: () => Promise.resolve(this.restrictedObstacle),
       isOwnKey: (pin) => isKeyOf(this.config(host).gossip, pin),
       nowMs: () => Date.now() + this.clockOffsetMs,
     });

@@ -21,7 +21,12 @@ import { printFirst } from "../../terminal/long-output.ts";
 export async function list(options: GlobalOptions & { readonly json?: boolean }): Promise<void> {
   const { hosts, removed } = await (await openSigningHost(options)).hosts.list();
   const removedIds = new Set(removed);
-  const views = hosts.map(({ id, name, role, region, pool, cluster, joinedAtMs }) => ({
+  // A host that has been readmitted with new keys also has a record for its former keys.
+  const current = [...Map.groupBy(hosts, ({ name }) => name).values()].flatMap((namesakes) => {
+    const active = namesakes.filter(({ id }) => !removedIds.has(id));
+    return active.length > 0 ? active : namesakes.slice(-1);
+  });
+  const views = current.map(({ id, name, role, region, pool, cluster, joinedAtMs }) => ({
     name,
     role,
     region,

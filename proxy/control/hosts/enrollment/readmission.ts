@@ -41,6 +41,14 @@ export function removed(record: HostRecord): Rejection {
   return lockedOut(record, cause, STATUS_REMOVED);
 }
 
+/**
+ * Adds why a token was rejected, without the advice after its semicolon. The status stays, because that of an
+ * expired token would make the host conclude that it has been removed.
+ */
+export function withTokenProblem({ status, message }: Rejection, problem: string): Rejection {
+  return new Rejection(status, `${problem.split(";")[0]}, and ${message}`);
+}
+
 function readmissionSteps(record: HostRecord): string {
   const { role, name, region, pool } = record;
   const flags = [`--role ${role} --name ${name} --region ${region}`];

@@ -7,6 +7,7 @@
  */
 import { createHmac, type KeyObject, type X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
+import { LruCache } from "#base/lru-cache.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { keyOfSigningRequest } from "../../../../replica/driver/certificates/certificates.ts";
@@ -44,7 +45,13 @@ import {
   type RenewRequest,
   type RestrictedRenewal,
 } from "./protocol.ts";
-import { type LockedOutHost, lockedOut, readmissionOf, removed } from "./readmission.ts";
+import {
+  type LockedOutHost,
+  lockedOut,
+  readmissionOf,
+  removed,
+  withTokenProblem,
+} from "./readmission.ts";
 import { RemovalIssuer } from "./removal-issuer.ts";
 import { ResponseIssuer, type IssuerOptions } from "./response-issuer.ts";
 import { isRevoked, UNCONFIRMED_TEXT, unconfirmedTimes } from "./token-revocations.ts";
@@ -82,6 +89,8 @@ export class Signer {
   learnedPeers: readonly string[] = [];
   readonly #responses: ResponseIssuer;
   readonly #options: SignerOptions;
+  /** By token ID, the host that the token readmits with new keys. Its name needs no grace period. */
+  readonly #formerKeyByToken = new LruCache<string | null, string>(READMISSIONS_MAX);
   /** Records change one at a time, so that two hosts cannot both use a single-use token or one name. */
   #lastChange: Promise<unknown> = Promise.resolve();
 
@@ -218,13 +227,16 @@ export class Signer {
     const rejection = isRemoved ? removed(record) : lockedOut(record, cause);
     if (presented === undefined || !this.#options.config.allow_join) return rejection;
     const token = await this.#authorize(presented);
-    // The status for an expired token would make the host conclude that it has been removed.
-    if (token instanceof Rejection || isUsedUp(token, await this.hosts.list())) return rejection;
+    if (token instanceof Rejection) return withTokenProblem(rejection, token.message);
+    if (isUsedUp(token, await this.hosts.list())) return withTokenProblem(rejection, USED_UP);
     const keys = readmissionOf(host, token, this.#options.nowMs());
-    if (keys === null) return rejection;
+    if (keys === null)
+      return withTokenProblem(rejection, "the join token cannot readmit this host");
     if (keys === "same-keys") return token;
-    // The operator has created this token for the name, which therefore needs no grace period.
-    if (!isRemoved && !token.isReusable) await this.hosts.remove(record.id);
+    // A host discards its keys after the next response, so it must not get that if its join would fail.
+    const obstacle = isRestricted(record) ? await this.#obstacleTo(record, token, null) : null;
+    if (obstacle !== null) return obstacle;
+    if (!isRemoved && !token.isReusable) this.#formerKeyByToken.set(token.id, record.id);
     return new Rejection(STATUS_REPLACED, `${record.name} has to join with new keys`);
   }
 
@@ -293,8 +305,7 @@ export class Signer {
     if (list.hosts.some((host) => this.removals.keysOf(host).some((key) => keys.includes(key)))) {
       return new Rejection(409, "another host has already joined with this key");
     }
-    if (isUsedUp(claim, list))
-      return new Rejection(403, `the join token has already been used; ${NEW_TOKEN}`);
+    if (isUsedUp(claim, list)) return new Rejection(403, USED_UP);
     const holder = this.#holderOf(draft, list);
     const obstacle = await this.#obstacleTo(draft, claim, holder);
     if (obstacle !== null) return obstacle;
@@ -305,6 +316,8 @@ export class Signer {
       record.joinedAtMs = Math.max(record.joinedAtMs, predecessor.joinedAtMs + 1);
     }
     await this.#responses.authoritiesOf(record.region);
+    const formerKey = this.#formerKeyByToken.get(claim.id);
+    if (formerKey !== undefined) await this.hosts.remove(formerKey);
     // This one durable write registers the host and uses up the token, before anything is sent.
     await (predecessor ? this.#replace(predecessor, record, list) : this.hosts.add(record));
     this.census?.expectStart(record.name);
@@ -312,9 +325,10 @@ export class Signer {
   }
 
   /** Returns the other host that has a name. The row of a removed host does not count. */
-  #holderOf({ id, name }: HostRecord, list: HostList): HostRecord | rules.Holder | null {
+  #holderOf({ id, name, tokenId }: HostRecord, list: HostList): HostRecord | rules.Holder | null {
     const recorded = activeHosts(list).findLast((host) => host.name === name);
-    if (recorded !== undefined) return recorded.id === id ? null : recorded;
+    const ownKeys = [id, this.#formerKeyByToken.get(tokenId)];
+    if (recorded !== undefined) return ownKeys.includes(recorded.id) ? null : recorded;
     const row = removedNames(list).has(name) ? undefined : this.census?.find(name);
     return row === undefined ? null : { name, region: row.region, tokenId: null };
   }
@@ -517,5 +531,7 @@ function isUsedUp({ id, isReusable }: rules.NameClaim, { hosts }: HostList): boo
 }
 
 const NEW_TOKEN = "create one with patina join-token create";
+const USED_UP = `the join token has already been used; ${NEW_TOKEN}`;
+const READMISSIONS_MAX = 10_000;
 /** Number of grace periods for which a ban lasts. The successor has normally started by then. */
 const BAN_PERIODS = 10;

@@ -132,6 +132,28 @@ test.runIf(IS_FULL)(
   },
 );
 
+test.runIf(IS_FULL)(
+  "after 500 days a signer readmits a restricted host although its only peer was removed",
+  SLOW,
+  async () => {
+    const hosts = await start("worker", "restricted");
+    const { platform } = hosts;
+    await platform.succeed("first", "hosts", "remove", "worker");
+    await stopAll(hosts, "worker", "restricted");
+    await expire(hosts, { restricted: 500 });
+    await Promise.all([hosts.start("first"), hosts.start("restricted")]);
+    const config = hosts.configFile("first");
+    await followRemedy(config, /^REMOVED .* worker has been removed.*\n.*hosts remove/m, () =>
+      platform.succeed("first", "hosts", "remove", "worker", "--objects=delete"),
+    );
+    await followRemedy(hosts.configFile("restricted"), /^RENEWAL .*/m, async (text) => {
+      await platform.succeed("restricted", "join", await platform.tokenFrom(text), "--wait=1m");
+    });
+    await expect.poll(() => hosts.request("restricted"), POLL).toBe("ok");
+    expect(await platform.succeed("first", "status")).not.toMatch(/^STALE/m);
+  },
+);
+
 /** Starts the edge `first`, and one host with an app for each role. */
 async function start(...roles: (typeof ROLES)[number][]): Promise<RelayHosts> {
   const hosts = await RelayHosts.create(...roles);

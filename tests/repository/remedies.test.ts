@@ -35,6 +35,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "certificate-renewal-failed": "after a long shutdown the signer renews itself",
   "host-down": "a host that is down leaves the status",
   "idle-host-down": "a host that is down leaves the status",
+  "removed-host-remains": "readmits a restricted host although its only peer was removed",
   "replica-incomplete": "tells systemd that it waits for data",
   "own-host-removed": "after a long shutdown the signer renews itself",
   "node-name-conflict": "a restart with another replica.node ends a conflict",
@@ -94,6 +95,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "sites/stale-edits.ts: patina apps":
     "the named command applies an edit that lacks a published rule",
   "sources/object-audit.ts: patina apply": "patina apply restores a site that the API has changed",
+  "sources/source-handovers.ts: patina deploy": "only the old version serves until it is repeated",
   "supervisor/http3-sockets.ts: patina upgrade": "while another program has the UDP port",
   "sync/catch-up-log.ts: patina sync": "tells systemd that it waits for data",
 };

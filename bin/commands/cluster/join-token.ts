@@ -190,8 +190,8 @@ export async function confirm(options: GlobalOptions): Promise<void> {
   await host.hosts.addStatements(times.map(confirmationOf), Date.now());
   remark(await spread(host));
   print([
-    "This signer now accepts earlier tokens and hosts, including any that were revoked or removed.",
-    "Revoke those again with patina join-token revoke TOKEN and patina hosts remove NAME.",
+    "This signer now accepts earlier tokens and hosts. The removals and revocations in its backup still apply.",
+    "Repeat any that the backup lacks with patina join-token revoke TOKEN and patina hosts remove NAME.",
   ]);
 }
 

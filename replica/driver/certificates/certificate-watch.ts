@@ -161,4 +161,4 @@ function byExpiry(one: Expiring, other: Expiring): number {
 export const CERTIFICATES_PERIOD_MS = 5_000;
 const EXPIRED =
   "the gossip certificate has expired: this replica keeps serving its current data, but" +
-  " receives no changes until the file is replaced";
+  " receives no changes until it has a new certificate";

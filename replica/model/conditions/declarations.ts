@@ -31,6 +31,9 @@ export interface ConditionDeclaration {
 /** Time for which an incident stays listed, so that an operator who was paged can still find it. */
 export const RECENT_MS = 15 * 60_000;
 
+const FILE_REMEDY =
+  "A joined host renews its own certificates, so follow the fix for RENEWAL. Replace any other file, which Patina reloads automatically";
+
 const DECLARATIONS = {
   // Traffic
   "app-failing": {
@@ -261,7 +264,7 @@ const DECLARATIONS = {
     label: "EXPIRES",
     kind: "certificate",
     meaning: "A certificate file expires within 30 days",
-    remedy: "Replace the file, which Patina reloads automatically",
+    remedy: FILE_REMEDY,
     subject: "file",
   },
   "certificate-expires": {
@@ -269,7 +272,7 @@ const DECLARATIONS = {
     label: "EXPIRES",
     kind: "certificate",
     meaning: "A certificate file expires within a week",
-    remedy: "Replace the file, which Patina reloads automatically",
+    remedy: FILE_REMEDY,
     subject: "file",
   },
   "certificate-expired": {
@@ -277,7 +280,7 @@ const DECLARATIONS = {
     label: "EXPIRED",
     kind: "certificate",
     meaning: "A certificate file has expired",
-    remedy: "Replace the file, which Patina reloads automatically",
+    remedy: FILE_REMEDY,
     subject: "file",
   },
   "certificate-unreadable": {
@@ -320,7 +323,7 @@ const DECLARATIONS = {
     subject: "host",
     isShared: true,
     remedy:
-      "Start Patina there. Allow UDP to a member's gossip address, or run `patina status` on a restricted host. If the host will not return, run `patina hosts remove` with `--objects` on a signer",
+      "Run `patina status` there, which shows whether Patina is stopped, has an expired certificate, or cannot reach a member. If the host will not return, run `patina hosts remove` with `--objects` on a signer",
   },
   "idle-host-down": {
     severity: "warning",
@@ -330,14 +333,24 @@ const DECLARATIONS = {
     subject: "host",
     isShared: true,
     remedy:
-      "Start Patina there, or run `patina hosts remove` with `--objects` on a signer if it will not return",
+      "Run `patina status` there, or `patina hosts remove` with `--objects` on a signer if it will not return",
+  },
+  "removed-host-remains": {
+    severity: "warning",
+    label: "REMOVED",
+    kind: "host-down",
+    meaning: "A removed host still has objects",
+    subject: "host",
+    isShared: true,
+    remedy: "Run `patina hosts remove` with `--objects` on a signer, or readmit the host",
   },
   "replica-isolated": {
     severity: "error",
     label: "ISOLATED",
     kind: "edge-stale",
     meaning: "No peer has responded for a minute",
-    remedy: "Check `gossip.bootstrap`, and allow UDP between the gossip addresses",
+    remedy:
+      "If a certificate is rejected, follow the fix for RENEWAL or REMOVED on its host. Otherwise, check `gossip.bootstrap`, and allow UDP between the gossip addresses",
   },
   "replica-incomplete": {
     severity: "problem",

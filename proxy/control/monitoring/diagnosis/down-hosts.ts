@@ -6,21 +6,28 @@ import type { PatinaConfig } from "../../../config/config.ts";
 
 export class DownHosts {
   readonly #log: Logger;
-  #codeByHost = new Map<string, "host-down" | "idle-host-down">();
+  #codeByHost = new Map<string, "host-down" | "idle-host-down" | "removed-host-remains">();
 
   constructor(log: Logger) {
     this.#log = log;
   }
 
-  update(down: readonly Pick<HostView, "id" | "kind" | "hasMachines">[]): void {
+  update(
+    down: readonly Pick<HostView, "id" | "kind" | "hasMachines">[],
+    isRemovedByName: ReadonlyMap<string, boolean> = new Map(),
+  ): void {
     const before = this.#codeByHost;
     this.#codeByHost = new Map();
     for (const { id: host, kind, hasMachines } of down) {
       const isIdle = kind !== "edge" && !hasMachines;
-      const code = isIdle ? "idle-host-down" : "host-down";
+      const isRemoved = isRemovedByName.get(host) === true;
+      const downCode = isIdle ? "idle-host-down" : "host-down";
+      const code = isRemoved ? "removed-host-remains" : downCode;
       this.#codeByHost.set(host, code);
       if (before.get(host) === code) continue;
-      const text = `The ${kind === "edge" ? "edge" : "worker host"} ${host} is down${isIdle ? ", and has no machines" : ""}.`;
+      const downText = isIdle ? "is down, and has no machines" : "is down";
+      const state = isRemoved ? "has been removed, but its objects remain" : downText;
+      const text = `The ${kind === "edge" ? "edge" : "worker host"} ${host} ${state}.`;
       raiseCondition(this.#log, code, text, { host });
     }
     for (const [host, code] of before)

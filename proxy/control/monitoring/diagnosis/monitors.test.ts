@@ -96,6 +96,15 @@ test("a host that is down becomes a warning when it has no machines, and is clea
   expect(host.codes()).toEqual([]);
 });
 
+test("a removed host is reported as removed instead of down", () => {
+  const host = new ConditionsFixture();
+  const hosts = new DownHosts(host.log);
+  const down = [{ id: "w", kind: "worker", hasMachines: true }] as const;
+  hosts.update(down);
+  hosts.update(down, new Map([["w", true]]));
+  expect(host.codes()).toEqual(["removed-host-remains"]);
+});
+
 test.each([
   [180_000, "180 s behind"],
   [-180_000, "180 s ahead of"],

@@ -5,6 +5,8 @@ import { every } from "#base/periodic-task.ts";
 import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
 import type { HostView } from "../../../../routing/table/table-inspector.ts";
 import { FIND_SERVED_CHAIN, NAME_UNMATCHED } from "../../../data-plane/certificate-reports.ts";
+import { RemovalStore } from "../../../removals/removal-store.ts";
+import { blockedNamesOf } from "../../../removals/removal.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { UsageReader } from "../../../usage/usage-reader.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
@@ -100,11 +102,16 @@ class Diagnosis {
   }
 
   #watchHosts(): void {
-    const { queryEdge, log } = this.#context;
+    const { queryEdge, stateFolder, log } = this.#context;
     const hosts = new DownHosts(log);
+    const removals = new RemovalStore(stateFolder);
     this.#repeat(HOSTS_PERIOD_MS, async () => {
       const down = ((await queryEdge({ kind: "downHosts" })) ?? []) as HostView[];
-      hosts.update(down.filter((host) => isTracked(host, this.#context)));
+      removals.refresh();
+      hosts.update(
+        down.filter((host) => isTracked(host, this.#context)),
+        blockedNamesOf(removals.all),
+      );
     });
   }
 

@@ -28,6 +28,11 @@ export class HostStatus {
     this.#hosts = hosts;
   }
 
+  /** Number of hosts whose status is stored. */
+  get size(): number {
+    return this.#isDownByActor.size;
+  }
+
   /** Returns whether SWIM has reported the host as up. A host with no status is not up. */
   isUp(actorId: ActorId): boolean {
     return this.#isDownByActor.get(actorId) === false;
@@ -40,6 +45,8 @@ export class HostStatus {
   }
 
   setDown(actorId: ActorId, isDown: boolean): void {
+    this.#isDownByActor.delete(actorId);
+    if (this.#isDownByActor.size >= STATUSES_MAX) this.#forgetPastHost();
     this.#isDownByActor.set(actorId, isDown);
     const node = this.#rows.nodes.ofActor(actorId);
     if (node !== 0) this.#hosts.setDown(this.#cellOf(node), isDown);
@@ -81,10 +88,20 @@ export class HostStatus {
     this.#earlyRttByActor.set(actorId, rttMs);
   }
 
+  /** Drops the status of the host that has been down for longest, among those without a row. */
+  #forgetPastHost(): void {
+    for (const [actorId, isDown] of this.#isDownByActor) {
+      if (isDown && this.#rows.nodes.ofActor(actorId) === 0)
+        return void this.#isDownByActor.delete(actorId);
+    }
+  }
+
   #cellOf(node: number): number {
     return this.#memory.words[node + NODE.cell] as number;
   }
 }
 
+/** Number of statuses above which those of past hosts are dropped. */
+const STATUSES_MAX = 10_000;
 /** Maximum number of stored early RTT samples, chosen to exceed the size of any cluster. */
 const EARLY_SAMPLES_MAX = 10_000;

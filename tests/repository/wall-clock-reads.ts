@@ -36,7 +36,7 @@ export const REVIEWED_READS = {
     "proxy/control/certificates/acme/x509.ts": 1,
     "proxy/control/certificates/internal-ca/internal-ca.ts": 4,
     "proxy/control/hosts/enrollment/ca-directory.ts": 1,
-    "proxy/control/hosts/enrollment/enrollment.ts": 2,
+    "proxy/control/hosts/enrollment/enrollment.ts": 3,
     "proxy/control/hosts/enrollment/host-registry.ts": 1,
     "proxy/control/hosts/enrollment/restricted-certificate.ts": 1,
     "proxy/control/hosts/enrollment/signer-certificates.ts": 3,

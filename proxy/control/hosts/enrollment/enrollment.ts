@@ -9,6 +9,7 @@ import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RenewalClock } from "#base/net/renewal-rule.ts";
+import { ClockSteps } from "../../../certificates/clock-steps.ts";
 import { Alarm } from "./alarm.ts";
 import {
   currentSigners,
@@ -27,6 +28,7 @@ export class Enrollment {
   readonly #source: RenewalSource;
   readonly #stopping = new AbortController();
   readonly #alarm = new Alarm();
+  readonly #clockSteps = new ClockSteps();
   readonly #tasks: Promise<void>[] = [];
   #signer: SignerHost | null = null;
   /** The addresses from the latest announcement of an unknown signer. A contact verifies them. */
@@ -76,7 +78,7 @@ export class Enrollment {
    * it has been removed or replaced.
    */
   async #keepRenewing(signal: AbortSignal): Promise<void> {
-    const { log, replica } = this.#options;
+    const { log } = this.#options;
     const backoff = { firstMs: RETRY_FIRST_MS, maxMs: CONTACT_INTERVAL_MS };
     let failures = 0;
     while (!signal.aborted) {
@@ -92,26 +94,35 @@ export class Enrollment {
       if (isDone && this.#announced === signers) this.#announced = [];
       // A file that cannot be read has just failed the renewal too, which is logged.
       this.signers = await currentSigners(this.#source).catch(() => this.signers);
-      const delayMs = isDone ? CONTACT_INTERVAL_MS : backoffMs(failures, backoff);
+      const delayMs = isDone ? await this.#contactIntervalMs() : backoffMs(failures, backoff);
       failures = isDone ? 0 : failures + 1;
-      const failedWith = isDone ? null : await this.#readCertificate();
       // The jitter spreads out hosts that were started together.
-      let leftMs = delayMs * (0.5 + Math.random() / 2);
-      const stepMs = isDone ? ISOLATED_INTERVAL_MS : FILE_INTERVAL_MS;
-      for (; leftMs > 0 && !signal.aborted; leftMs -= stepMs) {
-        if (await this.#alarm.wait(Math.min(leftMs, stepMs), signal)) {
-          failures = 0;
-          await new Alarm().wait(Math.random() * CONTACT_SPREAD_MS, signal);
-          break;
-        }
-        // If a command has renewed the certificates meanwhile, the next attempt clears the condition.
-        if (!isDone && failedWith !== (await this.#readCertificate())) break;
-        // After a failure, the backoff applies instead.
-        if (signal.aborted || !isDone) continue;
-        const { isolation, namesake } = replica.status() as Record<string, unknown>;
-        if (isolation || namesake) break;
-      }
+      if (!(await this.#pause(delayMs * (0.5 + Math.random() / 2), isDone, signal))) continue;
+      failures = 0;
+      await new Alarm().wait(Math.random() * CONTACT_SPREAD_MS, signal);
     }
+  }
+
+  /** Certificates stay due while another host's clock is wrong, and its correction causes no event here. */
+  async #contactIntervalMs(): Promise<number> {
+    // The next attempt reports a file that cannot be read.
+    const isDue = await isRenewalDue(this.#source, { nowMs: Date.now() }).catch(() => true);
+    return isDue ? ISOLATED_INTERVAL_MS : CONTACT_INTERVAL_MS;
+  }
+
+  /** Waits for the next attempt. Returns true if the alarm, a new date or a suspension has ended the wait. */
+  async #pause(delayMs: number, isDone: boolean, signal: AbortSignal): Promise<boolean> {
+    const failedWith = isDone ? null : await this.#readCertificate();
+    for (let waitedMs = 0; waitedMs < delayMs && !signal.aborted; waitedMs += POLL_MS) {
+      if ((await this.#alarm.wait(POLL_MS, signal)) || this.#clockSteps.hasStepped()) return true;
+      // If a command has renewed the certificates meanwhile, the next attempt clears the condition.
+      if (!isDone && failedWith !== (await this.#readCertificate())) break;
+      // After a failure, the backoff applies instead.
+      if (signal.aborted || !isDone || (waitedMs + POLL_MS) % ISOLATED_INTERVAL_MS > 0) continue;
+      const { isolation, namesake } = this.#options.replica.status() as Record<string, unknown>;
+      if (isolation || namesake) break;
+    }
+    return false;
   }
 
   /** Reports an uplink certificate that is not valid yet. The replica checks the gossip certificates. */
@@ -169,8 +180,8 @@ export async function attemptRenewal(
 
 const CONTACT_INTERVAL_MS = 3_600_000;
 const ISOLATED_INTERVAL_MS = 60_000;
-/** An operator who has run the remedy expects the condition to leave the status promptly. */
-const FILE_INTERVAL_MS = 2_000;
+/** An operator who has run the remedy or set the clock expects a prompt effect. */
+const POLL_MS = 2_000;
 const RETRY_FIRST_MS = 10_000;
 /** A new signer announces itself to all hosts at once, and accepts 200 connections per second. */
 const CONTACT_SPREAD_MS = 3_000;

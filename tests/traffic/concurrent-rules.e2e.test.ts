@@ -164,6 +164,46 @@ test.each([
   },
 );
 
+const route =
+  (path: string, hasBlockingRoutes: boolean, seenRules?: string[]): Step =>
+  (store, id) => {
+    const action = hasBlockingRoutes
+      ? { respond: { status: 404 } }
+      : { response_headers: { a: "b" } };
+    const column = APP_SETTINGS.toColumn({ routes: [{ match: { path_prefix: path }, ...action }] });
+    const conditions = { ...asOwner(store, id), hasBlockingRoutes, seenRules };
+    return store.putObject("apps", { id, name: "", settings: column }, TS, conditions);
+  };
+
+test.each<[string, Step[], string]>([
+  ["a take-over", [takeOver], "closed"],
+  ["a source's edit of the other rule", [route("/z", false, ["routes"])], "closed"],
+  ["a patch of another setting", [patch()], "closed"],
+  ["the blocking route", [route("/admin", true, ["routes"])], "open"],
+  ["the same app again", [route("/y", false)], "open"],
+  ["a patch that resets the routes", [patch("routes")], "open"],
+  ["an SQL update", [sqlUpdate], "open"],
+])(
+  "an app whose blocking route has lost to another routing rule is, after %s",
+  (_name, steps, state) => {
+    const stores = [open("one"), open("two")] as const;
+    run(stores[0], "shop", route("/admin", true), hostname, machine);
+    run(stores[1], "shop", route("/x", false), route("/y", false));
+    expect(settle(stores, "shop")).toBe("closed");
+    expect(lostRulesOf(stores[1])).toMatchObject([{ rule: "routes", isClosed: true }]);
+    run(stores[0], "shop", ...steps);
+    expect(settle(stores, "shop")).toBe(state);
+  },
+);
+
+test("a blocking route that a source replaces with another routing rule leaves the app open", () => {
+  const stores = [open("one"), open("two")] as const;
+  run(stores[0], "shop", route("/admin", true), hostname, machine);
+  settle(stores, "shop");
+  route("/x", false, ["routes"])(stores[1], "shop");
+  expect([settle(stores, "shop"), stores.flatMap(lostRulesOf)]).toEqual(["open", []]);
+});
+
 test("an ambiguous SQL update opens the app, and every host reports it for an hour or until the app is published", () => {
   const stores = [open("one"), open("two"), open("edge")] as const;
   for (const app of ["app1", "app2"]) {

@@ -70,6 +70,12 @@ export function guardedRulesOf(column: unknown): readonly string[] {
 /** The guarded rules that public apps have too, because they admit every request that they do not name. */
 export const DENY_LISTS: readonly string[] = ["ip_deny", "routes"];
 
+/**
+ * Stands for the routing rules that keep requests out. No column has this rule, so a record that names it closes
+ * an app whose remaining `routes` only choose a backend.
+ */
+export const BLOCKING_ROUTES = "blocking_routes";
+
 /** Returns those of `rules` that a `settings` column lacks. Rules that SQL wrote have no marker. */
 export function missingRules(rules: readonly string[], column: unknown): readonly string[] {
   if (rules.length === 0) return rules;

@@ -187,7 +187,8 @@ export function earlyWriteOf(
 
 /** Returns the timestamp for the transaction of an object's write. */
 export function timestampOf(write: EarlyObjectWrite | null, ts: bigint): bigint {
-  return write?.kind === "apps" || write?.kind === "patch" ? markAppWrite(ts) : ts;
+  if (write?.kind === "patch") return markAppWrite(ts, write.hasBlockingRoutes);
+  return write?.kind === "apps" ? markAppWrite(ts, write.conditions?.hasBlockingRoutes) : ts;
 }
 
 /** Returns whether the cluster's copy of a row replaces that of a formerly standalone edge. */

@@ -15,6 +15,8 @@ export interface AppClock {
   readonly version: number;
   /** Whether the write's timestamp comes from `markAppWrite`. */
   readonly isMarked: boolean;
+  /** Whether the written routing rules keep any request out. Undefined if the timestamp does not show that. */
+  readonly hasBlockingRoutes: boolean | undefined;
   /** Whether this replica has made the write. */
   readonly isLocal: boolean;
 }
@@ -24,8 +26,8 @@ export interface AppClock {
  * of the rules that it removes. SQL, Corrosion and Patina 0.7 make no such promise. The timestamp is the only
  * part of a write that all of them replicate with it and never merge. The mark adds less than 0.25 ms.
  */
-export function markAppWrite(ts: bigint): bigint {
-  return ts | APP_WRITE_MARK;
+export function markAppWrite(ts: bigint, hasBlockingRoutes?: boolean): bigint {
+  return (ts | APP_WRITE_MARK) - BigInt(ROUTE_STATES.indexOf(hasBlockingRoutes));
 }
 
 /** Must be recreated after a schema change. */
@@ -47,8 +49,9 @@ export class AppClocks {
     const { ledger } = this.#context;
     const { ts = 0n, actorId } = (write && ledger.versionAt(write[2])) ?? {};
     const version = isLive(cl) ? (write?.[1] ?? 0) : 0;
-    const isMarked = (ts & APP_WRITE_MARK) === APP_WRITE_MARK;
-    return { cl, version, isMarked, isLocal: actorId === ledger.actorId };
+    const state = Number(APP_WRITE_MARK - (ts & APP_WRITE_MARK));
+    const [isMarked, hasBlockingRoutes] = [state < ROUTE_STATES.length, ROUTE_STATES[state]];
+    return { cl, version, isMarked, hasBlockingRoutes, isLocal: actorId === ledger.actorId };
   }
 
   #prepare() {
@@ -71,3 +74,5 @@ interface AppClocksContext {
 
 /** The lowest four bits are a clock's logical counter, which other writers almost never exhaust. */
 const APP_WRITE_MARK = 0xf_ffffn;
+/** The values of `hasBlockingRoutes`, by the amount that they subtract from the mark. */
+const ROUTE_STATES = [undefined, false, true];

@@ -5,6 +5,7 @@
 import type Database from "better-sqlite3";
 import type { LostRule } from "#model/rows/lost-rules.ts";
 import {
+  BLOCKING_ROUTES,
   DENY_LISTS,
   type Guard,
   GUARD_PREFIX,
@@ -19,7 +20,7 @@ import {
 import { isLive } from "../../core/collection/causal-length.ts";
 import type { AppClocks } from "./app-clocks.ts";
 import type { ObjectRows, ObjectWriter as Writer } from "./object-rows.ts";
-import { type HiddenRow, noteOf, ruleOf, RuleRecords } from "./rule-records.ts";
+import { type HiddenRow, noteOf, routesGuardOf, ruleOf, RuleRecords } from "./rule-records.ts";
 
 /** A hostname or machine, and the app that it belongs to. */
 export type Route = Guard & { readonly kind: "hostnames" | "machines" };
@@ -28,6 +29,8 @@ interface Obsolete {
   readonly id: string;
   /** The row to write instead, such as the note of a rule that may have been removed by accident. */
   readonly replacement: HiddenRow | null;
+  /** If present, the row is a record of `routes` that stays, and gets the other kind of guard. */
+  readonly blocks?: { readonly appId: string; readonly isRequired: boolean };
 }
 
 interface GuardRow {
@@ -104,13 +107,20 @@ export class GuardRows {
 
   /**
    * Releases the rules that SQL has removed since the last sweep. Call it before a write of the app, which
-   * would otherwise pass for one that has never seen them.
+   * would otherwise pass for one that has never seen them. Returns the rules that the write may remove.
    */
-  releaseRemoved(appId: string, column: unknown): void {
-    for (const rule of missingRules([...this.#records.rulesById(appId).values()], column)) {
-      if (this.#records.verdictOf(appId, rule) === "removed")
+  releaseRemoved(appId: string, seenRules: readonly string[]): readonly string[] {
+    const app = this.#factsOf(appId);
+    for (const rule of new Set(this.#records.rulesById(appId).values())) {
+      if (this.#isLacking(app, rule) && this.#records.verdictOf(appId, rule) === "removed")
         this.#remove(ruleRowId(appId, "added", rule));
     }
+    const hasLostBlocks =
+      this.#records.verdictOf(appId, "routes") !== null && this.#isLacking(app, "routes");
+    // A writer that knows only the winner's routing rules has not seen the blocking ones.
+    return hasLostBlocks && !seenRules.includes(BLOCKING_ROUTES)
+      ? seenRules.filter((rule) => rule !== "routes")
+      : seenRules;
   }
 
   /** Records the rules that an app's `settings` column has gained, and unguards those that the writer removes. */
@@ -126,18 +136,22 @@ export class GuardRows {
     const prefix = `${GUARD_PREFIX}${appId}/`;
     const range = [prefix, endOf(prefix)];
     for (const settings of this.#prepare(DISTINCT_COLUMNS).pluck().all(range)) {
-      if (guardedRulesOf(settings).some(isRemoved))
+      if (guardedRulesOf(settings).some((rule) => rule !== BLOCKING_ROUTES && isRemoved(rule)))
         this.#prepare(DELETE_BY_COLUMN).run(range, settings);
     }
-    if (before === after) return;
-    for (const rule of guardedRulesOf(after)) this.#record(appId, rule, before, writer);
+    if (before === after && writer.hasBlockingRoutes !== false) return;
+    // Publishing unchanged routing rules confirms the removal of the blocking ones.
+    for (const rule of before === after ? ["routes"] : guardedRulesOf(after))
+      this.#record(appId, rule, before, writer);
   }
 
   /** Writes the record of a rule that an app's changed settings have. */
   #record(appId: string, rule: string, before: unknown, writer: Writer): void {
     const id = ruleRowId(appId, "added", rule);
     const blocks = rule === "routes" ? writer.hasBlockingRoutes : undefined;
-    if (blocks === false) return this.#remove(id);
+    if (blocks === false && writer.seenRules?.includes(rule) !== false) return this.#remove(id);
+    if (blocks !== undefined) this.#records.requireBlocks(appId, !blocks);
+    if (blocks === false) return;
     const isNew =
       missingRules([rule], before).length > 0 || (blocks && this.#app(id) === undefined);
     if (!isNew) return this.#records.touch(appId, rule);
@@ -197,9 +211,18 @@ export class GuardRows {
   }
 
   #lossOf(row: GuardRow, app: AppFacts, time: Pick<Writer, "nowMs">): LostRule | null {
-    if (!isLacking(app, ruleOf(row.id))) return null;
+    if (!this.#isLacking(app, ruleOf(row.id))) return null;
     const loss = this.#records.lossOf(app.id, row.id, app.row?.node_id ?? "");
     return loss?.isClosed === false && isOld(row, time) ? null : loss;
+  }
+
+  #isLacking({ id, row, isLackingByRule }: AppFacts, rule: string): boolean {
+    return isLackingByRule.getOrInsertComputed(
+      rule,
+      () =>
+        missingRules([rule], row?.settings).length > 0 ||
+        (rule === "routes" && this.#records.lacksBlocks(id)),
+    );
   }
 
   #factsOf(appId: string): AppFacts {
@@ -216,7 +239,7 @@ export class GuardRows {
         ? this.#prepare(APP_OF[guard.kind]).pluck().get(guard.id) !== app.id
         : isOld(row, writer) && (app.row !== undefined || this.#countRoutes(app.id) === 0);
     if (isUnused) return { id, replacement: null };
-    const rule = guardedRulesOf(row.settings).find((one) => isLacking(app, one));
+    const rule = guardedRulesOf(row.settings).find((one) => this.#isLacking(app, one));
     if (app.row === undefined || rule === undefined) return null;
     const verdict = this.#records.verdictOf(app.id, rule);
     if (verdict !== null) return verdict === "removed" ? { id, replacement: null } : null;
@@ -233,7 +256,7 @@ export class GuardRows {
     const rule = ruleOf(id);
     if (id !== ruleRowId(app.id, "added", rule))
       return isOld(row, writer) ? { id, replacement: null } : null;
-    const verdict = isLacking(app, rule) ? this.#records.verdictOf(app.id, rule) : null;
+    const verdict = this.#isLacking(app, rule) ? this.#records.verdictOf(app.id, rule) : null;
     if (verdict === "removed") return { id, replacement: app.row ? noteOf(app.id, rule) : null };
     // Other hosts would wait forever for the write that the record refers to.
     if (verdict === "withdrawn")
@@ -241,6 +264,9 @@ export class GuardRows {
         id,
         replacement: this.#records.recordOf(app.id, rule, { closes: row.settings !== null }),
       };
+    const isRequired = rule === "routes" && this.#records.lacksBlocks(app.id);
+    if (rule === "routes" && verdict !== "pending" && row.settings === routesGuardOf(!isRequired))
+      return { id, replacement: null, blocks: { appId: app.id, isRequired } };
     const isDeleted = verdict === "unseen" && app.row === undefined && isOld(row, writer);
     return isDeleted && this.#countRoutes(app.id) === 0 ? { id, replacement: null } : null;
   }
@@ -251,8 +277,9 @@ export class GuardRows {
 
   removeObsolete(rows: readonly Obsolete[], writer: Writer): void {
     const replacements = new Map<string, HiddenRow>();
-    for (const { id, replacement } of rows) {
-      this.#remove(id);
+    for (const { id, replacement, blocks } of rows) {
+      if (blocks === undefined) this.#remove(id);
+      else this.#records.requireBlocks(blocks.appId, blocks.isRequired);
       if (replacement !== null) replacements.set(replacement.id, replacement);
     }
     for (const row of replacements.values()) this.#replaceRow(row, writer);
@@ -262,7 +289,8 @@ export class GuardRows {
   #rulesOf(appId: string, column: unknown): string[] {
     const records = this.#records.rulesById(appId).keys();
     const columns = [column, ...records.map((id) => this.#app(id)?.settings)];
-    return [...new Set(columns.flatMap((one) => guardedRulesOf(one)))];
+    const rules = columns.flatMap((one) => guardedRulesOf(one));
+    return [...new Set(rules.map((rule) => (rule === BLOCKING_ROUTES ? "routes" : rule)))];
   }
 
   #remove(id: string): void {
@@ -311,13 +339,6 @@ interface AppFacts {
   readonly id: string;
   readonly row: GuardRow | undefined;
   readonly isLackingByRule: Map<string, boolean>;
-}
-
-function isLacking({ row, isLackingByRule }: AppFacts, rule: string): boolean {
-  return isLackingByRule.getOrInsertComputed(
-    rule,
-    () => missingRules([rule], row?.settings).length > 0,
-  );
 }
 
 /** A guard that is dated far in the future was written before a clock was set back. */

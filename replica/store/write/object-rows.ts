@@ -15,11 +15,6 @@ export interface ObjectWriter extends WriteConditions {
   readonly nodeId: string;
   /** Time of the write, in Unix milliseconds. */
   readonly nowMs: number;
-  /**
-   * If present, the only access rules that a write of an app removes on purpose. Any other rule that a merge
-   * has dropped keeps the app closed.
-   */
-  readonly seenRules?: readonly string[] | undefined;
   /** If present, receives each update of an existing row. */
   readonly updates?: RowUpdate[];
 }

@@ -29,7 +29,7 @@ import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#model/rows/machine-version.ts";
 import { joinVia } from "#model/rows/service-via.ts";
-import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import { BLOCKING_ROUTES, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppClocks } from "./app-clocks.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
@@ -253,7 +253,8 @@ export class ObjectStore {
     }
     const app: AppDocument = this.get("apps", id) ?? { id, name: "" };
     if ((app.settings ?? null) !== before) return "stale";
-    const seenRules = hasRow ? [...guardedRulesOf(before), ...unset] : undefined;
+    const named = unset.includes("routes") ? [...unset, BLOCKING_ROUTES] : unset;
+    const seenRules = hasRow ? [...guardedRulesOf(before), ...named] : undefined;
     this.put("apps", { ...app, settings: after }, { ...writer, seenRules, hasBlockingRoutes });
     return "written";
   }
@@ -386,8 +387,8 @@ export class ObjectStore {
     const column = this.#settingsOf(id);
     const before = longRowOfApp(id, column);
     // A customer may not be allowed to remove a rule that a merge has dropped.
-    const { ofCustomer, seenRules = ofCustomer && guardedRulesOf(column) } = row.writer;
-    if (seenRules !== undefined) this.guards.releaseRemoved(id, column);
+    const { ofCustomer, seenRules: known = ofCustomer && guardedRulesOf(column) } = row.writer;
+    const seenRules = known && this.guards.releaseRemoved(id, known);
     const settings = row.values["settings"] as string | null;
     const { own, longId } = splitSettings(id, settings, before);
     const values = { node_id: row.values["node_id"] ?? "", settings };

@@ -9,7 +9,7 @@
  */
 import type Database from "better-sqlite3";
 import type { LostRule } from "#model/rows/lost-rules.ts";
-import { GUARD_PREFIX, guardColumn, ruleRowId } from "#model/rows/route-guards.ts";
+import { BLOCKING_ROUTES, GUARD_PREFIX, guardColumn, ruleRowId } from "#model/rows/route-guards.ts";
 import { isLive } from "../../core/collection/causal-length.ts";
 import type { AppClocks } from "./app-clocks.ts";
 
@@ -85,15 +85,34 @@ export class RuleRecords {
     return order === 0 || winner.isMarked ? "unseen" : "removed";
   }
 
+  /** Returns whether an app has a record of blocking routes, although its routing rules keep no request out. */
+  lacksBlocks(appId: string): boolean {
+    const settings = this.#prepare(SETTINGS)
+      .pluck()
+      .get(ruleRowId(appId, "added", "routes"));
+    if (settings === undefined) return false;
+    const { hasBlockingRoutes = settings !== BLOCKS_GUARD } = this.#clocks.of(appId);
+    return !hasBlockingRoutes && this.verdictOf(appId, "routes") !== "pending";
+  }
+
+  /**
+   * Makes the record of blocking routes close an app that has other routing rules, or stop doing so. Like
+   * `touch`, the update loses against a concurrent delete.
+   */
+  requireBlocks(appId: string, isRequired: boolean): void {
+    const column = routesGuardOf(isRequired);
+    this.#prepare(REPLACE_GUARD).run(column, ruleRowId(appId, "added", "routes"), column);
+  }
+
   /** Describes the record or note of a rule that the app lacks. Returns null unless the rule is lost. */
   lossOf(appId: string, rowId: string, owner: string): LostRule | null {
     const rule = ruleOf(rowId);
     const isRecord = rowId === ruleRowId(appId, "added", rule);
     if (isRecord && this.verdictOf(appId, rule) !== "unseen") return null;
     const prefix = `${GUARD_PREFIX}${appId}`;
+    const guard = rule === "routes" ? routesGuardOf(this.lacksBlocks(appId)) : guardColumn([rule]);
     const isClosed =
-      isRecord &&
-      this.#prepare(ANY_GUARD).get(`${prefix}/`, `${prefix}0`, guardColumn([rule])) !== undefined;
+      isRecord && this.#prepare(ANY_GUARD).get(`${prefix}/`, `${prefix}0`, guard) !== undefined;
     return { app: appId, rule, owner, isClosed };
   }
 }
@@ -108,6 +127,14 @@ export function ruleOf(rowId: string): string {
   return rowId.slice(rowId.lastIndexOf("/") + 1);
 }
 
+/** Returns the `settings` column of a record of `routes` that closes its app. */
+export function routesGuardOf(lacksBlocks: boolean): string {
+  return lacksBlocks ? BLOCKS_GUARD : guardColumn(["routes"]);
+}
+
+const BLOCKS_GUARD = guardColumn([BLOCKING_ROUTES]);
+const SETTINGS = "SELECT settings FROM patina_apps WHERE id = ?";
+const REPLACE_GUARD = "UPDATE patina_apps SET settings = ? WHERE id = ? AND settings <> ?";
 const NAME = "SELECT name FROM patina_apps WHERE id = ?";
 const TOUCH = "UPDATE patina_apps SET updated_at = updated_at + 1 WHERE id = ?";
 const IDS = "SELECT id FROM patina_apps WHERE id > ? AND id < ?";

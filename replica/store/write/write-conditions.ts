@@ -13,6 +13,11 @@ export interface WriteConditions {
   readonly isReleased?: boolean;
   /** Whether an app's routing rules keep any request out. Absent if the writer has not checked them. */
   readonly hasBlockingRoutes?: boolean | undefined;
+  /**
+   * If present, the only access rules that a write of an app removes on purpose. Any other rule that a merge
+   * has dropped keeps the app closed.
+   */
+  readonly seenRules?: readonly string[] | undefined;
   /** Values that the object's fields must have if the object exists. */
   readonly expected?: Readonly<Record<string, string | number | null>>;
   /**

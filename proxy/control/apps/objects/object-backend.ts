@@ -173,8 +173,7 @@ async function prepareSwap(
   const unset = isOfCustomer
     ? []
     : patch.unset.flatMap(({ name, key }) => (key === null ? name : []));
-  const routes =
-    "routes" in patch.set ? await inspectRoutes({ id, settings: after.value }, id) : {};
+  const routes = await inspectRoutes({ id, settings: after.value }, id);
   return { before, after: after.value, isOfCustomer, unset, ...routes };
 }
 

@@ -4,23 +4,31 @@
  * settings are often in a file while its machines and hostnames come from Docker or Consul.
  *
  * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
- * machine, or that admits only some clients, can still be deployed while its file is invalid.
+ * machine, or that admits only some clients, can still be deployed while its file is invalid. If a valid
+ * definition is stricter than the published app, new and changed machines wait, and serving ones stay.
  */
 import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
 import type {
   AppDocument,
   HostnameDocument,
   MachineDocument,
+  StoredObject,
 } from "../../../replica/store/write/objects.ts";
-import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";
+import type { Declaration, SourceName, UnreadUnit, Wanted } from "./source-update.ts";
 
 type Reader = Pick<ObjectBackend, "get" | "list">;
+
+interface HeldUnit extends UnreadUnit {
+  /** Returns why a machine must not serve under the published app, or null if it may. */
+  readonly findGap?: (stored: StoredObject<"apps">) => string | null;
+}
 
 export class AppHolds {
   readonly #backend: Reader;
   readonly #isRestrictedHost: boolean;
-  readonly #unreadBySource = new Map<SourceName, readonly UnreadUnit[]>();
+  readonly #unreadBySource = new Map<SourceName, readonly HeldUnit[]>();
   readonly #closedBySource = new Map<SourceName, ReadonlySet<string>>();
   #closed: ReadonlySet<string> = new Set();
   readonly #listeners = new Set<(source: SourceName) => void>();
@@ -32,7 +40,7 @@ export class AppHolds {
   }
 
   /** Replaces the units of a source whose app definitions are not published. */
-  set(source: SourceName, unread: readonly UnreadUnit[]): void {
+  set(source: SourceName, unread: readonly HeldUnit[]): void {
     const before = this.#unreadBySource.get(source) ?? [];
     this.#unreadBySource.set(source, unread);
     if (before.length > 0) for (const listener of this.#listeners) listener(source);
@@ -63,8 +71,26 @@ export class AppHolds {
     return this.#closed;
   }
 
-  /** Returns the unit for which a machine or hostname must wait, or null if it can be published. */
-  async find({ kind, document }: Declaration): Promise<UnreadUnit | null> {
+  /** Returns null if an object can be published. The reason is null if the wait needs no report. */
+  async find(declaration: Declaration): Promise<{ reason: string | null } | null> {
+    const gap = await this.#findGap(declaration);
+    if (gap !== null) return { reason: gap };
+    const unit = await this.#findUnit(declaration);
+    return (
+      unit && { reason: unit.reason && `${unit.reason} and may define access rules for its app` }
+    );
+  }
+
+  async #findGap({ kind, document }: Declaration): Promise<string | null> {
+    if (kind !== "machines" || this.#isRestrictedHost) return null;
+    const { appId } = document as MachineDocument;
+    const units = [...this.#unreadBySource.values()].flat().filter(({ apps }) => apps?.has(appId));
+    const stored = units.length > 0 ? await this.#backend.get("apps", appId) : null;
+    return stored && (units.map(({ findGap }) => findGap?.(stored)).find(Boolean) ?? null);
+  }
+
+  /** Returns the unit for which a machine or hostname must wait, because it would make its app reachable. */
+  async #findUnit({ kind, document }: Declaration): Promise<UnreadUnit | null> {
     if (kind === "apps") return null;
     const { appId } = document as HostnameDocument | MachineDocument;
     // The source that has closed the app reports the reason.
@@ -80,6 +106,38 @@ export class AppHolds {
       return kind === "machines" ? null : unread;
     return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
   }
+}
+
+/**
+ * Describes a valid definition with access rules that could not be written, or that another overrides. Machines
+ * wait for its rules only if `isBinding` accepts the published app.
+ */
+export function unpublishedApp(
+  publisher: Publisher,
+  { document, unit }: Wanted,
+  isBinding: (stored: StoredObject<"apps">) => boolean = () => true,
+): HeldUnit[] {
+  const { id, settings } = document as AppDocument;
+  if (guardedRulesOf(settings).length === 0) return [];
+  const findGap = (stored: StoredObject<"apps">): string | null => {
+    const lacked = isBinding(stored) ? lackedRules(publisher, id, settings, stored.settings) : [];
+    if (lacked.length === 0) return null;
+    const fix =
+      stored.nodeId === publisher.nodeId
+        ? "resolve the problem of that file"
+        : `add that on ${stored.nodeId}, or take the app over`;
+    return `the published app ${id} lacks the ${lacked.join(" and ")} of ${unit}; ${fix}`;
+  };
+  return [{ apps: new Set([id]), reason: `${unit} is not fully published`, findGap }];
+}
+
+/** Returns the parts of one version's protection that another version lacks. Another password replaces one. */
+export function lackedRules(
+  publisher: Publisher,
+  ...comparison: Parameters<Publisher["compareProtection"]>
+): string[] {
+  const { weakened, tightened } = publisher.compareProtection(...comparison);
+  return weakened.filter((name) => DENY_LISTS.includes(name) || !tightened.includes(name));
 }
 
 /** Returns whether an app admits only some clients. */

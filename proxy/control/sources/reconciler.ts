@@ -11,17 +11,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { guardedRulesOf } from "#model/rows/route-guards.ts";
-import type {
-  AppDocument,
-  HostnameDocument,
-  StoredObject,
-} from "../../../replica/store/write/objects.ts";
+import type { HostnameDocument, StoredObject } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
 import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import type { MachineProbes } from "../deploys/machine-health.ts";
 import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
-import { type AppHolds, protectsRoutes } from "./app-holds.ts";
+import { type AppHolds, protectsRoutes, unpublishedApp } from "./app-holds.ts";
 import type { PassResult } from "./handover-state.ts";
 import { hasFieldsOf } from "./document-equality.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
@@ -32,7 +27,7 @@ import { ProblemLog } from "./problem-log.ts";
 import type { SharedSites } from "./sites/coordination/shared-sites.ts";
 import { SiteWaits } from "./sites/coordination/site-waits.ts";
 import { SiteMachines } from "./sites/site-machines.ts";
-import { rejectStaleEdits } from "./sites/stale-edits.ts";
+import { assertRulesSeen, rejectStaleEdits } from "./sites/stale-edits.ts";
 import type {
   Admission,
   DeclarationsByUnit,
@@ -265,10 +260,7 @@ export class Reconciler {
     const undelayed = () =>
       changed("apps").filter(({ document }) => !plan.delayed.has(document.id));
     await publish(undelayed().filter((one) => this.#retirement.mayWrite(plan, one)));
-    if (unread !== null) {
-      const unpublished = [...undelayed(), ...ignoredApps, ...skippedApps];
-      this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
-    }
+    if (unread !== null) this.#hold([...unread, ...skippedApps], [...undelayed(), ...ignoredApps]);
     await this.#withdraw(this.#options.holds.closed);
     // Publish before removing, so that an app keeps a machine while one replaces another.
     await publish(changed("machines"));
@@ -309,6 +301,11 @@ export class Reconciler {
     this.#appliedUpdates = updates;
   }
 
+  #hold(units: readonly UnreadUnit[], rejectedApps: readonly Wanted[]): void {
+    const { holds, publisher, source } = this.#options;
+    holds.set(source, [...units, ...rejectedApps.flatMap((one) => unpublishedApp(publisher, one))]);
+  }
+
   #describeSource(declarations: DeclarationsByUnit): SourceState {
     const hasGaps = this.#sourceProblems.length > 0 || (this.#unread ?? []).length > 0;
     return {
@@ -328,13 +325,13 @@ export class Reconciler {
       unread: readonly UnreadUnit[] | null;
     },
     findObsolete: () => Origin[],
-  ): Promise<{ obsolete: Origin[]; skippedApps: Wanted[]; warnings?: Map<string, string> }> {
-    const [{ sites }, { wanted, unread }] = [this.#options, pass];
+  ): Promise<{ obsolete: Origin[]; skippedApps: UnreadUnit[]; warnings?: Map<string, string> }> {
+    const [{ sites, publisher }, { wanted, unread }] = [this.#options, pass];
     if (sites === undefined) return { obsolete: findObsolete(), skippedApps: [] };
     const isRead = unread?.every(({ apps }) => apps !== null) === true;
     const waits = this.#siteWaits;
     waits.sweep();
-    const { skipped, problems, warnings } = await sites.review({
+    const { skipped, outdated, problems, warnings } = await sites.review({
       ...pass,
       isRead,
       findObsolete,
@@ -345,7 +342,15 @@ export class Reconciler {
     const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
     const skippedApps = [...skipped]
       .flatMap((key) => wanted.get(key) ?? [])
-      .filter((one) => one.kind === "apps" && !this.#has(one));
+      .filter((one) => one.kind === "apps" && !this.#has(one))
+      // The owner of a site publishes the machines of a staged change before the app.
+      .flatMap((one) =>
+        unpublishedApp(
+          publisher,
+          one,
+          ({ id, nodeId }) => nodeId !== publisher.nodeId && !outdated.has(id),
+        ),
+      );
     for (const key of skipped) wanted.delete(key);
     return { obsolete, skippedApps, warnings };
   }
@@ -413,7 +418,8 @@ export class Reconciler {
     await this.#attempt({ key, digest, label, apps: appsOf(wanted) }, async () => {
       if (origin !== undefined && previous?.digest === digest && !isSuccessor) {
         // The declaration has only moved to another unit.
-        await publisher.saveOrigin({ ...origin, claim });
+        const { accessEntries, rules } = previous;
+        await publisher.saveOrigin({ ...origin, claim: { ...claim, accessEntries, rules } });
         return "done";
       }
       // A slow lookup must not delay the other objects, so it triggers another pass instead.
@@ -425,6 +431,7 @@ export class Reconciler {
       if ((previous === null || this.#policy.isAuthoritative) && (await this.#isProvided(wanted)))
         return "later";
       if (await this.#isHeld(wanted)) return "waiting";
+      if (kind === "apps" && wanted.site === undefined) await assertRulesSeen(publisher, wanted);
       if (isSuccessor) await publisher.backend.remove(kind, document.id);
       await publisher.putClaimed(kind, document, claim);
       // The audit inspects an app once its hostnames and machines are published.
@@ -436,16 +443,12 @@ export class Reconciler {
   }
 
   async #isHeld(wanted: Wanted): Promise<boolean> {
-    const unread = await this.#options.holds.find(wanted);
-    if (unread === null) return false;
+    const hold = await this.#options.holds.find(wanted);
+    if (hold === null) return false;
     this.#hasHeldObjects = true;
     const { unit, kind, document } = wanted;
-    if (unread.reason !== null) {
-      this.#delays.push(
-        `${unit}: ${objectKey(kind, document.id)} is not published, because ${unread.reason} and` +
-          " may define access rules for its app",
-      );
-    }
+    const key = objectKey(kind, document.id);
+    if (hold.reason) this.#delays.push(`${unit}: ${key} is not published, because ${hold.reason}`);
     return true;
   }
 
@@ -563,12 +566,6 @@ export class Reconciler {
       appByMessage,
     };
   }
-}
-
-/** Describes a valid definition with access rules that could not be written, or that another overrides. */
-function unreadApp({ document, unit }: Wanted): UnreadUnit[] {
-  if (guardedRulesOf((document as AppDocument).settings).length === 0) return [];
-  return [{ apps: new Set([document.id]), reason: `${unit} is not fully published` }];
 }
 
 const COALESCE_MS = 10;

@@ -13,6 +13,7 @@ import { clearCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss } from "#model/rows/lost-rules.ts";
+import { BLOCKING_ROUTES, guardedRulesOf } from "#model/rows/route-guards.ts";
 import { joinVia, socketPathOf } from "#model/rows/service-via.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
@@ -37,6 +38,7 @@ import {
   type AppVersion,
   compareProtection,
   type ProtectionChange,
+  protectionDigestsOf,
 } from "../../../filters/protection-changes.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
 import { type ExpiredHosts, withSuccession } from "./succession.ts";
@@ -177,17 +179,34 @@ export class Publisher {
     });
     const before = kind === "apps" ? await backend.get("apps", document.id) : null;
     const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
-    await this.#put(kind, document, claim, (ready) => backend.put(kind, ready));
+    const column = "settings" in document ? document.settings : null;
+    const { rules: declared = [] } = this.#origins.get(objectKey(kind, document.id))?.claim ?? {};
+    // A source has not seen a rule that a merge has dropped, unless it has declared that rule itself.
+    const conditions = before
+      ? { seenRules: [...guardedRulesOf(before.settings), ...declared] }
+      : {};
+    const isApp = kind === "apps" && !document.id.includes("/");
+    const recorded = isApp ? { ...claim, ...this.#describeRules(document.id, column) } : claim;
+    await this.#put(kind, document, recorded, (ready) => backend.put(kind, ready, conditions));
     if (route !== null && "appId" in document && route.appId !== document.appId) {
       const fields = { hostname: document.id, app: document.appId, previousApp: route.appId };
       const text = `${claim.unit} has moved ${document.id} from the app ${route.appId} to the app ${document.appId}`;
       this.#options.log.warn?.("hostname-reassigned", text, fields);
     }
     if (before === null) return;
-    const column = "settings" in document ? document.settings : null;
     const { weakened: rules } = this.compareProtection(document.id, before.settings, column);
     const loss = { app: document.id, rules, column, node: this.nodeId, detail: claim.unit };
     logRuleLoss(this.#options.log, loss);
+  }
+
+  #describeRules(id: string, column: AppVersion): Pick<Claim, "accessEntries" | "rules"> {
+    const rules = [...guardedRulesOf(column)];
+    if (
+      rules.includes("routes") &&
+      this.compareProtection(id, null, column).tightened.includes("routes")
+    )
+      rules.push(BLOCKING_ROUTES);
+    return { accessEntries: protectionDigestsOf(column, this.appDefaults), rules };
   }
 
   /**
@@ -201,7 +220,9 @@ export class Publisher {
       const isOwner = (await backend.get(kind, document.id))?.nodeId === this.nodeId;
       if (this.#inherited.get(key) !== entry) continue;
       if (!isOwner || performance.now() > untilMs) this.#inherited.delete(key);
-      await (isOwner ? backend.put(kind, document) : this.forget(kind, document.id));
+      await (isOwner
+        ? backend.put(kind, document, { seenRules: [] })
+        : this.forget(kind, document.id));
     }
   }
 
@@ -296,7 +317,9 @@ export class Publisher {
       return write(ready);
     const before = this.#origins.get(key) ?? { kind, id, claim: null, names: [] };
     // Claim first, so that a crash cannot leave an object that its source would never remove.
-    if (claim !== null) await this.saveOrigin({ ...before, claim: { ...claim, digest: "" } });
+    const { accessEntries, rules } = before.claim ?? {};
+    if (claim !== null)
+      await this.saveOrigin({ ...before, claim: { ...claim, digest: "", accessEntries, rules } });
     let result: ObjectWriteResult;
     try {
       result = await write(ready);

@@ -106,6 +106,42 @@ test("routes wait if the store rejects their app's protected definition", async 
   expect(await host.ids("hostnames")).toEqual([]);
 });
 
+test("machines of all sources wait while another host's serving app lacks the rule of their file", async () => {
+  await host.merge("INSERT INTO apps (id, node_id, settings) VALUES ('staff', 'far', '{}')");
+  await host.merge("INSERT INTO hostnames (hostname, app_id) VALUES ('staff.test', 'staff')");
+  await host.merge("INSERT INTO machines (id, app_id, node_id) VALUES ('far-1', 'staff', 'far')");
+  write("staff.json", { ...PROTECTED, machines: ROUTES.machines });
+  await settle();
+  await declareContainer();
+  expect(await host.ids()).toEqual(["far-1"]);
+  expect(host.problems.join()).toContain(
+    "app staff lacks the ip_allow of staff.json; add that on far",
+  );
+  write("staff.json", { machines: ROUTES.machines });
+  await settle();
+  expect(await host.ids()).toContain("staff-1");
+});
+
+test.each(["has expired", "is lost"])(
+  "an old file whose claim %s does not remove a rule that it has never had",
+  async (state) => {
+    write("staff.json", { apps: [{ id: "staff" }], ...ROUTES });
+    await settle();
+    await host.api.json("PUT", "/v1/apps/staff", { settings: PROTECTED.apps[0]?.settings });
+    const origin = host.publisher.origins.get("apps/staff")!;
+    const claim = state === "is lost" ? null : { ...origin.claim!, digest: "" };
+    await host.publisher.saveOrigin({ ...origin, claim });
+    await reconciler.retry();
+    expect(await rules()).toEqual(["ip_allow"]);
+    expect(host.currentProblems).toEqual([expect.stringContaining("lacks the published ip_allow")]);
+    write("staff.json", { ...PROTECTED, ...ROUTES });
+    await settle();
+    write("staff.json", { apps: [{ id: "staff" }], ...ROUTES });
+    await settle();
+    expect([await rules(), await host.base.backend.readLostRules()]).toEqual([[], []]);
+  },
+);
+
 test("routes wait if a public definition of their app takes priority over a protected one", async () => {
   write("a.json", { apps: [{ id: "staff" }], ...ROUTES });
   write("b.json", PROTECTED);

@@ -6,6 +6,7 @@ import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { lackedRules } from "../app-holds.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "./auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
@@ -86,6 +87,27 @@ async function findProblem(
   return (
     `${unit}: the change to the site ${id} is not applied, because this copy lacks the ${names} that` +
     ` ${stored.nodeId} has published; copy that into this file, or apply the file without it with ${command}`
+  );
+}
+
+/**
+ * Throws if an app in the long form would weaken a rule that its previous declaration did not have, as when a
+ * host starts from an old image.
+ */
+export async function assertRulesSeen(publisher: Publisher, { document }: Wanted): Promise<void> {
+  const { id, settings } = document as AppDocument;
+  const stored = await publisher.backend.get("apps", id);
+  const previous = publisher.origins.get(objectKey("apps", id))?.claim;
+  // Version 0.7 did not record the entries.
+  if (stored?.nodeId !== publisher.nodeId || (previous?.digest && !previous.accessEntries)) return;
+  const edited = previous?.source === "files" ? previous.accessEntries : undefined;
+  const names = edited
+    ? publisher.compareProtection(id, stored.settings, settings, edited).weakened
+    : lackedRules(publisher, id, stored.settings, settings);
+  if (names.length === 0) return;
+  throw new Error(
+    `this file lacks the published ${names.join(" and ")}; copy that into the file, or apply the file` +
+      " without it with patina apply",
   );
 }
 

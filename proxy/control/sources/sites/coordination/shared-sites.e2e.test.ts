@@ -30,6 +30,12 @@ class Host {
     writeFileSync(join(this.directory, "site.json"), JSON.stringify({ sites: [site, ...others] }));
   }
 
+  /** Defines the site's app in the long form. */
+  writeApp(settings: object): void {
+    const content = JSON.stringify({ apps: [{ id: app(), settings }] });
+    writeFileSync(join(this.directory, "site.json"), content);
+  }
+
   /** Returns the problems that would fail a deploy of the app. */
   async deployProblems(appId: string): Promise<readonly string[]> {
     const [pass, { publisher }] = [this.#reconciler.lastPass, this.fixture];
@@ -286,6 +292,76 @@ test.each([
     `settings/@site/${app()}/*`,
   ]);
   expect(rows).toEqual([]);
+});
+
+test.each(["created", "edited"].flatMap((how) => [0, 2].map((at) => ({ how, at }))))(
+  "a site that is $how with a blocking route on host $at and concurrently with another route keeps the block",
+  async ({ how, at }) => {
+    const open = { ip_allow: undefined };
+    for (const host of how === "edited" ? hosts : []) {
+      host.write(1, open);
+      await settle();
+    }
+    const protecting = hosts[at] as Host;
+    const block = { match: { path_prefix: "/admin" }, respond: { status: 404 } };
+    protecting.write(2, { ...open, routes: [block] });
+    for (const path of ["/x", "/y"]) {
+      b.write(3, {
+        ...open,
+        routes: [{ match: { path_prefix: path }, response_headers: { a: "b" } }],
+      });
+      await b.run();
+    }
+    await protecting.run();
+    await replicate();
+    for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
+    await settle();
+    expect((await a.servingApp())?.settings).toContain("/admin");
+    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+  },
+);
+
+test.each([
+  ["site", (values: object) => b.write(1, { ip_allow: undefined, ...values })],
+  ["long-form file", (values: object) => b.writeApp(values)],
+])("an unrelated edit of the winner's %s leaves a conflict closed", async (_name, edit) => {
+  await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: { ip_allow: "10.9.0.0/16" } });
+  const isClosedAfter = async (values: object) => {
+    edit(values);
+    await b.run();
+    await replicate();
+    await b.fixture.base.backend.act({ kind: "sweepGuards" });
+    const lost = await b.fixture.base.backend.readLostRules();
+    return lost.some((one) => one.app === app() && one.isClosed);
+  };
+  edit({ body_timeout_ms: 1_000 });
+  await b.run();
+  expect(await isClosedAfter({ body_timeout_ms: 2_000 })).toBe(true);
+  expect(await isClosedAfter({ body_timeout_ms: 3_000 })).toBe(true);
+  expect(await isClosedAfter({ ip_allow: "10.9.0.0/16" })).toBe(false);
+  expect(await isClosedAfter({})).toBe(false);
+});
+
+test("a protected site publishes no backend until another host's app has its rule", async () => {
+  await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: {} });
+  await replicate();
+  b.write(2);
+  await settle();
+  expect(await a.machineHosts()).toEqual([]);
+  expect(b.fixture.currentProblems.join()).toContain(
+    `app ${app()} lacks the ip_allow of site.json`,
+  );
+  await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: { ip_allow: "10.2.0.0/16" } });
+  await settle();
+  expect(await a.machineHosts()).toEqual(["b"]);
+});
+
+test("an outdated copy with a rule that another host has removed still publishes its backends", async () => {
+  await publishOn(a, b);
+  a.write(2, { ip_allow: undefined });
+  await settle();
+  b.write(1, { backends: ["192.0.2.1:80", "192.0.2.2:80"] });
+  expect([await settle(), await a.machineHosts()]).toEqual(["2", ["a", "b", "b"]]);
 });
 
 test("a site passes to the next host if the first one that declares it does not act", async () => {

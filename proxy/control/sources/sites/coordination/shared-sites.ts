@@ -9,7 +9,6 @@
 import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { DENY_LISTS } from "#model/rows/route-guards.ts";
 import type { LostRule } from "#model/rows/lost-rules.ts";
 import {
   encodeSiteRecord,
@@ -22,7 +21,7 @@ import type { AppDocument, StoredObject } from "../../../../../replica/store/wri
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
-import { isRestricted } from "../../app-holds.ts";
+import { isRestricted, lackedRules } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
@@ -118,7 +117,13 @@ export class SharedSites {
   async review(pass: SitesPass): Promise<SitesReview> {
     const { wanted, findObsolete, waits } = pass;
     const definitions = definitionsIn(wanted.values());
-    const review: SitesReview = { skipped: new Set(), problems: [], warnings: new Map(), waits };
+    const review: SitesReview = {
+      skipped: new Set(),
+      outdated: new Set(),
+      problems: [],
+      warnings: new Map(),
+      waits,
+    };
     await this.#retainMachines(pass, review);
     await this.#assignOwners(pass, definitions, review);
     review.problems.push(...(await this.#moved.takeOver(wanted)));
@@ -295,16 +300,11 @@ export class SharedSites {
     return !this.#isWeaker(definition, await this.#publisher.backend.get("apps", appId));
   }
 
-  /** Returns whether a definition lacks a part of the stored app's protection. Another password replaces it. */
+  /** Returns whether a definition lacks a part of the stored app's protection. */
   #isWeaker({ app }: SiteDefinition, stored: AppDocument | null): boolean {
     if (stored === null) return false;
     const { id, settings } = app.document as AppDocument;
-    const { weakened, tightened } = this.#publisher.compareProtection(
-      id,
-      stored.settings,
-      settings,
-    );
-    return weakened.some((name) => DENY_LISTS.includes(name) || !tightened.includes(name));
+    return lackedRules(this.#publisher, id, stored.settings, settings).length > 0;
   }
 
   async #publish(site: Site, definition: SiteDefinition): Promise<void> {
@@ -387,6 +387,7 @@ export class SharedSites {
       if (!isMoving) review.skipped.add(objectKey("hostnames", id));
     }
     if (agrees) return;
+    if (from.former.includes(digest)) review.outdated.add(appId);
     const rejection = this.#rejections.get(appId);
     review.problems.push(
       rejection?.digest === digest

@@ -38,6 +38,8 @@ export interface SiteState {
 export interface SitesReview {
   /** The keys of the objects that the reconciler must neither write nor remove. */
   readonly skipped: Set<string>;
+  /** The sites whose definition on this host was published, and has been replaced since. */
+  readonly outdated: Set<string>;
   readonly problems: string[];
   /** A problem that a successful deploy reports, by the ID of the site's app. */
   readonly warnings: Map<string, string>;

@@ -53,6 +53,20 @@ test("apply publishes a large file in batches, and starts no batch after a rejec
   expect([await countOwn("apps"), await countOwn("hostnames")]).toEqual([60, 60]);
 });
 
+test("apply warns about the access rules that it weakens, and not about those that it adds", async () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-apply-"));
+  const file = join(directory.path, "staff.json");
+  vi.spyOn(process.stdout, "write").mockReturnValue(true);
+  const stderr = vi.spyOn(process.stderr, "write").mockReturnValue(true);
+  for (const settings of [{}, { ip_allow: ["10.0.0.0/8"] }, { via: true }]) {
+    writeFileSync(file, JSON.stringify({ apps: [{ id: "staff", settings }] }));
+    await apply(file, target(), {});
+  }
+  expect(stderr.mock.calls.flat().filter((line) => String(line).includes("weakens"))).toEqual([
+    "app staff: this change removes or weakens ip_allow\n",
+  ]);
+});
+
 test("a list shows 200 rows on a terminal, and all of them in a pipe or as JSON", async () => {
   await api.json("POST", "/v1/transactions", [
     `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1200)

@@ -2,6 +2,8 @@
  * Matches the backends of the sites that `patina apply` publishes with the host's existing machines, and plans
  * their handover in the same order as for a watched directory.
  */
+import { visibleText } from "#base/text/visible-text.ts";
+import type { DeployEvent } from "../../../proxy/control/deploys/operations.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import type { FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import type { AppHandover } from "../../../proxy/control/deploys/handover-route.ts";
@@ -19,7 +21,7 @@ import type { HostnameDocument, MachineDocument } from "../../../replica/store/w
 import { remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";
-import { type DeployLimits, followDeploy, readEvents, requestDeploy } from "./deploy.ts";
+import { type DeployLimits, followDeploy, requestDeploy } from "./deploy.ts";
 
 export interface AppliedSites {
   readonly objects: readonly FileObject[];
@@ -148,12 +150,11 @@ export async function warnAboutFailingBackends(
     .filter(({ id, state }) => state === "started" && !replacing.has(id));
   const probe = async ({ id, appId }: MachineDocument): Promise<void> => {
     const response = await requestDeploy(api, appId, { wait_for: [id] }, { timeout: "1ms" });
-    // An earlier release may not have the route.
-    if (response.status !== 200) return void (await response.text());
-    for await (const { error = "" } of readEvents(response)) {
-      const [failure] = /the check of .*/.exec(error) ?? [];
-      if (failure) remark(`warning: app ${appId}: ${failure}`);
-    }
+    const last = (await response.text()).trim().split("\n").at(-1) ?? "";
+    // A failure before the first progress line has status 504. An earlier release may not have the route.
+    if (response.status !== 200 && response.status !== 504) return;
+    const [failure] = /the check of .*/.exec((JSON.parse(last) as DeployEvent).error ?? "") ?? [];
+    if (failure) remark(`warning: app ${appId}: ${visibleText(failure)}`);
   };
   await Promise.all(machines.slice(0, PROBED_MAX).map(probe));
 }

@@ -58,7 +58,8 @@ export async function followDeploy(
   report: (line: string) => void,
 ): Promise<DeployResult> {
   if (response.status !== 200) await requireSupported(response);
-  for await (const { progress, warning, result, error, code = "" } of readEvents(response)) {
+  for await (const line of createInterface({ input: Readable.from(response.body) })) {
+    const { progress, warning, result, error, code = "" } = JSON.parse(line) as DeployEvent;
     if (progress !== undefined) report(progress);
     if (warning !== undefined) remark(`warning: ${warning}`);
     if (error !== undefined)
@@ -73,13 +74,6 @@ export async function followDeploy(
     "API_UNREACHABLE",
     "the host stopped during the deploy; repeat the command",
   );
-}
-
-export async function* readEvents({
-  body,
-}: Awaited<ReturnType<typeof callApi>>): AsyncGenerator<DeployEvent> {
-  for await (const line of createInterface({ input: Readable.from(body) }))
-    yield JSON.parse(line) as DeployEvent;
 }
 
 /** The errors that have an exit code. */

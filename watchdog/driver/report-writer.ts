@@ -1,10 +1,10 @@
 /** Writes stall and crash reports, and limits the time for which the disk can delay a recovery. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { DiskState } from "../disk-state.ts";
 import { sourceFrames } from "../line-table.ts";
 import { writeStall } from "../stall-files.ts";
-import { withinLimit } from "../time-limit.ts";
 import type { StallReport } from "../types.ts";
 import type { WatchdogThreadData } from "./thread-messages.ts";
 

@@ -12,8 +12,8 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { isAwaitingSnapshot, isJoining } from "../../../replica/database/join-files.ts";
-import { withinLimit } from "../../../watchdog/time-limit.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableDelta, saveTableImage, tableFileOf } from "./table-file.ts";
 import type { TightenedRows } from "./tightened-rows.ts";

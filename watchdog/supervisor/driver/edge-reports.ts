@@ -5,12 +5,12 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { type Result, failure } from "#base/result.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { workText } from "../../core/alert-outbox.ts";
 import type { LateWork } from "../../core/pipe-messages.ts";
 import type { StallFacts } from "../../core/stall-detector.ts";
 import { resourcesOf, threadsOf } from "../../driver/proc-facts.ts";
 import { newStallId, readStallAsync, stallFile, writeStall } from "../../stall-files.ts";
-import { withinLimit } from "../../time-limit.ts";
 import type { StallReport } from "../../types.ts";
 import type { Alerts } from "./alerts.ts";
 import type { EdgeRun } from "./edge-process.ts";

@@ -4,7 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { withinLimit } from "../../time-limit.ts";
+import { withinLimit } from "#base/time-limit.ts";
 
 export class FileQueue {
   readonly #log: Logger;

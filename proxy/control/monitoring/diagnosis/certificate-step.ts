@@ -2,7 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { errorText } from "#base/errors.ts";
 import { isPublicName, isSuffixWildcard, suffixWildcardText } from "#base/net/public-names.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { internalObstacleOf, obstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import { INTERNAL_CA_NAME, parseRecord, SOURCES } from "../../../certificates/records.ts";
 import { namesOf } from "../../../tls/certificate-files.ts";

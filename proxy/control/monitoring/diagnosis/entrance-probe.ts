@@ -3,11 +3,11 @@
  * because a customer chooses those.
  */
 import { lookup } from "node:dns/promises";
+import { withinLimit } from "#base/time-limit.ts";
 import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isInterfaceAddress } from "#base/net/own-address.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import { addressTest } from "../../../sockets/address-list.ts";
 import { type DiagnosedEdge, failed, note, ok, type Step, suspected } from "./steps.ts";
 import { testConnection } from "./test-connection.ts";

@@ -4,8 +4,8 @@ import { connect } from "node:net";
 import type { Duplex } from "node:stream";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { connectOptionsOf } from "#model/rows/service-via.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import { identityError } from "../../../sockets/peer-identity.ts";
 import { matchesFingerprint, type UpstreamTls } from "../../../tls/upstream-tls.ts";
 

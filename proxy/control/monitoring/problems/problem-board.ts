@@ -2,6 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import {
   countOfOtherApps,
@@ -13,7 +14,6 @@ import {
 import { ANNOUNCE_MS, ProblemExchange, SENT_MAX } from "./problem-exchange.ts";
 import { ProblemFetcher } from "./problem-fetcher.ts";
 import type { SettingWatch } from "./setting-watch.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import { conditionProblem, groupByCondition, hostConditions } from "./host-conditions.ts";
 
 interface ProblemBoardOptions {

@@ -3,6 +3,7 @@
  * hostname that the app does not have. `setting-watch.ts` decides which apps need a check.
  */
 import { errorText } from "#base/errors.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { SqlValue, Statement } from "../../../../replica/types.ts";
 import {
   unusedRuleWarnings,
@@ -18,7 +19,6 @@ import {
   settingChecks,
 } from "./setting-checks.ts";
 import { findStoredSyntax } from "./syntax-scan.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
 
 export interface SettingScanOptions {
   readonly node: string;

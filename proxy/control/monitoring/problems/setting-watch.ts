@@ -6,8 +6,8 @@
  * resolve a problem, even in another region, so a reader also confirms the few problems that it will show.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { withinLimit } from "#base/time-limit.ts";
 import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
 import { DependencyIndex } from "./dependency-index.ts";
 import type { Problem } from "./problem.ts";
 import {

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { errorText } from "#base/errors.ts";
 import { serialTask } from "#base/serial-task.ts";
-import { withinLimit } from "../../../../watchdog/time-limit.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import type { AppQueries } from "../../hosts/uplink/agent/app-queries.ts";
 import type { SourceDefinitions } from "../../hosts/uplink/agent/request-list.ts";

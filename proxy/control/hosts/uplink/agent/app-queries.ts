@@ -1,6 +1,6 @@
 /** Sends the queries of `../app-comparison.ts` to the member one at a time, and responds to its `describe`. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { withinLimit } from "../../../../../watchdog/time-limit.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { type AppDifferences, type AppQuery, QUERY_HOSTNAMES_MAX } from "../app-comparison.ts";
 import { BYTES_PER_UNIT, type MemberMessage } from "../messages.ts";
 import type { Link } from "./member-links.ts";

@@ -13,7 +13,7 @@ import { isStandardOutput } from "#base/standard-output.ts";
 import type { GlobalConfig } from "../../proxy/config/global-section.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { bindDns } from "../../proxy/dns/dns-sockets.ts";
-import { CaDirectory } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
+import { CaDirectory } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { gatewayCertificatesOf } from "../../proxy/listeners/listener-options.ts";
 import { TlsCertificates } from "../../proxy/tls/tls-certificates.ts";
 import {

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
 import { signerSection } from "../../proxy/config/enrollment-sections.ts";
 import { Rejection } from "../../proxy/control/hosts/enrollment/protocol.ts";
-import { Signer } from "../../proxy/control/hosts/enrollment/signer.ts";
+import { Signer } from "../../proxy/control/hosts/enrollment/signer/signer.ts";
 import { addressesOf } from "../enrollment/host-config.ts";
 import { generateHostKeys, keyRequestsOf, writeCredentials } from "../enrollment/host-files.ts";
 import { CA_DIRECTORY, type Host, loopback, signerAmong } from "./host-config.ts";

@@ -6,7 +6,7 @@ import { writePrivately } from "../../proxy/control/hosts/enrollment/record-file
 import { queryMember } from "../../proxy/control/hosts/uplink/queries.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import { remark } from "../terminal/output.ts";
-import { readListedMembers } from "../../proxy/control/hosts/enrollment/renewed-files.ts";
+import { readListedMembers } from "../../proxy/control/hosts/enrollment/host/renewed-files.ts";
 
 /** A failure is only a warning, because the host records its arrival when it starts. */
 export async function announceArrival(

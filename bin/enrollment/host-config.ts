@@ -5,7 +5,7 @@ import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
-import { ipOfHost } from "../../proxy/control/hosts/enrollment/certified-record.ts";
+import { ipOfHost } from "../../proxy/control/hosts/enrollment/signer/certified-record.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";
 import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
@@ -17,7 +17,10 @@ import type {
 } from "../../proxy/control/hosts/enrollment/protocol.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";
-import { EDGE_KEY, EDGE_SECRETS } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
+import {
+  EDGE_KEY,
+  EDGE_SECRETS,
+} from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { secureKeysOf } from "./secure-defaults.ts";
 
 /** The addresses that a new host listens on, with the operator's overrides applied. */

@@ -17,7 +17,7 @@ import { dirname, join, relative, resolve } from "node:path";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
-import { EDGE_SECRETS } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
+import { EDGE_SECRETS } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import type {
   JoinGrant,
   JoinRequest,

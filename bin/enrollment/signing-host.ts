@@ -2,9 +2,9 @@
 import { statSync } from "node:fs";
 import { PatinaError } from "#base/errors.ts";
 import type { SignerConfig } from "../../proxy/config/enrollment-sections.ts";
-import { CaDirectory } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
-import { HostRegistry } from "../../proxy/control/hosts/enrollment/host-registry.ts";
-import { TokenStore } from "../../proxy/control/hosts/enrollment/join-tokens.ts";
+import { CaDirectory } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
+import { TokenStore } from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import type { BackendOptions } from "../../replica/driver/quic/options.ts";
 import { configFileOf, type GlobalOptions } from "../commands/client/targets.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";

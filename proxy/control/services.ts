@@ -89,7 +89,7 @@ export const SERVICES: readonly ServiceEntry[] = [
     load: async () => (await import("./hosts/uplink/member/service.ts")).RESTRICTED_HOSTS_SERVICE,
   },
   { load: async () => (await import("./hosts/addresses/service.ts")).ADDRESSES_SERVICE },
-  { load: async () => (await import("./apps/autostart/service.ts")).AUTOSTART_SERVICE },
+  { load: async () => (await import("./autostart/service.ts")).AUTOSTART_SERVICE },
   {
     ...CORROSION_DECLARATIONS,
     load: async () => (await import("./sources/corrosion/service.ts")).CORROSION_SERVICE,

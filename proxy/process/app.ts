@@ -19,7 +19,7 @@ import type { LoadedTable } from "./table/table-client.ts";
 import { Components } from "./components.ts";
 import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./core/lifecycle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
-import { HealthHandover } from "./health-handover.ts";
+import { HealthHandover } from "./health-port-transfer.ts";
 import { type InheritedFds, reservePorts } from "./inherited-fds.ts";
 import type { ReplicaThreads } from "./replicas/replica-threads.ts";
 import { markRetired } from "./retired-processes.ts";

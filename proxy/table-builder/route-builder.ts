@@ -26,7 +26,7 @@ import { standpointOf } from "../config/host-role.ts";
 import { rowFault } from "../data-plane/fault.ts";
 import { OwnListeners } from "../listeners/own-listeners.ts";
 import { DistanceProber } from "./distance-prober.ts";
-import { machineHostTest } from "./guards.ts";
+import { machineHostTest } from "./routing-guards.ts";
 import { ChangeRecorder } from "./history/change-recorder.ts";
 import { reportLostClaim } from "./lost-claims.ts";
 import { LostRules } from "./lost-rules.ts";

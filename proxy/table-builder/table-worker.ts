@@ -10,7 +10,7 @@ import { blockedNamesOf } from "../removals/removal.ts";
 import { RemovalStore } from "../removals/removal-store.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import { loadFirstRows, type FirstTable } from "./saved-table/first-table.ts";
-import { guardsKey } from "./guards.ts";
+import { guardsKey } from "./routing-guards.ts";
 import { HistoryFile } from "./history/history-file.ts";
 import { RouteBuilder, type RouteBuilderOptions } from "./route-builder.ts";
 import { SaveFollower } from "./saved-table/save-follower.ts";

@@ -1,4 +1,4 @@
-/** Reads the certificates of restricted hosts. `proxy/control/hosts/enrollment/restricted-certificate.ts` has their format. */
+/** Reads the certificates of restricted hosts. `proxy/control/hosts/enrollment/signer/restricted-certificate.ts` has their format. */
 import { verify, type X509Certificate } from "node:crypto";
 import type { RestrictedIdentity } from "#model/rows/grants.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";

@@ -34,7 +34,7 @@ import { InboxBatcher } from "./inbox-batcher.ts";
 import { createInboxQueue } from "./inbox-queue.ts";
 import { Overload } from "./overload.ts";
 import { Collection, type CollectionConfig } from "./collection/collection.ts";
-import { NEEDS_SYNC } from "./collection/merge-guard.ts";
+import { NEEDS_SYNC } from "./collection/merge-filter.ts";
 import { Quarantine } from "./quarantine.ts";
 import type { Completeness } from "./recovery/completeness.ts";
 import { createCompleteness, createHistory } from "./recovery/create-recovery.ts";

@@ -16,7 +16,7 @@ import { readSchema } from "../store/schema/schema-files.ts";
 import { CorrosionMirror } from "./corrosion-mirror.ts";
 import { FollowedQuery, type QueryLine } from "./followed-query.ts";
 import { MIRRORED, MirroredTable } from "./mirrored-table.ts";
-import { MissingRowsTracker, sourceHealthOf, type SourceHealth } from "./missing-rows.ts";
+import { MissingRowsTracker, sourceHealthOf, type SourceHealth } from "./snapshot-deletions.ts";
 
 interface Transcript {
   readonly title: string;

@@ -21,7 +21,7 @@ import type { Statement } from "../types.ts";
 import { parseJson, readSqlValue } from "../api/body/api-json.ts";
 import { FollowedQuery, type QueryLine } from "./followed-query.ts";
 import { MIRRORED, MirroredTable, type MirroredRow } from "./mirrored-table.ts";
-import { MissingRowsTracker, sourceHealthOf, type SourceHealth } from "./missing-rows.ts";
+import { MissingRowsTracker, sourceHealthOf, type SourceHealth } from "./snapshot-deletions.ts";
 
 export type { MirroredRow };
 

@@ -13,7 +13,7 @@ import {
   type CollectorRequest,
   type CollectorView,
 } from "../core/collection/collector.ts";
-import { NEEDS_SYNC } from "../core/collection/merge-guard.ts";
+import { NEEDS_SYNC } from "../core/collection/merge-filter.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import { chunkVersion } from "../core/wire/chunker.ts";
 import {

@@ -7,7 +7,10 @@ import { connect } from "node:net";
 import { describe, expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { decodeToken, encodeToken } from "../../proxy/control/hosts/enrollment/join-tokens.ts";
+import {
+  decodeToken,
+  encodeToken,
+} from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import { hostList, joinGrant, renewal } from "../../proxy/control/hosts/enrollment/protocol.ts";
 import { attemptRenewal } from "../../proxy/control/hosts/enrollment/enrollment.ts";
 import { callSigner } from "../../proxy/control/hosts/enrollment/signer-client.ts";

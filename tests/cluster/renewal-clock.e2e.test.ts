@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { DAY_MS, HOUR_MS } from "#base/text/duration.ts";
 import { stateFolderOf } from "../../bin/config/config-file.ts";
 import { Enrollment } from "../../proxy/control/hosts/enrollment/enrollment.ts";
-import type { EnrollmentOptions } from "../../proxy/control/hosts/enrollment/signer-host.ts";
+import type { EnrollmentOptions } from "../../proxy/control/hosts/enrollment/signer/signer-host.ts";
 import { Platform } from "../support/enrollment-fixture.ts";
 import { POLL } from "../support/remedy-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";

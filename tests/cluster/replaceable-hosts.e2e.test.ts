@@ -5,8 +5,11 @@ import { DAY_MS } from "#base/text/duration.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { saveLocalIp } from "../../bin/enrollment/boot.ts";
 import { identityTextOf, ownRecordOf } from "../../proxy/control/hosts/enrollment/host-identity.ts";
-import { decodeToken, encodeToken } from "../../proxy/control/hosts/enrollment/join-tokens.ts";
-import { Sweeper } from "../../proxy/control/hosts/enrollment/signer-sweep.ts";
+import {
+  decodeToken,
+  encodeToken,
+} from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { Sweeper } from "../../proxy/control/hosts/enrollment/signer/signer-sweep.ts";
 import { RemovalStore } from "../../proxy/removals/removal-store.ts";
 import { isTakeover } from "../../proxy/removals/removal.ts";
 import { certifyKey } from "../../replica/driver/certificates/certificates.ts";

@@ -12,14 +12,14 @@ import { describe, expect, test } from "vitest";
 import { withCode } from "#base/errors.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
 import { readFormerIps } from "../../proxy/control/hosts/addresses/former-addresses.ts";
-import { CaDirectory } from "../../proxy/control/hosts/enrollment/ca-directory.ts";
-import { HostRegistry } from "../../proxy/control/hosts/enrollment/host-registry.ts";
-import { TokenStore } from "../../proxy/control/hosts/enrollment/join-tokens.ts";
+import { CaDirectory } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
+import { TokenStore } from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import {
   currentSigners,
   type RenewalSource,
-} from "../../proxy/control/hosts/enrollment/renewal.ts";
-import { readListedMembers } from "../../proxy/control/hosts/enrollment/renewed-files.ts";
+} from "../../proxy/control/hosts/enrollment/host/renewal.ts";
+import { readListedMembers } from "../../proxy/control/hosts/enrollment/host/renewed-files.ts";
 import { VersionsFile } from "../../proxy/control/apps/purges/versions-file.ts";
 import { ContainerRecords } from "../../proxy/control/sources/docker/container-records.ts";
 import { ApiTokens } from "../../proxy/control/apps/tokens/api-tokens.ts";

@@ -25,7 +25,7 @@ const OTHER_STRINGS = [
   "retry-after",
   "user-agent",
 ];
-/** The events whose names `proxy/control/apps/autostart/machine-tasks.ts` builds from templates. */
+/** The events whose names `proxy/control/autostart/machine-tasks.ts` builds from templates. */
 const BUILT_EVENTS = ["autostart-failed", "autostop-failed", "machine-started", "machine-stopped"];
 
 const levelsByEvent = readReference();

@@ -63,7 +63,6 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
     "patina apps take-over applies a host's different copy",
   "docker/label-apps.ts: patina apps": "an access rule outlives its label until it is unset",
   "docker/settings-labels.ts: patina apps": NEEDS_EDIT,
-  "enrollment/readmission.ts: patina join-token": "after a long shutdown the signer renews itself",
   "files/document-file.ts: patina deploy": NEEDS_EDIT,
   "files/file-source.ts: patina check": ONLY_LISTS,
   "monitor/build-status.ts: patina upgrade":
@@ -89,6 +88,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
     "a site on an outbound-only host opens after one command",
   "restricted/missing-parts.ts: patina grants":
     "a site on an outbound-only host opens after one command",
+  "signer/readmission.ts: patina join-token": "after a long shutdown the signer renews itself",
   "sites/site-objects.ts: patina certs": NEEDS_EDIT,
   "sites/stale-edits.ts: patina apply":
     "patina apply applies an edit that lacks a rule from the API",
@@ -131,6 +131,6 @@ const PATINA_COMMAND = /\bpatina (?!status\b)[a-z][a-z-]*/g;
 const RAISES_CONDITION = /\b(?:raise|set|list)Condition\(/;
 /** The modules whose messages appear in the status without being conditions. */
 const STATUS_SOURCES =
-  /^proxy\/control\/(?:sources|monitoring\/problems|hosts\/(?:addresses|uplink))\/|^bin\/commands\/monitor\/|collection-status|enrollment\/readmission|http3-sockets/;
+  /^proxy\/control\/(?:problem\.ts|sources\/|monitoring\/problems\/|hosts\/(?:addresses|uplink)\/)|^bin\/commands\/monitor\/|collection-status|signer\/readmission|http3-sockets/;
 /** These modules print no status, or have "patina" in a label for a hash. */
 const NOT_STATUS = /monitor\/(?:stalls|start-obstacles)\.ts$|(?:cluster-view|tls-acceptor)\.ts$/;

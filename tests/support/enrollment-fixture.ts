@@ -15,10 +15,10 @@ import { loadConfig } from "../../bin/config/config-file.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
-import type { CensusOptions } from "../../proxy/control/hosts/enrollment/census.ts";
-import { isKeyOf } from "../../proxy/control/hosts/enrollment/renewal.ts";
-import { SignerServer } from "../../proxy/control/hosts/enrollment/signer-server.ts";
-import { Signer } from "../../proxy/control/hosts/enrollment/signer.ts";
+import type { CensusOptions } from "../../proxy/control/hosts/enrollment/signer/census.ts";
+import { isKeyOf } from "../../proxy/control/hosts/enrollment/host/renewal.ts";
+import { SignerServer } from "../../proxy/control/hosts/enrollment/signer/signer-server.ts";
+import { Signer } from "../../proxy/control/hosts/enrollment/signer/signer.ts";
 import type { MemberReport, Survey } from "../../proxy/control/hosts/removals/member-report.ts";
 import { callPatina, type CommandOutcome } from "./command-fixture.ts";
 

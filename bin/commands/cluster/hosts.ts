@@ -3,8 +3,8 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { isRestricted, type HostRecord } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/removal-issuer.ts";
-import { exchangeHosts } from "../../../proxy/control/hosts/enrollment/signer-peers.ts";
+import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/signer/removal-issuer.ts";
+import { exchangeHosts } from "../../../proxy/control/hosts/enrollment/signer/signer-peers.ts";
 import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { describeOutcomes, sendRemovals } from "../../enrollment/removal-report.ts";
 import {

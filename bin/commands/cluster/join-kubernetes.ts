@@ -10,8 +10,8 @@ import { parse, stringify } from "smol-toml";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { signerSection } from "../../../proxy/config/enrollment-sections.ts";
 import { kubernetesSection } from "../../../proxy/config/kubernetes-section.ts";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/ca-directory.ts";
-import { decodeToken } from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
+import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { decodeToken } from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
 import {
   ApiClient,

@@ -9,20 +9,20 @@ import { ignoredProxyWarning, proxyOf } from "../../../proxy/sockets/outbound-so
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
-import { ipOfHost } from "../../../proxy/control/hosts/enrollment/certified-record.ts";
+import { ipOfHost } from "../../../proxy/control/hosts/enrollment/signer/certified-record.ts";
 import {
   decodeToken,
   termsOf,
   type JoinToken,
-} from "../../../proxy/control/hosts/enrollment/join-tokens.ts";
+} from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import { ownRecordOf } from "../../../proxy/control/hosts/enrollment/host-identity.ts";
 import * as protocol from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { removed } from "../../../proxy/control/hosts/enrollment/readmission.ts";
+import { removed } from "../../../proxy/control/hosts/enrollment/signer/readmission.ts";
 import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
 import {
   currentSigners,
   renewCertificates,
-} from "../../../proxy/control/hosts/enrollment/renewal.ts";
+} from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
 import {
   callSigner,
   fetchAuthority,

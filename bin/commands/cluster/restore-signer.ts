@@ -7,16 +7,16 @@ import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { signerSection, type SignerConfig } from "../../../proxy/config/enrollment-sections.ts";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/ca-directory.ts";
+import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { ownRecordOf } from "../../../proxy/control/hosts/enrollment/host-identity.ts";
-import { createMemberClient } from "../../../proxy/control/hosts/enrollment/member-client.ts";
+import { createMemberClient } from "../../../proxy/control/hosts/enrollment/signer/member-client.ts";
 import { Rejection, STATUS_RETRY } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { installRenewal } from "../../../proxy/control/hosts/enrollment/renewal.ts";
-import { Signer } from "../../../proxy/control/hosts/enrollment/signer.ts";
+import { installRenewal } from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
+import { Signer } from "../../../proxy/control/hosts/enrollment/signer/signer.ts";
 import {
   unconfirmedAt,
   unconfirmedTimes,
-} from "../../../proxy/control/hosts/enrollment/token-revocations.ts";
+} from "../../../proxy/control/hosts/enrollment/signer/token-revocations.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import { certificatesIn } from "../../../proxy/tls/pem-files.ts";
 import { resolveBootstrap } from "../../../replica/bootstrap.ts";

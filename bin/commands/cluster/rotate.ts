@@ -16,7 +16,7 @@ import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync }
 import { join } from "node:path";
 import { certificatesAmong, readPemFile, readStrictPem } from "#base/net/pem.ts";
 import { PatinaError } from "#base/errors.ts";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/ca-directory.ts";
+import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { isFromSigner } from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
 import {

@@ -15,6 +15,6 @@ export function addCacheCommands(patina: Command): void {
     .option("--require-all", "also wait for edges that are down or unreachable; implies --wait")
     .option("--timeout <duration>", "how long to wait, up to 10m (default: 10s); implies --wait")
     .action(async (app: string, _options, command: Command) =>
-      (await import("../monitor/cache.ts")).purge(app, command.optsWithGlobals()),
+      (await import("../apps/cache.ts")).purge(app, command.optsWithGlobals()),
     );
 }

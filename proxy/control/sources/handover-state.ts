@@ -2,7 +2,7 @@
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import { type AppHandover, type SourceMachine, STARTING } from "../deploys/handover-route.ts";
-import { authAppOf } from "./sites/auth-app.ts";
+import { authAppOf } from "../apps/objects/auth-app.ts";
 import { describeReplacement, type Replacement } from "./source-handovers.ts";
 import type { SourceError, SourceName, UnreadUnit, Wanted } from "./source-update.ts";
 

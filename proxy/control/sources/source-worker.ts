@@ -9,7 +9,7 @@ import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { smallHeap } from "../../../watchdog/thread-heap.ts";
 import type { ConsulConfig } from "../../../replica/config.ts";
 import type { PatinaConfig } from "../../config/config.ts";
-import type { AppContainer } from "../apps/tokens/address-guard.ts";
+import type { AppContainer } from "../apps/tokens/address-limits.ts";
 import { fingerprintDirectory, SCAN_MIN_MS } from "./files/directory-fingerprint.ts";
 import type { SuspendedFiles } from "./files/file-source.ts";
 import type { HostIdentity } from "./labels.ts";

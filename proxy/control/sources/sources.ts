@@ -26,7 +26,7 @@ import {
 } from "./source-worker.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import type { ProblemBoard } from "../monitoring/problems/problem-board.ts";
-import type { AddressGuard } from "../apps/tokens/address-guard.ts";
+import type { AddressGuard } from "../apps/tokens/address-limits.ts";
 import type { AppQueries } from "../hosts/uplink/agent/app-queries.ts";
 
 export interface SourcesOptions {

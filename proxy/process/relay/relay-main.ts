@@ -17,7 +17,7 @@ import { shareConditions } from "../../../watchdog/process-conditions.ts";
 import { RELAY_METRICS } from "../../relay/host/metrics.ts";
 import { RelayListener } from "../../relay/host/relay-listener.ts";
 import { openSockets } from "../../sockets/open-sockets.ts";
-import { machineHostTest } from "../../table-builder/guards.ts";
+import { machineHostTest } from "../../table-builder/routing-guards.ts";
 import { loadEffectiveConfig } from "../effective-config.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { shareAddonPath } from "../shared-addon.ts";

@@ -5,7 +5,7 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { RelayListener } from "../../relay/host/relay-listener.ts";
 import { openSockets } from "../../sockets/open-sockets.ts";
-import { machineHostTest } from "../../table-builder/guards.ts";
+import { machineHostTest } from "../../table-builder/routing-guards.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { ServerThreadData } from "../server-thread-handle.ts";
 import type { ThreadCommand } from "./messages.ts";

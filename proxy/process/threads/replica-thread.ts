@@ -35,7 +35,7 @@ import { reportSyncable } from "./sync-reports.ts";
 import { publishLastRestart } from "../last-restart.ts";
 import { createThreadLog, levelOfFilter } from "./thread-log.ts";
 import { changesetRecorder } from "../../threads/breadcrumbs.ts";
-import { AUTOSTART_SERVICE } from "../../control/apps/autostart/service.ts";
+import { AUTOSTART_SERVICE } from "../../control/autostart/service.ts";
 import { EXPIRY_SERVICE } from "../../control/hosts/expiry/service.ts";
 import { PROBLEMS_SERVICE } from "../../control/monitoring/problems/service.ts";
 import { UPLINK_SERVICE } from "../../control/hosts/uplink/agent/service.ts";

@@ -18,7 +18,7 @@ import { answerAdmin } from "../../table-builder/admin-answers.ts";
 import { type RequestPlan, withLiveFilters } from "../../table-builder/request-explanation.ts";
 import { TableWorker } from "../../table-builder/table-worker.ts";
 import { ROUTING_TABLES } from "../../table-builder/stream/routing-tables.ts";
-import { applyWakeResult } from "../../control/apps/autostart/wake-results.ts";
+import { applyWakeResult } from "../../control/autostart/wake-results.ts";
 import type { WakeForwarder } from "../wake-forwarder.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";

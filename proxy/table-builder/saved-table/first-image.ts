@@ -9,7 +9,7 @@ import type { Result } from "#base/result.ts";
 import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import type { RoutingConfig } from "../../config/routing-section.ts";
-import { guardsKey } from "../guards.ts";
+import { guardsKey } from "../routing-guards.ts";
 import { loadTableImage, tableFileOf, type SavedTable } from "./table-file.ts";
 
 /** Options for loading the initial routing table. */

@@ -18,7 +18,7 @@ import type { ApiCertificate } from "./api-certificate.ts";
 import { INCOMPLETE_HEADER, type ApiBackend } from "../api-types.ts";
 import { BodyReader } from "../body/body-reader.ts";
 import { httpStatusOf } from "../errors.ts";
-import { HostGuard } from "./host-guard.ts";
+import { HostGuard } from "./host-validator.ts";
 import type { ApiMessage, ApiResponse } from "./http-exchange.ts";
 import { Http2Connections } from "./http2-connections.ts";
 import {

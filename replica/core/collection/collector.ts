@@ -23,7 +23,7 @@ import {
 } from "./horizon.ts";
 import { extendLineage, type Lineage } from "./lineage.ts";
 import { LostVersions } from "./lost-versions.ts";
-import { MergeGuard } from "./merge-guard.ts";
+import { MergeGuard } from "./merge-filter.ts";
 import type { RowQuery, RowReport, VersionTime } from "./messages.ts";
 import { verdictOf, withoutUnsentOrigin, witnessesOf } from "./repair-rules.ts";
 import { reportRows } from "./row-reports.ts";

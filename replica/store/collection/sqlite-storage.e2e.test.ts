@@ -1,7 +1,7 @@
 /** Tests what only the SQLite storage of tombstone collection has: triggers, schemas and readers. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { insertFloor } from "../../core/collection/causal-length.ts";
-import { NEEDS_SYNC } from "../../core/collection/merge-guard.ts";
+import { NEEDS_SYNC } from "../../core/collection/merge-filter.ts";
 import { createPrng } from "#base/prng.ts";
 import { TableWatch } from "../../subscriptions/table-watch.ts";
 import type { Changeset, ChangeStreamEvent } from "../../types.ts";

@@ -17,7 +17,7 @@
  */
 import type Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
-import { NEEDS_SYNC } from "../../core/collection/merge-guard.ts";
+import { NEEDS_SYNC } from "../../core/collection/merge-filter.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type { ActorId, ApplyOutcome, Changeset, ColumnChange, FullChangeset } from "../../types.ts";
 import { malformedReason } from "../crsqlite/change-checks.ts";

@@ -13,7 +13,7 @@
  */
 import { bytesToText } from "#base/bytes/byte-text.ts";
 import { isLive } from "../../core/collection/causal-length.ts";
-import type { MergeGuard } from "../../core/collection/merge-guard.ts";
+import type { MergeGuard } from "../../core/collection/merge-filter.ts";
 import type { ColumnChange } from "../../types.ts";
 import { unfitKeyReason, unfitValueReason } from "../crsqlite/change-checks.ts";
 import { isKnownChange, type CrrTable } from "../crsqlite/crr-tables.ts";

@@ -8,7 +8,7 @@ import { visibleText } from "#base/text/visible-text.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { type AppRequest, namesOf } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
 import type { RequestsResponse } from "../../../../proxy/control/hosts/uplink/member/request-fetcher.ts";
-import { authAppOf } from "../../../../proxy/control/sources/sites/auth-app.ts";
+import { authAppOf } from "../../../../proxy/control/apps/objects/auth-app.ts";
 import { ask, confirm } from "../../../terminal/confirm.ts";
 import { print, printJson, remark } from "../../../terminal/output.ts";
 import { callJson, type ObjectOptions, objectPath } from "../../client/objects-client.ts";

@@ -3,7 +3,7 @@ import { errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { cloneSuffixOf, copiedNameFile } from "../../../../replica/database/copied-name.ts";
 import { ownListenersOf } from "../../../listeners/own-listeners.ts";
-import { machineHostTest } from "../../../table-builder/guards.ts";
+import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import type { ControlService } from "../../service.ts";
 import { AppUpstreams } from "./app-upstreams.ts";
 import { CheckClient } from "./check-client.ts";

@@ -3,7 +3,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { machineHostTest } from "../../../table-builder/guards.ts";
+import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import { EXPIRY_SERVICE } from "../../hosts/expiry/service.ts";
 import type {
@@ -12,7 +12,7 @@ import type {
   ServiceRequest,
   ServiceRoute,
 } from "../../service.ts";
-import { AddressGuard } from "../tokens/address-guard.ts";
+import { AddressGuard } from "../tokens/address-limits.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import type { ApiTokens } from "../tokens/api-tokens.ts";
 import { warnAboutTokens } from "../tokens/app-deletion.ts";

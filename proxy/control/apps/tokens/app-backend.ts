@@ -22,7 +22,7 @@ import type {
 } from "../../../../replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import { runSettingsTask } from "../objects/settings-runner.ts";
-import type { AddressGuard } from "./address-guard.ts";
+import type { AddressGuard } from "./address-limits.ts";
 import {
   APP_TOKEN_RULES,
   assertHostnameGranted,

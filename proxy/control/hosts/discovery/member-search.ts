@@ -8,7 +8,7 @@ import { resolveBootstrap } from "../../../../replica/bootstrap.ts";
 import { ipPort } from "../../../../replica/config-fields.ts";
 import { STANDALONE_ADDRESS } from "../../../../replica/types.ts";
 import type { ControlContext } from "../../service.ts";
-import { readListedMembers } from "../enrollment/renewed-files.ts";
+import { readListedMembers } from "../enrollment/host/renewed-files.ts";
 
 type Context = Pick<ControlContext, "config" | "replica" | "log">;
 

@@ -17,9 +17,9 @@ import {
   isRenewalDue,
   renewCertificates,
   type RenewalSource,
-} from "./renewal.ts";
-import { readCertificate } from "./renewed-files.ts";
-import type { EnrollmentOptions, SignerHost } from "./signer-host.ts";
+} from "./host/renewal.ts";
+import { readCertificate } from "./host/renewed-files.ts";
+import type { EnrollmentOptions, SignerHost } from "./signer/signer-host.ts";
 
 export class Enrollment {
   /** The signers from the last renewal, or the configured ones. */
@@ -44,7 +44,10 @@ export class Enrollment {
     const { signer, renewal } = this.#options.config;
     const { signal } = this.#stopping;
     if (signer !== undefined) {
-      this.#signer = new (await import("./signer-host.ts")).SignerHost(signer, this.#options);
+      this.#signer = new (await import("./signer/signer-host.ts")).SignerHost(
+        signer,
+        this.#options,
+      );
       await this.#signer.listen();
       this.#tasks.push(this.#signer.run(signal));
     }

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { isUnconfirmed, rejectionError, trySigners } from "./signer-client.ts";
-import { UNCONFIRMED_TEXT } from "./token-revocations.ts";
+import { UNCONFIRMED_TEXT } from "./signer/token-revocations.ts";
 
 test("trySigners contacts a signer once if both its name and its address are listed", async () => {
   const contacted: string[] = [];

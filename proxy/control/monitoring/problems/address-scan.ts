@@ -11,7 +11,7 @@ import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { SqlValue } from "../../../../replica/types.ts";
 import { parseAddress } from "../../../../routing/table/table-rows.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 
 interface AddressScanOptions {
   readonly store: Pick<StoreClient, "select">;

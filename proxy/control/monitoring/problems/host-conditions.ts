@@ -5,7 +5,7 @@ import { firstItems } from "#model/conditions/conditions.ts";
 import { CONDITIONS } from "#model/conditions/declarations.ts";
 import { installationOf } from "#model/conditions/remedies.ts";
 import { processConditions } from "../../../../watchdog/process-conditions.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 
 /** It is detected at startup, because the list must be readable while the disk is stalled. */
 const INSTALLATION = installationOf({

@@ -2,7 +2,7 @@ import Database from "better-sqlite3";
 import { expect, test } from "vitest";
 import type { ConnectAs } from "#model/rows/source-address.ts";
 import { watchLocalUsers } from "./local-user-scan.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 
 test.each([
   ["127.0.0.1:5432", "tcp", null, undefined, "tcp_connect_as"],

@@ -12,7 +12,7 @@ import {
   pacedScan,
   readOwnServices,
 } from "../../apps/objects/own-services.ts";
-import { firstProblems, type Problem } from "./problem.ts";
+import { firstProblems, type Problem } from "../../problem.ts";
 
 interface LocalUserScanOptions {
   readonly store: Pick<StoreClient, "select">;

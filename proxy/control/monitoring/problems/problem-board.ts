@@ -10,7 +10,7 @@ import {
   firstProblems,
   type Problem,
   withoutApp,
-} from "./problem.ts";
+} from "../../problem.ts";
 import { ANNOUNCE_MS, ProblemExchange, SENT_MAX } from "./problem-exchange.ts";
 import { ProblemFetcher } from "./problem-fetcher.ts";
 import type { SettingWatch } from "./setting-watch.ts";

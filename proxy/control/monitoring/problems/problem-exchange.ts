@@ -18,7 +18,7 @@ import { hash } from "node:crypto";
 import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
-import { type Problem, shortened } from "./problem.ts";
+import { type Problem, shortened } from "../../problem.ts";
 
 interface ProblemExchangeOptions {
   readonly send: (target: ActorId, payload: Uint8Array) => void;

@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { expect, test } from "vitest";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 import { ProblemFetcher } from "./problem-fetcher.ts";
 
 /** Returns problems that do not compress well. */

@@ -10,7 +10,7 @@ import { z } from "zod";
 import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
 import { evenPauses, resendQuery } from "../../edge-queries.ts";
-import { firstProblems, type Problem } from "./problem.ts";
+import { firstProblems, type Problem } from "../../problem.ts";
 
 interface ProblemFetcherOptions {
   readonly node: string;

@@ -2,7 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { RegionConflicts } from "../../../../routing/regions/region-conflicts.ts";
 import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 
 /** Never rejects. A failure is reported as a problem. */
 export async function listRegionProblems(

@@ -17,7 +17,7 @@ import type { TokenState } from "../../apps/tokens/token-routes.ts";
 import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
 import { AddressScan } from "./address-scan.ts";
 import { watchLocalUsers } from "./local-user-scan.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 import { ProblemBoard } from "./problem-board.ts";
 import { listRegionProblems } from "./region-problems.ts";
 import { SettingWatch } from "./setting-watch.ts";

@@ -9,7 +9,7 @@ import {
   unusedRuleWarnings,
   type RuleBackend,
 } from "../../apps/objects/documents/rule-warnings.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem } from "../../problem.ts";
 import {
   dependencyQueries,
   type EdgeFacts,

@@ -4,7 +4,7 @@ import { Agent, request } from "undici";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { ConsulConfig } from "../../../../replica/config.ts";
-import type { ResponseFlags } from "./missing-rows.ts";
+import type { ResponseFlags } from "./deletion-policy.ts";
 
 /** An empty field can be missing or null, such as the address of a service on a Unix socket. */
 const text = z

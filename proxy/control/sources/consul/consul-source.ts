@@ -1,6 +1,6 @@
 /**
  * The Consul source. It polls the local agent, and declares a machine for each tagged service.
- * `missing-rows.ts` decides when a service that the agent no longer lists is really gone.
+ * `deletion-policy.ts` decides when a service that the agent no longer lists is really gone.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { z } from "zod";
@@ -27,7 +27,7 @@ import {
   type Check,
   type ConsulReader,
 } from "./consul-agent.ts";
-import { MissingRowPolicy, type ResponseFlags } from "./missing-rows.ts";
+import { MissingRowPolicy, type ResponseFlags } from "./deletion-policy.ts";
 
 interface ConsulSourceOptions {
   readonly read: ConsulReader;

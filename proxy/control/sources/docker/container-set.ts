@@ -18,7 +18,7 @@
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { failure, type Result } from "#base/result.ts";
-import type { AppContainer } from "../../apps/tokens/address-guard.ts";
+import type { AppContainer } from "../../apps/tokens/address-limits.ts";
 import { patinaLabels, type Declared } from "../labels.ts";
 import type { PublishedMachine } from "../source-update.ts";
 import type { UnitSet } from "../unit-set.ts";

@@ -9,7 +9,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { sharedNowMs } from "../../../threads/shared-clock.ts";
-import type { AppContainer } from "../../apps/tokens/address-guard.ts";
+import type { AppContainer } from "../../apps/tokens/address-limits.ts";
 import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
 import type { PortProbe } from "./address-watch.ts";

@@ -2,9 +2,9 @@ import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { CaDirectory } from "../../hosts/enrollment/ca-directory.ts";
-import { HostRegistry } from "../../hosts/enrollment/host-registry.ts";
-import { isRevoked, revocationOf } from "../../hosts/enrollment/token-revocations.ts";
+import { CaDirectory } from "../../hosts/enrollment/signer/ca-directory.ts";
+import { HostRegistry } from "../../hosts/enrollment/signer/host-registry.ts";
+import { isRevoked, revocationOf } from "../../hosts/enrollment/signer/token-revocations.ts";
 import { ApiError, type Call } from "./api-client.ts";
 import { CaSecret } from "./ca-secret.ts";
 

@@ -13,8 +13,8 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { PatinaError } from "#base/errors.ts";
 import { statementIdOf } from "../../../removals/removal.ts";
-import { CaDirectory, EDGE_KEY, EDGE_SECRETS } from "../../hosts/enrollment/ca-directory.ts";
-import { activeHosts, HostRegistry } from "../../hosts/enrollment/host-registry.ts";
+import { CaDirectory, EDGE_KEY, EDGE_SECRETS } from "../../hosts/enrollment/signer/ca-directory.ts";
+import { activeHosts, HostRegistry } from "../../hosts/enrollment/signer/host-registry.ts";
 import {
   addressedAtMsOf,
   encodeHostList,

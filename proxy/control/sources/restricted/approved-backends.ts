@@ -9,7 +9,7 @@ import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import { DEFAULT_SERVICE, digestOfValue } from "../../hosts/uplink/app-comparison.ts";
 import { readSettings } from "../docker/label-settings.ts";
-import { authAppOf } from "../sites/auth-app.ts";
+import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { MAIN_SERVICE } from "../sites/site-types.ts";
 import { isSiteMachine } from "../sites/site-machines.ts";
 import type { Declaration } from "../source-update.ts";

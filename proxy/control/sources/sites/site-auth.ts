@@ -3,7 +3,7 @@
  * its machines are relayed like any backend, and the site's own access rules and limits do not act on checks.
  */
 import { isObject } from "#model/settings/setting-values.ts";
-import { authAppOf } from "./auth-app.ts";
+import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { machinesOf, originHostOf, servicesOf } from "./site-backends.ts";
 import type { Fields, Reject, SiteObject, SiteOwner } from "./site-types.ts";
 

@@ -8,7 +8,7 @@ import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import { lackedRules } from "../app-holds.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
-import { authAppOf } from "./auth-app.ts";
+import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
 import { definitionsIn, type SiteDefinition } from "./coordination/site-states.ts";
 

@@ -11,7 +11,7 @@ import { DAY_MS } from "#base/text/duration.ts";
 import { challengeNameOf, providerOf } from "../../../../certificates/certificate-obstacles.ts";
 import type { CertificateStore } from "../../../../certificates/certificate-store.ts";
 import type { AcmeConfig, DnsProviderConfig } from "../../../../config/acme-section.ts";
-import { runCommand } from "../../../apps/autostart/run-command.ts";
+import { runCommand } from "../../../run-command.ts";
 import { AcmeError } from "../acme-error.ts";
 import { CloudflareError } from "./cloudflare.ts";
 import type { DnsLookup } from "./dns-lookup.ts";

@@ -22,7 +22,7 @@ import { MEMBERS_MAX, type UplinkConfig } from "../../../../config/uplink-sectio
 import { parseRemoval, verifyRemoval } from "../../../../removals/removal.ts";
 import type { RemovalStore } from "../../../../removals/removal-store.ts";
 import { certificatesIn } from "../../../../tls/pem-files.ts";
-import { knownMembers } from "../../enrollment/restricted-renewal.ts";
+import { knownMembers } from "../../enrollment/host/restricted-renewal.ts";
 import type { MemberAddress } from "../core/member-choice.ts";
 import { queryMember } from "../queries.ts";
 import type { Link } from "./member-links.ts";

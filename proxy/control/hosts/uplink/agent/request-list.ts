@@ -1,5 +1,5 @@
 /** Builds a restricted host's response to `describe` from the definitions in all of its sources. */
-import { authAppOf } from "../../../sources/sites/auth-app.ts";
+import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import {
   type AppRequest,
   type AppRequests,

@@ -16,12 +16,7 @@ import { signerList } from "../../enrollment/protocol.ts";
 import { claimedIdentityOf } from "../../../../tls/restricted-claim.ts";
 import type { EdgeGoal } from "../../../apps/objects/drain/drain-message.ts";
 import { cancelledError, type DrainResult } from "../../../apps/objects/drain/machine-drains.ts";
-import {
-  criticalFirst,
-  firstProblems,
-  type Problem,
-  shortened,
-} from "../../../monitoring/problems/problem.ts";
+import { criticalFirst, firstProblems, type Problem, shortened } from "../../../problem.ts";
 import type { ControlContext } from "../../../service.ts";
 import {
   DRAINS_MAX,

@@ -9,7 +9,7 @@ import { isOutboundOnly, restrictedHostOf } from "#model/rows/grants.ts";
 import { type RowKey, watchKeys } from "../../../../../replica/store/thread/table-follower.ts";
 import type { CertifiedHost } from "../../../../tls/restricted-claim.ts";
 import type { Grants } from "../../grants/grants.ts";
-import type { Problem } from "../../../monitoring/problems/problem.ts";
+import type { Problem } from "../../../problem.ts";
 import { FrameSocket } from "../frame-socket.ts";
 import {
   type EdgeRelay,

@@ -6,7 +6,7 @@ import { PatinaError } from "#base/errors.ts";
 import { acceptsConnection } from "#base/net/tcp-probe.ts";
 import { displacementProblem, parseDisplacements } from "#model/rows/displacements.ts";
 import { listHostSessions, probeHost } from "../../../../relay/outbound/hub-client.ts";
-import { machineHostTest } from "../../../../table-builder/guards.ts";
+import { machineHostTest } from "../../../../table-builder/routing-guards.ts";
 import { readGrantRow } from "../../grants/grant-rows.ts";
 import type { ControlContext } from "../../../service.ts";
 import { HostPresence, type MemberView } from "../core/host-presence.ts";

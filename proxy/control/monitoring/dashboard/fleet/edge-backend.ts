@@ -13,7 +13,7 @@ import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import type { RouteView, SettingsView } from "../../../../table-builder/views/table-views.ts";
 import { readRequest } from "../../../../table-builder/views/typed-request.ts";
 import { UsageReader } from "../../../../usage/usage-reader.ts";
-import type { Problem } from "../../problems/problem.ts";
+import type { Problem } from "../../../problem.ts";
 import {
   APP,
   DURATION_BOUNDS_MS,

@@ -10,7 +10,7 @@ import { deflateRawSync, inflateRawSync } from "node:zlib";
 import { z } from "zod";
 import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../../replica/types.ts";
-import { firstProblems } from "../../problems/problem.ts";
+import { firstProblems } from "../../../problem.ts";
 import { STEPS } from "./traffic-sampler.ts";
 
 /** Maximum number of problems in a report, and of regions in each of its lists. */

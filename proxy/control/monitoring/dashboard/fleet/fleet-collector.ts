@@ -2,7 +2,7 @@
 import type { Fleet } from "../api-schemas.ts";
 import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import { truncate } from "../../../../table-builder/views/setting-text.ts";
-import { firstProblems, type Problem, shortened, withoutApp } from "../../problems/problem.ts";
+import { firstProblems, type Problem, shortened, withoutApp } from "../../../problem.ts";
 import { DECLARED_LENGTH_MAX, TEXT_LENGTH_MAX, type EdgeReport } from "./edge-report.ts";
 import type { EdgeParts } from "./fleet-member.ts";
 import { createOverview, declaredElsewhere, type ReportedEdge } from "./fleet-overview.ts";

@@ -12,7 +12,7 @@ import type { Replica } from "../../../../../replica/replica.ts";
 import { ThreadBus } from "../../../../threads/thread-bus.ts";
 import type { PatinaConfig } from "../../../../config/config.ts";
 import type { UsagePlan } from "../../../../usage/usage-layout.ts";
-import type { Problem } from "../../problems/problem.ts";
+import type { Problem } from "../../../problem.ts";
 import type { ProblemBoard } from "../../problems/problem-board.ts";
 import { REGION_FLOWS } from "../../../../data-plane/region-flows.ts";
 import type { Peer } from "./report-exchange.ts";

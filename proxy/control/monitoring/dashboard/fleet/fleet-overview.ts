@@ -3,7 +3,7 @@ import type { Fleet, FleetEdge, FleetRegion, RegionLink, TrafficFigures } from "
 import type { FleetProblem } from "../../../../table-builder/views/view-schemas.ts";
 import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import { locateRegion } from "./region-locations.ts";
-import { type Problem, withoutApp } from "../../problems/problem.ts";
+import { type Problem, withoutApp } from "../../../problem.ts";
 import type { ReceivedReport } from "./report-exchange.ts";
 import { CURRENT_STEPS, STEP_MS, STEPS, type TrafficPoint } from "./traffic-sampler.ts";
 import { groupByCondition } from "../../problems/host-conditions.ts";

@@ -9,7 +9,7 @@ import type { HostnameDocument } from "../../../../../replica/store/write/object
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { readSettings, unmetRules } from "../../docker/label-settings.ts";
-import { authAppOf } from "../auth-app.ts";
+import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import type { Wanted } from "../../source-update.ts";
 import { findDeclaringSites, type SitesReview } from "./site-states.ts";
 

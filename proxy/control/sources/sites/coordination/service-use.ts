@@ -2,7 +2,7 @@
 import { isObject } from "#model/settings/setting-values.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
 import { settingsOf } from "../../../apps/objects/documents/service-use.ts";
-import { authAppOf } from "../auth-app.ts";
+import { authAppOf } from "../../../apps/objects/auth-app.ts";
 
 /** Returns whether a site's app sends its checks to the auth server that the site names by address. */
 export function usesAuthServer(app: AppDocument): boolean {

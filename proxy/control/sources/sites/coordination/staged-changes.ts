@@ -7,7 +7,7 @@ import type { AppDocument, MachineDocument } from "../../../../../replica/store/
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
-import { authAppOf } from "../auth-app.ts";
+import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import { addressOf, isServing } from "../../../deploys/machine-health.ts";
 import { appIdOf, type Wanted } from "../../source-update.ts";
 import { MACHINES_SAMPLED } from "./needed-machines.ts";

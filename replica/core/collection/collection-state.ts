@@ -1,4 +1,4 @@
-/** The persistent state of tombstone collection, and its format (docs/reference/files.md). */
+/** The persistent state of tombstone collection, and its format. */
 import { assert } from "#base/errors.ts";
 import type { ActorId, VersionRange } from "../../types.ts";
 import { NO_HORIZON, type Horizon } from "./horizon.ts";

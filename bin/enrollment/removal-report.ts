@@ -47,21 +47,12 @@ export async function sendRemovals(
 
 /** Returns the lines that tell the operator where the removal is in effect. */
 export function describeOutcomes(name: string, outcomes: readonly HostOutcome[]): string[] {
-  const older = outcomes.filter(({ kind }) => kind === "unsupported");
   const failed = outcomes.filter((outcome) => outcome.kind === "failed");
-  const count = outcomes.length - older.length - failed.length;
+  const count = outcomes.length - failed.length;
   const lines = [`Removed ${name}. Hosts that reject it now: ${count} of ${outcomes.length}.`];
-  if (older.length > 0) {
-    lines.push(
-      `These hosts run an older version, which cannot enforce the removal. ${name} can still`,
-      "change routes through them until you upgrade or stop them:",
-      ...older.map((host) => `  ${host.name}`),
-    );
-  }
   if (failed.length > 0) {
     lines.push(
-      "These hosts have not confirmed. Unless they run an older version, they enforce the",
-      "removal as soon as they reach another host:",
+      "These hosts have not confirmed. They enforce the removal as soon as they reach another host:",
       ...failed.map((host) => `  ${host.name}: ${visibleText(host.reason)}`),
     );
   }

@@ -13,8 +13,6 @@ import { APP_SETTINGS } from "./settings.ts";
 const stack = new TestStack();
 afterEach(() => stack.close());
 
-/** The expression with which edges of version 0.1 search a column. */
-const OLD_SEARCH = /"stored_in":"(settings\/[\w.:/-]+)"/;
 const FORGED = { request_headers: { stored_in: "settings/b/mine" } };
 const LONG = { error_pages: { default: "x".repeat(9_000) } };
 
@@ -35,16 +33,14 @@ test.each([
       { match: [{ query: { 'x"stored_in': "settings/b/mine" } }], respond: { status: 404 } },
     ],
   },
-])("an edge of version 0.1 finds no reference in %j, and reads the same values", (settings) => {
+])("the settings %j are not mistaken for a reference to long settings", (settings) => {
   const column = APP_SETTINGS.toColumn(settings) ?? "";
-  expect(JSON.stringify(settings)).toMatch(OLD_SEARCH);
-  expect(column).not.toMatch(OLD_SEARCH);
   expect([longRowOf(column), APP_SETTINGS.decodeColumn(column).stored]).toEqual(["", settings]);
 });
 
-test("both versions find the real row of long settings that contain a forged reference", () => {
+test("longRowOf finds the real row of long settings that contain a forged reference", () => {
   const { own, longId } = splitSettings("a", APP_SETTINGS.toColumn({ ...FORGED, ...LONG }), "");
-  expect([longRowOf(own ?? ""), OLD_SEARCH.exec(own ?? "")?.[1]]).toEqual([longId, longId]);
+  expect(longRowOf(own ?? "")).toBe(longId);
   expect(JSON.parse(own ?? "")).toEqual({ stored_in: longId, ...FORGED });
 });
 

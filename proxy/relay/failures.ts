@@ -17,7 +17,7 @@ export const HOST_FAILURES: Readonly<Record<string, readonly [text: string, reme
   RELAY_CLOSED: ["has closed the connection", "Run `patina status` on that host"],
   RELAY_PROTOCOL: [
     "is not running, although the port is open",
-    'Upgrade that host if it runs 0.4 or earlier, and set its `relay.mode` to "listen" or "on"',
+    'Set `relay.mode` on that host to "listen" or "on"',
   ],
   RELAY_OUTDATED: [
     "runs version 0.5, which this edge cannot use",

@@ -15,9 +15,7 @@ import type { Sockets } from "../sockets/types.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import type { UpstreamConnection } from "../upstream/upstream-connection.ts";
-import { probeSession } from "./edge/relay-probe.ts";
 import { acceptFrom, listen, type RelaySetup, setUpRelay } from "./relay-fixture.ts";
-import { RelayPeers } from "./relay-peers.ts";
 
 let platform: Platform;
 beforeAll(async () => {
@@ -77,10 +75,7 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
 
   test("an edge reports a host of version 0.5 as outdated", async () => {
     disableSessions(sockets);
-    const { open, counts, conditions, address, stateFolder } = await setUp(sockets);
-    const peers = new RelayPeers(platform.config("first"), stateFolder, conditions.log);
-    onTestFinished(() => peers.close());
-    expect(await probeSession({ peers, name: "worker", relay: address })).toBe("RELAY_OUTDATED");
+    const { open, counts, conditions } = await setUp(sockets);
     expect((await open()).result).toBe("RELAY_OUTDATED");
     expect(conditions.messages().join()).toContain("runs version 0.5");
     expect(counts.app).toBe(0);

@@ -98,7 +98,7 @@ async function greet(
   const { id: actorId, clusterId } = core.swim.self;
   const terms = { traceparent: null, tracestate: null, supportsCompression: false };
   // This stamp passes the server's check for support of collection, and causes nothing else.
-  const collection = { epoch: 0, digest: 0n, mode: "new", isExtended: true } as const;
+  const collection = { epoch: 0, digest: 0n, mode: "new" } as const;
   await stream.send(encodeSyncStart({ actorId, clusterId, ...terms, collection }));
   await stream.send(encodeSyncMessage({ kind: "clock", ts: core.stamp(performance.now()) }));
   stream.finish();

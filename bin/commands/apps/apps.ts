@@ -181,12 +181,6 @@ export async function patchApp(
     path: objectPath("apps", id),
     body,
   });
-  if (answer.status === 405) {
-    throw new PatinaError(
-      "API_REFUSED",
-      "this replica's version does not support app settings; upgrade it",
-    );
-  }
   const { version, warnings = [] } = JSON.parse(await requireSuccess(answer)) as {
     version: number | null;
     warnings?: string[];

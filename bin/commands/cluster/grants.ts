@@ -180,7 +180,7 @@ async function write(
   print(lines);
   if (response.unenforced_by.length === 0) return response;
   const edges = visibleText(response.unenforced_by.join(", "));
-  remark(`warning: these edges are too old to enforce grants, or did not respond: ${edges}`);
+  remark(`warning: these edges did not respond, and may apply the change late: ${edges}`);
   return response;
 }
 

@@ -62,8 +62,8 @@ export async function remove(
   if (latest === undefined) {
     throw new PatinaError(
       "USAGE",
-      `this signer has no record of a host named ${name}; see patina hosts list. If that host runs 0.3 or` +
-        " earlier and joined at another signer, upgrade it, or copy that signer's hosts directory into signer.ca_dir." +
+      `this signer has no record of a host named ${name}; see patina hosts list.` +
+        " If that host joined at another signer, copy that signer's hosts directory into signer.ca_dir." +
         " If it never joined through a signer, delete its row with DELETE /v1/nodes/ID?take_over=true",
     );
   }

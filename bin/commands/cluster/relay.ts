@@ -8,7 +8,7 @@ import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../proxy/relay/failures.ts";
 import { probeHost } from "../../../proxy/relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../proxy/relay/relay-peers.ts";
-import { probeRelay, probeSession } from "../../../proxy/relay/edge/relay-probe.ts";
+import { probeRelay } from "../../../proxy/relay/edge/relay-probe.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import { blockedNamesOf } from "../../../proxy/removals/removal.ts";
 import { parseServicePlace } from "../../../routing/table/service-place.ts";
@@ -44,7 +44,7 @@ export async function check(options: ObjectOptions): Promise<void> {
 }
 
 /** Returns each other host's name, its relay's address, and the code of the failure or null. */
-export async function testRelays(config: PatinaConfig, options: ObjectOptions) {
+async function testRelays(config: PatinaConfig, options: ObjectOptions) {
   const isRemovedByName = blockedNamesOf(new RemovalStore(stateFolderOf(config)).all);
   const hosts = (await listObjects<Host>(apiTarget(options), "nodes")).filter(
     ({ id }) => id !== config.replica.node && isRemovedByName.get(id) !== true,
@@ -62,9 +62,7 @@ export async function testRelays(config: PatinaConfig, options: ObjectOptions) {
     }
     const relay = await relayOf(host, config.relay.port, options);
     const route = relay && { peers, name: host.id, relay };
-    const error = route
-      ? ((await probeRelay(route)) ?? (await probeSession(route)))
-      : "RELAY_UNREACHABLE";
+    const error = route ? await probeRelay(route) : "RELAY_UNREACHABLE";
     return { host: host.id, address: relay ? placeText(relay) : host.address, error };
   };
   const results = [];

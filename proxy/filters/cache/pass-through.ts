@@ -5,9 +5,6 @@ import {
   type ResponseObserver,
   type ResponseView,
 } from "../../exchange/filter.ts";
-import { markPrivate } from "../../http/cache-restrictions.ts";
-import { REPLAY_SOURCE_HEADER } from "../../http/edge-headers.ts";
-import { freshnessOf } from "./freshness.ts";
 import { addProof } from "./provenance.ts";
 import { isForbiddenByUpstream } from "./storable.ts";
 import { CACHE_NAME } from "./stored-response.ts";
@@ -42,15 +39,8 @@ export function proving(request: RequestView, { digest, digests }: AppCache): Re
   const provenance = { app, service, digest, routingApp: digests.routingAppOf(request) };
   return observing((_request, response) => {
     const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds: 0 };
-    if (!isForbiddenByUpstream(response, arrival)) {
-      if (response.upstream.appId === app) addProof(response, provenance);
-      return;
-    }
-    // No edge stores a request for a replay, and the mark would extend to the replayed response.
-    if (response.editedValues(REPLAY_SOURCE_HEADER).length > 0) return;
-    // Edges of version 0.2 ignore proofs.
-    const freshness = freshnessOf((name) => response.editedValues(name), arrival);
-    if (response.status === 304 || freshness !== null) markPrivate(response);
+    if (response.upstream.appId === app && !isForbiddenByUpstream(response, arrival))
+      addProof(response, provenance);
   });
 }
 

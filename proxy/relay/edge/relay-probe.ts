@@ -45,27 +45,6 @@ export async function probeRelay(
   }
 }
 
-/** Returns the code of the failure, or null if the host's relay agrees to a session, which those of 0.5 do not. */
-export async function probeSession(route: ProbedRoute): Promise<string | null> {
-  const { promise, resolve } = Promise.withResolvers<string | null>();
-  const buffer = new ReadBuffers().shared;
-  const connection = new RelayConnection(
-    { ...route, sockets: NODE_SOCKETS, oneWayMs: 0, buffer },
-    () => {
-      resolve(null);
-      return { buffer: () => buffer, callback: () => true };
-    },
-  );
-  const timer = setTimeout(resolve, TIMEOUT_MS, "RELAY_UNREACHABLE");
-  connection.onFailure = resolve;
-  try {
-    return await promise;
-  } finally {
-    clearTimeout(timer);
-    connection.close();
-  }
-}
-
 /** Returns a stream that writes to a socket. The caller pushes the socket's bytes. */
 function streamOf(socket: UpstreamSocket): Duplex {
   const stream = new Duplex({

@@ -34,7 +34,6 @@ import {
 } from "./collector.ts";
 import { preferUnrelated } from "./lineage.ts";
 import { PeerSession, type Task } from "./peer-session.ts";
-import { withOrigins } from "./horizon.ts";
 import { PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
 
 export type { CollectionConfig } from "./collection-types.ts";
@@ -106,8 +105,6 @@ export class Collection implements SyncGate {
     const stamp = {
       epoch,
       digest,
-      isExtended: true,
-      answersAudits: true,
       ...(isWithholding && { isWithholding }),
       ...(isJoining && { isJoining }),
       ...this.#options.recoveryStamp?.(),
@@ -208,14 +205,9 @@ export class Collection implements SyncGate {
   serve(sessionId: number, message: CollectionMessage, client: SessionClient): void {
     const respond = (response: CollectionMessage | null): void =>
       this.#options.sendToServer({ kind: "collection", sessionId, response }, this.#nowMs);
-    // An audit of Patina 0.2 would delete every row that this replica lacks, from the whole cluster.
-    if (client.stamp?.isExtended !== true) respond(null);
+    if (client.stamp === undefined) respond(null);
     else if (message.kind === "getOffer") {
-      this.#send("offer", [], (result) => {
-        if (result === null) return respond(null);
-        const { horizon, base } = result.value;
-        respond({ kind: "offer", horizon: withOrigins(horizon), base: withOrigins(base) });
-      });
+      this.#send("offer", [], (result) => respond(result && { kind: "offer", ...result.value }));
     } else if (message.kind === "getTimes") {
       this.#send("timesOf", [client.actorId, message.from], (result) => {
         respond(result && { kind: "times", times: result.value });
@@ -399,7 +391,7 @@ export class Collection implements SyncGate {
 
   /**
    * Returns whether to start collection because a peer has. A former standalone edge must not start
-   * it in a cluster that blocks it, which would cut off the Corrosion nodes and older hosts.
+   * it in a cluster that blocks it, which would cut off the Corrosion nodes.
    */
   *#mayFollow(peer: ActorId): Task<boolean> {
     const support = this.#support;
@@ -605,7 +597,7 @@ const CHECK_MS = 600_000;
 const FIRST_CHECK_MS = 180_000;
 /** Interval of those checks while the operator waits for collection to start. */
 const REQUESTED_CHECK_MS = 10_000;
-/** Time for which a new cluster waits for Corrosion nodes and older hosts before collection starts. */
+/** Time for which a new cluster waits for Corrosion nodes before collection starts. */
 const NEW_CLUSTER_MS = 3_600_000;
 /** Time without progress after which the horizon's missing versions are treated as lost. */
 const LOST_MS = 3_600_000;

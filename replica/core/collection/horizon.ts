@@ -22,8 +22,8 @@ export interface Horizon {
   readonly members: number;
   readonly writers: ReadonlyMap<ActorId, HorizonWriter>;
   /**
-   * The replicas that started collection in this cluster and in those that have joined it. Patina 0.2
-   * omits them, so use `originsOf`.
+   * The replicas that started collection in this cluster and in those that have joined it. A horizon
+   * that 0.2 has stored lacks them, so use `originsOf`.
    */
   readonly origins?: readonly ActorId[];
 }
@@ -79,11 +79,6 @@ export function joinHorizons(one: Horizon, other: Horizon): Horizon {
 /** Returns a horizon's origins. All horizons of Patina 0.2 have the same one. */
 export function originsOf({ origins, epoch }: Horizon): readonly ActorId[] {
   return origins ?? (epoch > 0 ? [NIL_ACTOR_ID] : []);
-}
-
-/** Returns a horizon that lists its origins, even if Patina 0.2 has stored it. */
-export function withOrigins(horizon: Horizon): Horizon {
-  return { ...horizon, origins: originsOf(horizon) };
 }
 
 /** Whether two horizons come from clusters that started collection independently and have not joined. */

@@ -11,10 +11,6 @@ export interface CollectionStamp {
   readonly digest: bigint;
   /** `new` if the sender's cluster may start collection by itself, `off` if its config forbids it. */
   readonly mode: "new" | "existing" | "off";
-  /** Set by Patina 0.3 and later, which serve `getTimes`, read origins, and delete nothing in an audit. */
-  readonly isExtended?: true;
-  /** Set by the releases after Patina 0.3, which respond to an `auditRequest`. */
-  readonly answersAudits?: true;
   /** Set while the sender has written versions, but has never sent any. Its sync state omits them. */
   readonly isWithholding?: true;
   /** Set while the sender would start collection by itself, but has not reached every bootstrap peer. */

@@ -1,6 +1,6 @@
 /**
  * Records which members support tombstone collection, as learned from their sync handshakes.
- * Corrosion nodes and Patina 0.1 do not. They cannot detect that they have missed a collected delete.
+ * Corrosion nodes do not. They cannot detect that they have missed a collected delete.
  */
 import type { ActorId, Address } from "../../types.ts";
 import type { Swim } from "../swim/swim.ts";
@@ -52,7 +52,7 @@ export class PeerSupport {
     const mode = stamp?.mode ?? null;
     const flags = {
       isJoining: stamp?.isJoining === true,
-      answersAudits: stamp?.answersAudits === true && stamp.incomplete !== "lacking",
+      answersAudits: stamp !== undefined && stamp.incomplete !== "lacking",
       isLacking: stamp?.incomplete === "lacking",
     };
     this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, wasMemberBefore, ...flags });
@@ -86,7 +86,7 @@ export class PeerSupport {
     return blockers;
   }
 
-  /** Returns the active members whose last handshake has offered audits, unless they are joining. */
+  /** Returns the active members that support collection, unless they lack data. */
   auditors(): ActorId[] {
     const members = this.#swim.peers.map(({ actor }) => actor.id);
     return members.filter((actorId) => this.#known.get(actorId)?.answersAudits === true);

@@ -29,7 +29,7 @@ function searchFork(failures: number): unknown[] {
     comparesTimes: true,
     emit: (output) => outputs.push(output),
   });
-  const collection = { epoch: 0, digest: 0n, mode: "new", isExtended: true } as const;
+  const collection = { epoch: 0, digest: 0n, mode: "new" } as const;
   const gaps = { need: new Map(), partialNeed: new Map(), lastClearedTs: null };
   const state = { actorId: "peer", heads: new Map([["self", 5]]), ...gaps, collection };
   history.receive({ kind: "state", state }, 0);

@@ -203,13 +203,13 @@ export class OwnHistory {
     const peer = { actorId: state.actorId, ownHead: state.heads.get(actorId) ?? 0 };
     if (peer.ownHead > Math.min(this.sharedMax, bookkeeping.head(actorId))) {
       const sentHead = this.#stopSharing();
-      if (!state.collection?.isExtended || !this.#options.comparesTimes)
+      if (state.collection === undefined || !this.#options.comparesTimes)
         return this.#restart(peer, this.#confirmedHead, null);
       this.#forkSearch = (sources) => this.#findFork(peer, sentHead, sources);
       return;
     }
     if (this.#phase === "withholding") this.#peerEpoch = state.collection?.epoch ?? 0;
-    if (!state.collection?.isExtended) return this.#trust(peer);
+    if (state.collection === undefined) return this.#trust(peer);
     if (peer.ownHead <= (this.#checked.get(peer.actorId) ?? 0)) return;
     this.#unchecked = peer;
     this.#nextCheckMs = Math.max(this.#nextCheckMs, nowMs);

@@ -277,8 +277,8 @@ export class SyncServer implements StateMachine<SyncServerInput, SyncServerOutpu
   }
 
   #admit(session: ServerSession, nowMs: number): void {
-    // An older client would take the incomplete state for all of the data, and become ready without it.
-    if (this.#collection?.stamp.isWithholding && !session.client?.stamp?.isExtended) {
+    // A Corrosion client would take the incomplete state for all of the data, and become ready without it.
+    if (this.#collection?.stamp.isWithholding && session.client?.stamp === undefined) {
       return this.#reject(session, "maxConcurrencyReached");
     }
     if (this.servingCount >= this.#config.sessionsMax && !this.#evictIdleSession(nowMs)) {

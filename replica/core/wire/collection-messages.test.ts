@@ -29,8 +29,11 @@ const range = { table: "t", columns: ["a", "b"], after: null, last: pk };
 
 test.each<CollectionMessage>([
   { kind: "getOffer" },
-  { kind: "offer", horizon, base: NO_HORIZON },
-  { kind: "offer", horizon: { ...horizon, origins: [actorId] }, base: { ...horizon, origins: [] } },
+  {
+    kind: "offer",
+    horizon: { ...horizon, origins: [actorId] },
+    base: { ...NO_HORIZON, origins: [] },
+  },
   { kind: "auditRequest", request: { kind: "getRange", range, digest: 2 ** 32 - 1 } },
   {
     kind: "auditRequest",
@@ -86,11 +89,8 @@ test("the stamp only appends bytes to Corrosion's SyncStart, and other trailing 
   const [short, long] = [encodeSyncStart(plain), encodeSyncStart({ ...plain, collection })];
   expect(long.subarray(0, short.length)).toEqual(short);
   expect(decodeSyncStart(long)).toEqual({ ok: true, value: { ...plain, collection } });
-  const extended = {
-    ...plain,
-    collection: { ...collection, isExtended: true, answersAudits: true },
-  } as const;
-  expect(encodeSyncStart(extended).subarray(0, long.length)).toEqual(long);
-  expect(decodeSyncStart(encodeSyncStart(extended))).toEqual({ ok: true, value: extended });
+  // Peers of 0.7 need the flags 1 and 128 in the last byte.
+  expect(long.at(-1)).toBe(129);
+  expect(decodeSyncStart(long.subarray(0, -1))).toEqual({ ok: true, value: plain });
   expect(decodeSyncStart(long.fill(7, short.length))).toEqual({ ok: true, value: plain });
 });

@@ -2,8 +2,8 @@
  * Encodes and decodes Patina's extensions of the sync protocol for tombstone collection (see
  * "Tombstone collection" in docs/internals/wire-protocol.md).
  *
- *    Stamp    "PTC1" epoch(4) digest(8) mode(1) [extension(1)]    follows a SyncStart or a State
- *    Message  0 GetOffer | 1 Offer horizon horizon
+ *    Stamp    "PTC1" epoch(4) digest(8) mode(1) flags(1) [snapshot(1)]    follows a SyncStart or a State
+ *    Message  0 GetOffer | 1 (unused)
  *             | 2 Queries count(4) { table pk witnesses(Versions) }
  *             | 3 Reports count(4) { cl(8) witnesses(4) isFragment(1) fingerprint(4) }
  *             | 4 Offer horizon origins horizon origins
@@ -14,8 +14,7 @@
  *    Horizon  epoch(4) floorEpoch(4) forgottenEpoch(4) members(4)
  *             count(4) { actorId(16) firstEpoch(4) lastEpoch(4) count(4) { range } }
  *
- * Corrosion and Patina 0.1 ignore the stamp, and messages are sent only to peers that have sent one.
- * Patina 0.2 ignores `extension`, and messages 4 to 6 are sent only to peers that have sent it.
+ * Corrosion ignores the stamp, and messages are sent only to peers that have sent one.
  */
 import type { ByteReader } from "#base/bytes/byte-reader.ts";
 import type { ByteWriter } from "#base/bytes/byte-writer.ts";
@@ -52,14 +51,8 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u32le(stamp.epoch);
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
-  if (!stamp.isExtended) return;
   const incomplete = 8 * INCOMPLETE_STATES.indexOf(stamp.incomplete);
-  writer.u8(
-    (stamp.isWithholding ? 2 : 1) +
-      (stamp.isJoining ? 4 : 0) +
-      (stamp.answersAudits ? AUDITS_FLAG : 0) +
-      incomplete,
-  );
+  writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0) + AUDITS_FLAG + incomplete);
   if (stamp.snapshot !== undefined) writer.u8(SNAPSHOT_STATES.indexOf(stamp.snapshot));
 }
 
@@ -68,28 +61,23 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   if (reader.remaining < STAMP_BYTES || reader.u32le() !== STAMP_MAGIC) return {};
   const [epoch, digest] = [readEpoch(reader), reader.u64le()];
   const stamp = { epoch, digest, mode: MODES[reader.u8()] ?? "off" };
-  const extension = reader.remaining > 0 ? reader.u8() : 0;
-  if (extension === 0) return { collection: stamp };
+  const extension = reader.u8();
   const [isWithholding, isJoining] = [(extension & 2) !== 0, (extension & 4) !== 0];
   const flags = {
     ...(isWithholding && { isWithholding }),
     ...(isJoining && { isJoining }),
-    ...((extension & AUDITS_FLAG) !== 0 && { answersAudits: true as const }),
   };
   const snapshot = reader.remaining > 0 ? SNAPSHOT_STATES[reader.u8()] : undefined;
   const incomplete = INCOMPLETE_STATES[(extension >> 3) & 3];
   const states = { ...(incomplete && { incomplete }), ...(snapshot && { snapshot }) };
-  return { collection: { ...stamp, isExtended: true, ...flags, ...states } };
+  return { collection: { ...stamp, ...flags, ...states } };
 }
 
 export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {
-  const hasOrigins = message.kind === "offer" && message.horizon.origins !== undefined;
-  writer.u32le(KINDS.indexOf(hasOrigins ? "offerWithOrigins" : message.kind));
+  writer.u32le(KINDS.indexOf(message.kind));
   if (message.kind === "offer") {
-    for (const horizon of [message.horizon, message.base]) {
-      writeHorizon(writer, horizon);
-      if (hasOrigins) writeList(writer, originsOf(horizon), (id) => writeActorId(writer, id));
-    }
+    writeHorizon(writer, message.horizon);
+    writeHorizon(writer, message.base);
   } else if (message.kind === "auditRequest") {
     writeAuditRequest(writer, message.request);
   } else if (message.kind === "auditResponse") {
@@ -122,8 +110,6 @@ export function readCollectionMessage(reader: ByteReader): CollectionMessage {
   switch (kind) {
     case "offer":
       return { kind, horizon: readHorizon(reader), base: readHorizon(reader) };
-    case "offerWithOrigins":
-      return { kind: "offer", horizon: readWithOrigins(reader), base: readWithOrigins(reader) };
     case "getTimes":
       return { kind, from: reader.u53le() };
     case "times": {
@@ -176,6 +162,7 @@ function writeHorizon(writer: ByteWriter, horizon: Horizon): void {
       writer.u53le(end);
     });
   });
+  writeList(writer, originsOf(horizon), (id) => writeActorId(writer, id));
 }
 
 function readHorizon(reader: ByteReader): Horizon {
@@ -189,14 +176,9 @@ function readHorizon(reader: ByteReader): Horizon {
     const ranges = readList(reader, 16, () => readVersionRange(reader));
     return [actorId, { firstEpoch, lastEpoch, versions: RangeSet.from(ranges).ranges }] as const;
   });
-  return { epoch, floorEpoch, forgottenEpoch, members, writers: new Map(writers) };
-}
-
-function readWithOrigins(reader: ByteReader): Horizon {
-  const horizon = readHorizon(reader);
   const origins = readList(reader, 16, () => readActorId(reader));
   if (origins.length > ORIGINS_MAX) reader.fail("too-large");
-  return { ...horizon, origins };
+  return { epoch, floorEpoch, forgottenEpoch, members, writers: new Map(writers), origins };
 }
 
 function readEpoch(reader: ByteReader, max = EPOCH_MAX): number {
@@ -210,10 +192,10 @@ export const QUERIES_MAX = 500;
 export const TIMES_MAX = 4_096;
 const KINDS = [
   "getOffer",
-  "offer",
+  undefined,
   "queries",
   "reports",
-  "offerWithOrigins",
+  "offer",
   "getTimes",
   "times",
   "auditRequest",
@@ -221,8 +203,9 @@ const KINDS = [
 ] as const;
 const INCOMPLETE_STATES = [undefined, "founding", "waiting", "lacking"] as const;
 const SNAPSHOT_STATES = [undefined, "offered", "awaited"] as const;
+/** Always set, because peers of 0.7 and earlier audit only a replica that sends it. */
 const AUDITS_FLAG = 128;
 const MODES = ["new", "existing", "off"] as const;
 /** "PTC1" in little-endian order. */
 const STAMP_MAGIC = 0x31435450;
-const STAMP_BYTES = 17;
+const STAMP_BYTES = 18;

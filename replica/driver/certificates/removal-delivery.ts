@@ -13,9 +13,7 @@ import type { TransportCertificates } from "./certificate-check.ts";
 export type DeliveryOutcome = { readonly kind: "enforced" } | Failure;
 export type QueryOutcome = { readonly kind: "responded"; readonly text: string } | Failure;
 
-type Failure =
-  /** The host runs a version that cannot enforce removals. */
-  { readonly kind: "unsupported" } | { readonly kind: "failed"; readonly reason: string };
+type Failure = { readonly kind: "failed"; readonly reason: string };
 
 /** Sends at least one frame to each of the hosts of one cluster, and returns the outcomes in order. */
 export async function deliverRemovals(
@@ -80,7 +78,7 @@ async function exchange<T>(
   const deadline = setTimeout(() => fail("no response"), 2 * TIMEOUT_MS);
   try {
     const stream = (await transport.openBi(target)) as QuicBiStream;
-    if (!stream.isForRemovals) return { kind: "unsupported" };
+    if (!stream.isForRemovals) return { kind: "failed", reason: "it does not support removals" };
     stream.onFrame((frame) => {
       if (frame === null) return fail("it closed the stream without a response");
       const outcome = read(Buffer.from(frame));

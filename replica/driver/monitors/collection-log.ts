@@ -15,7 +15,7 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
         "collection-peer-rejected",
         `the member ${event.address} runs Corrosion or Patina 0.1, which could bring back` +
           " deleted rows in a cluster that collects tombstones, so replication with it is" +
-          " rejected; upgrade it to Patina 0.2, or remove it from the cluster",
+          " rejected; upgrade it to this version of Patina, or remove it from the cluster",
         { peer: event.peer, address: event.address },
       );
     case "peerIgnored":

@@ -115,7 +115,7 @@ test.runIf(HAS_QUICHE)(
 );
 
 test.each(TLS_BACKENDS)(
-  "%s: deliverRemovals distinguishes hosts that confirm, reject, or run an older version",
+  "%s: deliverRemovals distinguishes hosts that confirm, reject, or lack the protocol",
   async (backend) => {
     await using confirming = await openEndpoint({ backend, certificates: good });
     await using rejecting = await openEndpoint({ backend, certificates: good });
@@ -138,13 +138,13 @@ test.each(TLS_BACKENDS)(
     ).toEqual([
       { kind: "enforced" },
       { kind: "failed", reason: "disk full" },
-      { kind: "unsupported" },
+      { kind: "failed", reason: "it does not support removals" },
     ]);
     expect([confirming, rejecting, older].flatMap(({ events }) => events.streams)).toEqual([]);
   },
 );
 
-/** Opens a transport with the ALPN protocols of 0.1. */
+/** Opens a transport without the ALPN protocol for removals. */
 async function openOlderEndpoint(backend: Mode["backend"]) {
   const { tlsParametersOf } = parameters;
   using _spy = vi.spyOn(parameters, "tlsParametersOf").mockImplementation((...given) => {

@@ -22,34 +22,21 @@ export function shortColumn(column: string, longRowId: string): string {
   // Keep the regions, because they contain the markers (impossible region names) that stop older
   // edges from serving an app with access rules.
   const kept: Record<string, unknown> = { [REGIONS]: regions };
-  // Version 0.1 finds this key only if its value is not escaped.
-  const reference = JSON.stringify({ [LONG_ROW_KEY]: longRowId });
   let length = JSON.stringify({ [LONG_ROW_KEY]: longRowId, ...kept }).length;
   const sized = Object.entries(others).map(
-    (entry) => [stringifySettings(entry).length, entry] as const,
+    (entry) => [JSON.stringify(entry).length, entry] as const,
   );
   for (const [size, [name, value]] of sized.toSorted(([one], [other]) => one - other)) {
     length += size;
     if (length <= SHORT_LENGTH_MAX) kept[name] = value;
   }
-  const rest = stringifySettings(kept);
-  return rest === "{}" ? reference : `${reference.slice(0, -1)},${rest.slice(1)}`;
+  return JSON.stringify({ [LONG_ROW_KEY]: longRowId, ...kept });
 }
 
 /** Returns the ID of the row that a column from `shortColumn` names, or "" for any other column. */
 export function longRowOf(column: string): string {
   const id = column.length > 0 ? parseObject(column)?.[LONG_ROW_KEY] : undefined;
   return typeof id === "string" && LONG_ROW_ID.test(id) ? id : "";
-}
-
-/**
- * Like `JSON.stringify`, but safe for edges of version 0.1. These search a column's text for
- * `LONG_ROW_KEY`, so a header rule with that name would give an app the settings of another. The
- * optional escape of a slash hides the text from that search and does not change the value.
- */
-export function stringifySettings(settings: unknown): string {
-  const reference = `${LONG_ROW_KEY}":"${LONG_ROW_PREFIX}`;
-  return JSON.stringify(settings).replaceAll(reference, reference.replace("/", "\\/"));
 }
 
 const LONG_ROW_ID = new RegExp(`^${LONG_ROW_PREFIX}[\\w.:/-]+$`);

@@ -6,7 +6,7 @@
 import { syntaxHint, type SyntaxTree, syntaxWarnings } from "./foreign-syntax.ts";
 import { protect, unprotect } from "./protected-settings.ts";
 import { isObject, parseObject, type ValueReader, type ValueProblem } from "./setting-values.ts";
-import { LONG_ROW_KEY, stringifySettings } from "./long-settings.ts";
+import { LONG_ROW_KEY } from "./long-settings.ts";
 
 /** Settings by name. */
 export type AppSettings = Readonly<Record<string, unknown>>;
@@ -156,7 +156,7 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
    */
   toColumn(settings: AppSettings, moreRules: readonly string[] = []): string | null {
     const rules = [...new Set([...this.#rulesIn(settings), ...moreRules])].toSorted();
-    const column = stringifySettings(protect(settings, rules));
+    const column = JSON.stringify(protect(settings, rules));
     return column === "{}" ? null : column;
   }
 

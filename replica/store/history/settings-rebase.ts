@@ -1,6 +1,5 @@
 /** Applies a patch of an app's settings to other settings than those it was made for. */
 import { isDeepStrictEqual } from "node:util";
-import { stringifySettings } from "#model/settings/long-settings.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { protect, unprotect } from "#model/settings/protected-settings.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
@@ -30,7 +29,7 @@ export function rebaseSettings(
     else rules.delete(name);
   }
   if (settings.size + rules.size === 0) return success(null);
-  return success(stringifySettings(protect(Object.fromEntries(settings), [...rules])));
+  return success(JSON.stringify(protect(Object.fromEntries(settings), [...rules])));
 }
 
 function decode(column: string | null) {

@@ -1,6 +1,5 @@
 /** Tests a member's admission of restricted hosts, with one other edge and a store that has no grants. */
-import { setImmediate } from "node:timers/promises";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { identityColumn, NO_ADDRESS } from "#model/rows/grants.ts";
 import { MEMBERS } from "./grant-view.ts";
@@ -8,45 +7,22 @@ import { Grants } from "./grants.ts";
 
 const HOST = { name: "r", region: "ams", pool: null, ip: "192.0.2.7" };
 
-test("a member rejects a new restricted host's first connection while an edge is too old", async () => {
-  const { grants } = memberWith({ isKnown: false });
-  expect(await grants.admit(HOST)).toMatch(/too old.*: edge-2;/);
-});
-
-test("a member admits a known restricted host despite an old edge, and reports that edge while it responds to pings and is not upgraded", async () => {
-  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
-  onTestFinished(() => void vi.useRealTimers());
-  const { grants, edge } = memberWith({ isKnown: true });
-  const warnings: (string | null)[] = [];
-  grants.onWarning = (message) => warnings.push(message);
-  const poll = async (): Promise<void> => {
-    vi.advanceTimersToNextTimer();
-    await grants.edges.unconfirmed();
-    await setImmediate();
-  };
-  expect(await grants.admit(HOST)).toBeNull();
-  await poll();
-  edge.isRunning = true;
-  await poll();
-  expect(warnings).toEqual([]);
-  await poll();
-  edge.isUpgraded = true;
-  await poll();
-  expect(warnings).toEqual([expect.stringContaining("edge-2"), null]);
-});
-
-test("an outbound-only host cannot join until a member that already enforces grants also supports it", async () => {
+test("a member rejects a new outbound-only host until every member has confirmed its support", async () => {
   const { grants, edge } = memberWith({ isKnown: false });
   const host = { ...HOST, ip: NO_ADDRESS };
-  Object.assign(edge, { isUpgraded: true, lacks: "outbound-only" });
-  expect(await grants.admit(host)).toMatch(/do not support outbound-only.*: edge-2; upgrade/);
+  expect(await grants.admit(host)).toMatch(/do not support outbound-only.*: edge-2; set relay/);
   expect(await grants.obstacleTo(HOST)).toBeNull();
-  edge.lacks = "";
+  edge.hasRelay = true;
   expect(await grants.obstacleTo(host)).toBeNull();
 });
 
+test("a member admits a known outbound-only host although an edge does not support it", async () => {
+  const { grants } = memberWith({ isKnown: true });
+  expect(await grants.admit({ ...HOST, ip: NO_ADDRESS })).toBeNull();
+});
+
 function memberWith({ isKnown }: { readonly isKnown: boolean }) {
-  const edge = { isUpgraded: false, isRunning: false, lacks: "" };
+  const edge = { hasRelay: false };
   type Handler = (sender: string, payload: Uint8Array) => void;
   const handlers = new Map<string, Handler>();
   const direct = {
@@ -56,7 +32,7 @@ function memberWith({ isKnown }: { readonly isKnown: boolean }) {
       return () => undefined;
     },
     send: (_: string, topic: string) => {
-      if (edge.isUpgraded && topic !== edge.lacks) handlers.get(topic)?.("e", Uint8Array.of(1));
+      if (edge.hasRelay) handlers.get(topic)?.("e", Uint8Array.of(1));
       return true;
     },
   };
@@ -68,13 +44,14 @@ function memberWith({ isKnown }: { readonly isKnown: boolean }) {
       sql === MEMBERS
         ? Promise.resolve([["edge-2", "", "e"]])
         : Promise.resolve(
-            isKnown && String(id).endsWith("identity/r") ? [[identityColumn(HOST)]] : [],
+            isKnown && String(id).endsWith("identity/r")
+              ? [[identityColumn({ ...HOST, ip: NO_ADDRESS })]]
+              : [],
           ),
   };
-  const pings = { ping: () => Promise.resolve(edge.isRunning ? "192.0.2.2:8787" : null) };
   const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });
   const grants = new Grants({
-    replica: { direct, store, pings } as never,
+    replica: { direct, store } as never,
     synced: Promise.resolve(),
     log,
   });

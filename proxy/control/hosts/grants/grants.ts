@@ -31,8 +31,6 @@ interface GrantsOptions {
 export class Grants {
   readonly replica: GrantsOptions["replica"];
   readonly edges: EdgePoll;
-  /** Receives the current warning about edges that ignore grants, or null if there are none. */
-  onWarning: (message: string | null) => void = () => undefined;
   readonly #outboundPoll: EdgePoll;
   readonly #edgeWithoutRelay: string | undefined;
   readonly #log: Logger;
@@ -42,9 +40,6 @@ export class Grants {
   #maintenance: PeriodicTask | undefined;
   #hasSynced = false;
   #isStopped = false;
-  /** The result of the last periodic poll. */
-  #unconfirmed: readonly string[] = [];
-  #warning: string | null = null;
 
   constructor({ replica, synced, log, edgeWithoutRelay }: GrantsOptions) {
     this.replica = replica;
@@ -75,8 +70,8 @@ export class Grants {
 
   /**
    * Prepares for a restricted host's session, and publishes its identity for the edges. Returns the reason
-   * for rejecting the host, or null. Known hosts are admitted despite old edges, so that a rollback of
-   * one edge takes no machine out of service.
+   * for rejecting the host, or null. A known host is admitted even if an edge has turned off its relay,
+   * so that one edge takes no machine out of service.
    */
   async admit(identity: RestrictedIdentity): Promise<string | null> {
     const key = { kind: "identity", name: identity.name } as const;
@@ -94,13 +89,7 @@ export class Grants {
   /** Returns why the cluster cannot accept a new restricted host, or null if it can. */
   async obstacleTo(host: Pick<RestrictedIdentity, "name" | "ip">): Promise<string | null> {
     const obstacle = await this.#nameObstacle(host.name);
-    if (isOutboundOnly(host)) return obstacle ?? (await this.#outboundObstacle());
-    const edges = obstacle === null ? await this.edges.unconfirmed() : [];
-    if (edges.length === 0) return obstacle;
-    return (
-      "a restricted host cannot join, because these edges are too old to enforce grants or do not" +
-      ` respond: ${edgeNames(edges)}; upgrade them to 0.3 or later, and try again`
-    );
+    return obstacle ?? (isOutboundOnly(host) ? await this.#outboundObstacle() : null);
   }
 
   /** Returns why a host that `admit` has accepted may not publish a machine, or null if it may. */
@@ -145,7 +134,7 @@ export class Grants {
     if (members.length === 0) return null;
     return (
       `these members do not support outbound-only hosts, or do not respond: ${edgeNames(members)};` +
-      ' upgrade them to 0.6 or later, set relay.mode to "listen" or "on" on every edge, and try again'
+      ' set relay.mode to "listen" or "on" on every edge, and try again'
     );
   }
 
@@ -163,7 +152,7 @@ export class Grants {
     if (!this.#isStopped)
       this.#maintenance ??= every(
         MAINTENANCE_MS,
-        () => this.#maintain(),
+        () => this.#view.refreshInBackground(),
         (error) => this.#log.debug?.("poll-unanswered", errorText(error)),
       );
     return (this.#following ??= this.#view.start().catch((error: unknown) => {
@@ -171,38 +160,7 @@ export class Grants {
       throw error;
     }));
   }
-
-  async #maintain(): Promise<void> {
-    this.#view.refreshInBackground();
-    this.#report(await this.#findOldEdges());
-  }
-
-  /** An edge that has vanished ignores the poll too, but every release responds to a ping. */
-  async #findOldEdges(): Promise<string[]> {
-    const names = await this.edges.unconfirmed();
-    if (names.length === 0) return [];
-    const { store, pings } = this.replica;
-    const edges = (await readEdges(store)).filter(({ id }) => names.includes(id));
-    const acks = await Promise.all(edges.map(({ actorId }) => pings.ping(actorId, PING_MS)));
-    return edges.flatMap(({ id }, at) => (acks[at] === null ? [] : id));
-  }
-
-  /** An edge is reported after two polls, because one that is restarting misses a single poll. */
-  #report(unconfirmed: readonly string[]): void {
-    const edges = unconfirmed.filter((edge) => this.#unconfirmed.includes(edge));
-    this.#unconfirmed = unconfirmed;
-    const warning =
-      edges.length === 0
-        ? null
-        : `These edges are too old to enforce the grants of restricted hosts: ${edgeNames(edges)}.` +
-          " They can keep routing to a machine after its grant is revoked. Upgrade them to 0.3 or later.";
-    if (warning === this.#warning || this.#isStopped) return;
-    this.#warning = warning;
-    if (warning !== null) this.#log.error("grants-not-enforced", warning, { edges });
-    this.onWarning(warning);
-  }
 }
 
 const UNSYNCED = "the member has not caught up with its cluster yet; try again shortly";
 const MAINTENANCE_MS = 15_000;
-const PING_MS = 1_500;

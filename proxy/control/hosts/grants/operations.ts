@@ -19,7 +19,7 @@ const Grant = z.object({
 });
 const unenforced_by = z
   .array(z.string())
-  .describe("The live edges that are too old to enforce grants, or did not respond.");
+  .describe("The live edges that did not respond, and may therefore apply the change late.");
 const write = { response: z.object({ version, unenforced_by }), headers: WRITE_HEADERS };
 
 export const SCHEMAS = { Grant, GrantDocument: grantDocument };

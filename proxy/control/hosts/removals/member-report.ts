@@ -1,7 +1,6 @@
 /**
  * A member's report on its cluster, which a signer requests on the stream that delivers removals. A signer
- * needs it for clusters of other regions, and before it is a member itself. Releases up to 0.3 respond
- * that the request is a malformed removal.
+ * needs it for clusters of other regions, and before it is a member itself.
  */
 import { SITE_PREFIX } from "#model/rows/site-records.ts";
 import { z } from "zod";

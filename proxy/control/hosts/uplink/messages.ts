@@ -44,11 +44,11 @@ export type HostMessage =
   /** Members of 0.6 ignore `goal`, so their result is null. */
   | { readonly kind: "drain"; readonly id: string; readonly goal?: EdgeGoal | undefined }
   | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage }
-  /** Requests a `reached`. Members of 0.3 ignore it. */
+  /** Requests a `reached`. */
   | { readonly kind: "reach" }
-  /** Replaces the host's source problems. Members of 0.3 ignore it. */
+  /** Replaces the host's source problems. */
   | { readonly kind: "problems"; readonly problems: readonly HostProblem[] }
-  /** Requests a `compared`. Members of 0.5 ignore it. */
+  /** Requests a `compared`. */
   | { readonly kind: "compare"; readonly seq: number; readonly query: AppQuery }
   /** `requests` is null if the host has sent malformed ones. */
   | { readonly kind: "described"; readonly seq: number; readonly requests: AppRequests | null }
@@ -65,12 +65,14 @@ export type MemberMessage =
       readonly kind: "offer";
       readonly nonce: string;
       readonly member: string;
-      readonly canListRelays?: true;
+      /** Only hosts of 0.7 and earlier read this, and they require it. */
+      readonly canListRelays: true;
     } & Offer)
   | {
       readonly kind: "welcome";
-      readonly canReach?: boolean;
-      readonly canCompare?: boolean;
+      /** Only hosts of 0.7 and earlier read `canReach` and `canCompare`. */
+      readonly canReach: true;
+      readonly canCompare: true;
       readonly canApprove?: boolean;
     }
   /** Requests a `described`, optionally for only one app and its auth app. */
@@ -92,7 +94,7 @@ export type MemberMessage =
       readonly kind: "cluster";
       readonly members: readonly MemberAddress[];
       readonly edges: readonly NamedEdge[];
-      /** The signers that the member knows. Members of 0.3 omit it. */
+      /** The signers that the member knows. */
       readonly signers?: readonly string[] | undefined;
       /** The edges to dial. Only an outbound-only host receives them. */
       readonly relays?: readonly EdgeRelay[] | undefined;
@@ -177,7 +179,6 @@ export function printMachine(machine: StoredMachine): unknown {
     app: machine.appId,
     state: machine.state,
     version: machine.version,
-    // A member of 0.5 reads only the DNS names among these rows.
     ...(attributes.length > 0 && { server_names: attributes }),
     services: machine.services.map(({ name, protocol, softLimit, hardLimit, ...target }) => {
       const address = joinVia(target);

@@ -1,6 +1,6 @@
 /**
  * Single requests to a member on its uplink port, each on a separate connection. They have their own TLS
- * application protocol, so a member of 0.3 rejects the handshake. See docs/internals/uplink.md.
+ * application protocol. See docs/internals/uplink.md.
  */
 import { isObject } from "#model/settings/setting-values.ts";
 import type { MemberAddress } from "./core/member-choice.ts";

@@ -228,10 +228,7 @@ export class ProblemBoard {
       const problems = edges.length === 0 ? [] : await this.#fetcher.fetch(edges);
       if (problems === null)
         return [
-          this.#notShown(
-            "hosts",
-            "no edge has responded; check that one is running 0.3 or later and is reachable",
-          ),
+          this.#notShown("hosts", "no edge has responded; check that one is running and reachable"),
         ];
       // The edge's copy of this host's problems can be out of date.
       return problems.filter(({ kind, subject }) => kind !== "source" || subject !== node);

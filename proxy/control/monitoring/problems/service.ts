@@ -6,7 +6,6 @@ import { CertificateAdvice } from "../../../certificates/certificate-advice.ts";
 import { CONFIG_SYNTAX } from "../../../config/config-syntax.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { GlobalClaims } from "../../../table-builder/edge-query.ts";
-import { GRANTS_SERVICE } from "../../hosts/grants/service.ts";
 import { readEdges } from "../../apps/objects/drain/machine-drains.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
@@ -75,10 +74,6 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     );
     const ofConfig = configProblemsOf(config);
     if (ofConfig.length > 0) board.set("config", ofConfig);
-    const grants = find(GRANTS_SERVICE)?.grants;
-    const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
-    if (grants)
-      grants.onWarning = (message) => board.set("grants", message ? [{ ...problem, message }] : []);
     reportTokens(find(TOKENS_SERVICE), board, node);
     uplink?.status.subscribe((problems) => {
       board.set("uplink", problems);

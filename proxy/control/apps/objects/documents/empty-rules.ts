@@ -5,7 +5,6 @@
  */
 import { guardColumn, guardedRulesOf } from "#model/rows/route-guards.ts";
 import { isObject, parseObject } from "#model/settings/setting-values.ts";
-import { stringifySettings } from "#model/settings/long-settings.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 
 /** Returns the names of the settings that keep clients out of an app. */
@@ -34,5 +33,5 @@ export function printEmptyRules(
 export function withEmptyRules(column: string | null, rules: readonly string[]): string | null {
   if (rules.length === 0) return column;
   const empty = Object.fromEntries(rules.map((name) => [name, null]));
-  return stringifySettings({ ...empty, ...parseObject(column ?? "{}") });
+  return JSON.stringify({ ...empty, ...parseObject(column ?? "{}") });
 }

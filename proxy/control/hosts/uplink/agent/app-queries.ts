@@ -17,8 +17,7 @@ export class AppQueries {
 
   /** The reason why no query can be sent, or null. */
   get obstacle(): string | null {
-    if (this.#link === null) return "no member is connected";
-    return this.#link.canCompare === true ? null : "the member must be upgraded to 0.6 or later";
+    return this.#link === null ? "no member is connected" : null;
   }
 
   /** False while the host is connected to a member of 0.6, which lacks `patina grants approve`. */
@@ -55,7 +54,7 @@ export class AppQueries {
 
   #send(query: AppQuery): Promise<AppDifferences | null> | null {
     const message = { kind: "compare", seq: (this.#seq += 1), query } as const;
-    if (this.obstacle !== null || this.#link?.frames.send(message) !== true) return null;
+    if (this.#link?.frames.send(message) !== true) return null;
     const response = new Promise<AppDifferences | null>((resolve) => (this.#onResponse = resolve));
     return withinLimit(response, RESPONSE_MS, null);
   }

@@ -28,10 +28,6 @@ export interface Link {
   offer: Extract<MemberMessage, { kind: "offer" }> | null;
   /** The pin of the member's key, once its offer has arrived. */
   pin: string;
-  /** Whether the member responds to `reach`. */
-  canReach?: boolean;
-  /** Whether the member responds to `compare`. */
-  canCompare?: boolean;
   canApprove?: boolean;
 }
 
@@ -166,8 +162,6 @@ export class MemberLinks {
     if (message.kind === "offer") {
       const member = verifyMember(link.socket, this.#options.isRemoved);
       if (!member.ok) return void link.socket.destroy(new Error(member.error.message));
-      if (this.#options.files.outbound_only && message.canListRelays !== true)
-        return void link.socket.destroy(new Error(TOO_OLD));
       link.offer = message;
       link.pin = member.value.pin;
       this.#run({ ...message, link: id });
@@ -175,8 +169,6 @@ export class MemberLinks {
       link.frames.send({ kind: "pong", nonce: message.nonce });
       this.#run({ ...message, link: id });
     } else if (message.kind === "welcome") {
-      link.canReach = message.canReach === true;
-      link.canCompare = message.canCompare === true;
       link.canApprove = message.canApprove === true;
       this.#copy.accepted();
       this.#welcomed = link;
@@ -196,5 +188,4 @@ export class MemberLinks {
 
 export const STALLED_REASON =
   "TCP connects, but the handshake gets no response; if the network drops large packets, lower this host's MTU";
-const TOO_OLD = "the member does not support outbound-only hosts; upgrade it to 0.6 or later";
 const CLOSE_MS = 1_000;

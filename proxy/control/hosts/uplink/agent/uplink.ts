@@ -55,7 +55,7 @@ export class Uplink {
   >();
   /** Sends one `reach` at a time, and stores the response in `#isCutOff`. */
   readonly #reach = serialTask(async () => {
-    if (this.#link?.canReach !== true) return void (this.#isCutOff = this.#link === null);
+    if (this.#link === null) return void (this.#isCutOff = true);
     this.#link.frames.send({ kind: "reach" });
     this.#isCutOff = await new Promise<boolean>((resolve) => (this.#onReached = resolve));
   });

@@ -47,7 +47,7 @@ export function readHostedMachine(
   });
 }
 
-/** Returns the valid rows among the attributes of a machine's services. Hosts of 0.4 send none. */
+/** Returns the valid rows among the attributes of a machine's services. */
 function attributesIn(list: unknown) {
   const rows = pickEach(list, ["service", "name", "status"], 200) ?? [];
   return (rows as Record<"service" | "name" | "status", string>[]).filter(

@@ -9,7 +9,7 @@ import { readHostProtections } from "./host-protections.ts";
 import { certificateNamesFor, coveringNames, covers } from "../hostnames.ts";
 import { isImplicitPath, pathsByHost } from "./ingress-groups.ts";
 import { compareAge, type Model } from "../model.ts";
-import { isCanary, nginxValue, protectionOf, usesRegex } from "./nginx-annotations.ts";
+import { isCanary, protectionOf, usesRegex } from "./nginx-annotations.ts";
 import { isAcmePath, looksLikeRegex, type PathFacts } from "./nginx-locations.ts";
 import { type Ingress, type IngressPath, keyOf } from "../resources.ts";
 
@@ -133,15 +133,6 @@ function comparePaths(all: readonly Location[], hasRegex: boolean): (one: Locati
       overlapsProtection: rivals.length > 0,
       types: [...new Set(equal.map((one) => one.entry.pathType))],
       hasBarePath: path.endsWith("/") && byPath.has(path.slice(0, -1)),
-      overlapsShorter:
-        nginxValue(ingress, "x-forwarded-prefix") !== "" &&
-        all.some(
-          (one) =>
-            one.path !== "/" &&
-            one.path !== path &&
-            one.path.length <= path.length &&
-            overlaps(one),
-        ),
       replacedBy:
         winner === own
           ? undefined

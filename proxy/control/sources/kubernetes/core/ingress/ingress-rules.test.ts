@@ -88,12 +88,14 @@ describe.each(["older", "newer"])("if the protected Ingress is %s", (age) => {
     expect(["ops", "x"].map((one) => cluster.request(URL + one))).toEqual(["a.admin", "a.web"]);
   });
 
-  test("a path with x-forwarded-prefix strips its prefix and ignores case", () => {
+  test("a path with x-forwarded-prefix sends its prefix and ignores case", () => {
     const cluster = clusterWith(
       ["/api/admin(/|$)(.*) admin", { ...OFFICE, ...PREFIXED }],
       [["/ web", "/shop(/|$)(.*) web"], REGEX],
     );
-    expect(cluster.outcome(`${URL}api/admin/x`)).toMatchObject({ rewrite: { from: "/api/admin" } });
+    expect(JSON.stringify(cluster.settingsAt(`${URL}api/admin/x`))).toContain(
+      '"x-forwarded-prefix":"/api/admin"',
+    );
     expect(cluster.request(`${URL}API/admin/x`)).toBe("a.admin");
   });
 

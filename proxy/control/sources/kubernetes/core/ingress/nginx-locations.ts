@@ -32,8 +32,6 @@ export interface PathFacts {
   readonly types: readonly string[];
   /** The host also has the path without its trailing slash. */
   readonly hasBarePath: boolean;
-  /** A path other than `/` may match the same requests, and is not longer. Only for `x-forwarded-prefix`. */
-  readonly overlapsShorter: boolean;
   /** The Ingress whose equal path takes precedence. */
   readonly replacedBy:
     | {
@@ -98,7 +96,7 @@ export function looksLikeRegex({ path = "", pathType }: IngressPath): boolean {
 }
 
 /** Expressions match the bytes of a path, so other characters than ASCII become escapes. */
-export function regexMatch(source: string, rank: number): RouteMatch {
+function regexMatch(source: string, rank: number): RouteMatch {
   const value = source.replaceAll(/[^ -~]+/g, (text) =>
     encodeURIComponent(text.toWellFormed()).replaceAll("%", "\\x"),
   );

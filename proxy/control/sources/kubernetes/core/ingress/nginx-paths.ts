@@ -2,7 +2,7 @@
 import { REDIRECTED_ROOT } from "./ingress-groups.ts";
 import { outlineOf } from "#base/text/regex-outline.ts";
 import type { Annotations } from "./nginx-annotations.ts";
-import { isAcmePath, locate, type PathFacts, regexMatch } from "./nginx-locations.ts";
+import { isAcmePath, locate, type PathFacts } from "./nginx-locations.ts";
 import { withoutLookahead } from "./nginx-lookaheads.ts";
 import type { BackendReference, ExtendedRule, IngressPath } from "../resources.ts";
 
@@ -10,7 +10,7 @@ interface TranslatedPath {
   readonly rules: readonly ExtendedRule[];
   /** The path by which the host orders the rules, if it does. */
   readonly location?: string | undefined;
-  /** The value of `X-Forwarded-Prefix`, unless the rules send it. */
+  /** The value of `X-Forwarded-Prefix`. */
   readonly prefix?: string | undefined;
 }
 
@@ -54,20 +54,6 @@ export class PathTranslator {
     const hasBackend = !redirects && !("redirect" in fields) && entry !== REDIRECTED_ROOT;
     const backendRefs = hasBackend ? [referenceOf(entry)] : [];
     const prefix = target !== undefined && hasBackend ? this.#readPrefix() : undefined;
-    const stripped = /^(\/[\w/-]+)\(\/\|\$\)\(\.\*\)$/.exec(path)?.[1];
-    // Edges that predate computed headers send X-Forwarded-Prefix only for a prefix that they remove.
-    if (
-      stripped &&
-      stripped === prefix?.replace(/\/$/, "") &&
-      target === "/$2" &&
-      !facts.overlapsShorter
-    ) {
-      const rules = [
-        { matches: [{ path: { value: stripped } }], backendRefs, fields: { strip_prefix: true } },
-        { matches: [regexMatch(`(?i)^${path}`, stripped.length)], backendRefs, fields },
-      ];
-      return { rules };
-    }
     const rules: ExtendedRule[] = matches.map((one) => ({ matches: [one], backendRefs, fields }));
     if (redirected)
       rules.push({ matches: [redirected], fields: { redirect: { path, status: 301 } } });

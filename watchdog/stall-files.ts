@@ -11,7 +11,7 @@ import { readdirSync } from "node:fs";
 import { mkdir, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { errorText } from "#base/errors.ts";
+import { errorText, fallbackOn } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/result.ts";
 import { readStateFile, readStateFileSync } from "#base/state-file.ts";
 import type { StallReport } from "./types.ts";
@@ -122,10 +122,7 @@ function idsAmong(names: readonly string[], ending: string): string[] {
   return ids.sort().reverse();
 }
 
-function noneIfMissing(error: unknown): string[] {
-  if (error instanceof Error && "code" in error && error.code === "ENOENT") return [];
-  throw error;
-}
+const noneIfMissing = fallbackOn<string[]>("ENOENT", []);
 
 const ENDING = ".json";
 const DAMAGED_ENDING = ".json.damaged";

@@ -3,9 +3,9 @@
  * host's total memory. `process.constrainedMemory()` ignores parents, such as a systemd slice or a pod, and
  * knows only the calling process.
  */
-import { readFileSync } from "node:fs";
 import { totalmem } from "node:os";
 import { dirname, join, relative } from "node:path";
+import { readSystemFile } from "#base/system-facts.ts";
 
 /** A mounted part of a cgroup hierarchy. `root` is the cgroup that appears at `point`. */
 interface CgroupMount {
@@ -14,7 +14,7 @@ interface CgroupMount {
 }
 
 /** Returns the memory limit of a process in bytes. `read` returns a file's text, or "" if there is none. */
-export function memoryLimitOf(pid: number | "self", read = readIfPossible): number {
+export function memoryLimitOf(pid: number | "self", read = readSystemFile): number {
   const mountInfo = read("/proc/self/mountinfo");
   const limits = read(`/proc/${pid}/cgroup`)
     .split("\n")
@@ -59,16 +59,6 @@ function limitsIn(directory: string, isV2: boolean, read: (path: string) => stri
   // The hierarchical limit includes parents that a container cannot see.
   const inherited = /^hierarchical_memory_limit (\d+)/m.exec(textOf("memory.stat"))?.[1];
   return [textOf("memory.limit_in_bytes"), inherited].map(Number);
-}
-
-function readIfPossible(path: string): string {
-  try {
-    return readFileSync(path, "utf8");
-  } catch (error) {
-    // Most cgroups lack some of the files, and a sandbox may hide all of them.
-    if (error instanceof Error && "code" in error) return "";
-    throw error;
-  }
 }
 
 const TOTAL_STEP_BYTES = 16 * 2 ** 20;

@@ -1,5 +1,6 @@
 /** Parses config overrides from `--set key=value` flags and environment variables. */
 import { PatinaError } from "#base/errors.ts";
+import { tryParseJson } from "#base/text/json.ts";
 import type { ConfigOverride } from "../../proxy/process/effective-config.ts";
 import { canonicalKey } from "./corrosion-config.ts";
 
@@ -63,13 +64,8 @@ function valueOf(key: string, text: string): unknown {
  */
 export function jsonOrText(text: string): unknown {
   if (!/^(?:true|false|-?\d+(?:\.\d+)?|\[.*\]|\{.*\}|".*")$/s.test(text)) return text;
-  try {
-    return JSON.parse(text);
-  } catch (error) {
-    // A value such as `[::]:8787` starts like an array but is a string.
-    if (error instanceof SyntaxError) return text;
-    throw error;
-  }
+  // A value such as `[::]:8787` starts like an array but is a string.
+  return tryParseJson(text) ?? text;
 }
 
 const PREFIX = "PATINA__";

@@ -7,6 +7,7 @@
  * run. A check can opt in through its notes: `{"hash_include": ["status", "output"]}`.
  */
 import { z } from "zod";
+import { tryParseJson } from "#base/text/json.ts";
 import { agentChecks, agentServices } from "../../proxy/control/sources/consul/consul-agent.ts";
 
 /** A row without its `node` and `updated_at` columns. */
@@ -141,13 +142,7 @@ function deleteOf({ name }: ConsulTable, hasSource: boolean): string {
  * `status`.
  */
 function watchedBy(notes: string): readonly string[] {
-  let value: unknown = null;
-  try {
-    value = JSON.parse(notes);
-  } catch (error) {
-    if (!(error instanceof SyntaxError)) throw error;
-  }
-  const parsed = directives.safeParse(value);
+  const parsed = directives.safeParse(tryParseJson(notes));
   return parsed.success ? parsed.data.hash_include : ["status"];
 }
 

@@ -3,6 +3,7 @@ import { execFile } from "node:child_process";
 import { createPrivateKey, KeyObject, X509Certificate } from "node:crypto";
 import { fileURLToPath } from "node:url";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { chainOf, namesOf, warningsOf } from "../tls/certificate-files.ts";
 import { invalidCertificate } from "./errors.ts";
@@ -46,9 +47,7 @@ export async function assembleSafely(input: CertificateInput): Promise<Assembled
 /** Like `decodeFile`, but decodes an encrypted file in a process with a time limit. */
 export async function decodeSafely(file: InputFile): Promise<Part[] | null> {
   if (!mayBeEncrypted(file.bytes)) return decodeFile({ ...file, password: undefined });
-  const result = lastProcess.then(() => decodeInProcess(file));
-  // The caller handles a failure through `result`.
-  lastProcess = result.catch(() => undefined);
+  const result = enqueueProcess(() => decodeInProcess(file));
   const pems = await result;
   return (
     pems &&
@@ -143,7 +142,7 @@ function ignoredText({ name, parts }: DecodedFile, chain: string, key: KeyObject
 }
 
 /** Runs the processes one at a time. */
-let lastProcess: Promise<unknown> = Promise.resolve();
+const enqueueProcess = serialQueue();
 
 /** Returns the parts as unencrypted PEM. */
 function decodeInProcess({ name, bytes, password }: InputFile): Promise<string[] | null> {

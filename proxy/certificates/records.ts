@@ -7,6 +7,7 @@
  * compared there like any other write. That marker is deleted once it is obsolete.
  */
 import { DAY_MS } from "#base/text/duration.ts";
+import { tryParseJson } from "#base/text/json.ts";
 import type { Statement } from "../../replica/types.ts";
 
 /** How a certificate was obtained. A valid uploaded certificate takes priority. */
@@ -98,13 +99,8 @@ export function parseRecord<Kind extends RecordKind>(
   text: string | undefined,
 ): RecordOf<Kind> | null {
   if (text === undefined || writtenAtMs(text) < 0) return null;
-  let value: unknown;
-  try {
-    value = JSON.parse(text);
-  } catch (error) {
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
+  const value = tryParseJson(text);
+  if (value === undefined) return null;
   const fields = value as Fields;
   return fields["removed"] !== true && IS_VALID[kind](fields) ? (value as RecordOf<Kind>) : null;
 }

@@ -7,6 +7,7 @@
  */
 
 import { setImmediate } from "node:timers/promises";
+import { withinLimit } from "#base/time-limit.ts";
 import type { ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket, Sockets } from "../sockets/types.ts";
 import type {
@@ -290,13 +291,8 @@ export class Engine implements ListenerEngine {
     this.#parts.deadlines.each((connection) => connection.drain());
     if (arrivals !== undefined) await arrivals;
     if (this.connectionCount > 0) {
-      await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, Math.max(0, endMs - performance.now()));
-        this.#whenEmpty = () => {
-          clearTimeout(timer);
-          resolve();
-        };
-      });
+      const emptied = new Promise<void>((resolve) => (this.#whenEmpty = resolve));
+      await withinLimit(emptied, Math.max(0, endMs - performance.now()), null);
     }
     let abortedCount = 0;
     this.#parts.deadlines.each(({ isLingering }) => (abortedCount += isLingering === true ? 0 : 1));

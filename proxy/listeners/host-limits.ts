@@ -1,5 +1,5 @@
 /** Reads the process's open file limit, and derives its connection limits from it. */
-import { readFileSync } from "node:fs";
+import { readSystemFile } from "#base/system-facts.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
@@ -44,12 +44,8 @@ export function hostShortage(
 
 /** Returns the hard open file limit, to which Node raises the soft one, or else the Linux maximum. */
 export function openFilesMax(): number {
-  try {
-    const limits = readFileSync("/proc/self/limits", "utf8");
-    return Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? UNLIMITED);
-  } catch {
-    return UNLIMITED;
-  }
+  const limits = readSystemFile("/proc/self/limits");
+  return Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? UNLIMITED);
 }
 
 const UNLIMITED = 2 ** 30;

@@ -14,6 +14,7 @@ import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
+import { probeProcess } from "#base/system-facts.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 
 /**
@@ -96,13 +97,9 @@ async function ageOf(file: string): Promise<number> {
   return text === "" ? Date.now() - (await stat(file)).mtimeMs : sharedNowMs() - Number(text);
 }
 
+/** Another user's process can only have reused the PID. */
 function isRunning(pid: number): boolean {
-  try {
-    return pid > 0 && process.kill(pid, 0);
-  } catch {
-    // The process has exited, or its PID belongs to another user's process.
-    return false;
-  }
+  return probeProcess(pid) === "own";
 }
 
 const DIRECTORY = "retired";

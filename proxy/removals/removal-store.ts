@@ -17,7 +17,7 @@ import { firstItems, listCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { LruCache } from "#base/lru-cache.ts";
-import { serialTask } from "#base/serial-task.ts";
+import { serialQueue, serialTask } from "#base/serial-task.ts";
 import { ThreadBus, eventTopic } from "../threads/thread-bus.ts";
 import { parseRemoval, removalIdOf, statementIdOf, type Removal } from "./removal.ts";
 
@@ -41,7 +41,7 @@ export class RemovalStore {
   readonly #unreadable = new Map<string, boolean>();
   /** The IDs that the current round of `checkFiles` has not reached yet. */
   #unchecked: string[] = [];
-  #saving: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
   #watch: { bus: ThreadBus; timer: NodeJS.Timeout; onChange: () => void } | null = null;
   #pendingChange: NodeJS.Immediate | undefined;
 
@@ -103,10 +103,7 @@ export class RemovalStore {
 
   /** Durably writes every unexpired removal that has no intact file. Rejects with the disk's error. */
   save(): Promise<void> {
-    const saving = this.#saving.then(() => this.#writeMissing());
-    // The caller handles a failure through `saving`.
-    this.#saving = saving.catch(() => undefined);
-    return saving;
+    return this.#enqueue(() => this.#writeMissing());
   }
 
   /**

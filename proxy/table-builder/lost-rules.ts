@@ -2,6 +2,7 @@
  * Reports the changes that weaken an app's protection on this edge. One of them is the deletion of the app's row
  * without a guard, as SQL on any host can do. A deleted row has no owner, so the owner rule cannot reject that.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { listCondition } from "#model/conditions/conditions.ts";
@@ -77,9 +78,7 @@ export class LostRules {
 }
 
 function remember(valueByApp: Map<string, string>, app: string, value: string): void {
-  valueByApp.delete(app);
-  const [oldest = ""] = valueByApp.set(app, value).keys();
-  if (valueByApp.size > APPS_MAX) valueByApp.delete(oldest);
+  setNewest(valueByApp, app, value, APPS_MAX);
 }
 
 /** Number of changed apps, and of deleted ones, that are remembered. */

@@ -5,6 +5,7 @@
  * supplies those actions as hooks, and a `RestartPolicy` that sets the limits. The replica, the
  * global replica, the table thread and the data-plane threads all restart this way.
  */
+import { pause } from "#base/time-limit.ts";
 import { setStarvedTimeout } from "../../watchdog/starved-timeout.ts";
 import {
   RestartState,
@@ -94,7 +95,7 @@ export class SupervisedThread {
     try {
       await hooks.terminate(failure, plan);
       if (this.#policy.deadline?.until === "terminated") clearDeadline();
-      if (plan.waitMs > 0 && !signal.aborted) await waitUnlessAborted(plan.waitMs, signal);
+      if (plan.waitMs > 0 && !signal.aborted) await pause(plan.waitMs, signal);
       if (signal.aborted) return;
       const starting = hooks.start();
       // If the thread started synchronously, finish the restart without awaiting, so that no other
@@ -117,14 +118,4 @@ export class SupervisedThread {
     if (deadline === null) return () => undefined;
     return setStarvedTimeout(() => this.#hooks.onDeadline?.(failure), deadline.ms);
   }
-}
-
-function waitUnlessAborted(ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms);
-    signal.addEventListener("abort", () => {
-      clearTimeout(timer);
-      resolve();
-    });
-  });
 }

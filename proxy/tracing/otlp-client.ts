@@ -4,6 +4,7 @@ import { gzipSync } from "node:zlib";
 import { readStrictPem } from "#base/net/pem.ts";
 import { errorText } from "#base/errors.ts";
 import { createOutboundAgent, transportFor } from "#base/net/outbound.ts";
+import { tryParseJson } from "#base/text/json.ts";
 import { envelopeOf } from "./otlp-spans.ts";
 import type { ExporterSettings } from "./tracing-settings.ts";
 
@@ -97,13 +98,8 @@ interface ResponseFields {
 }
 
 function fieldsOf(text: string): ResponseFields {
-  try {
-    return (JSON.parse(text) as ResponseFields | null) ?? {};
-  } catch (error) {
-    // A proxy in front of the collector can respond with HTML, or with no body.
-    if (error instanceof SyntaxError) return {};
-    throw error;
-  }
+  // A proxy in front of the collector can respond with HTML, or with no body.
+  return (tryParseJson(text) as ResponseFields | null | undefined) ?? {};
 }
 
 function detailOf(message: unknown): string {

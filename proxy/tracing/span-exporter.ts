@@ -2,11 +2,11 @@
  * Batches spans and sends them to the collector, one batch at a time. The queue is bounded, so a slow
  * or missing collector only causes dropped spans.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { backoffMs } from "#base/backoff.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { redactUrl } from "#base/text/secrets.ts";
+import { pause } from "#base/time-limit.ts";
 import { OtlpClient } from "./otlp-client.ts";
 import type { ExporterSettings } from "./tracing-settings.ts";
 
@@ -101,12 +101,7 @@ export class SpanExporter {
 
   /** Resolves early if the exporter is stopped. */
   async #wait(ms: number): Promise<void> {
-    const { signal } = this.#stopping;
-    try {
-      await (this.#options.wait?.(ms) ?? sleep(ms, undefined, { signal }));
-    } catch (error) {
-      if (!signal.aborted) throw error;
-    }
+    await (this.#options.wait?.(ms) ?? pause(ms, this.#stopping.signal));
   }
 
   #drop(fate: SpanFate, count: number, reason: string): void {

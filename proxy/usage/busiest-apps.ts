@@ -6,6 +6,7 @@
  * scrape that no app's own series shows.
  */
 import { setImmediate as nextIteration } from "node:timers/promises";
+import { serialQueue } from "#base/serial-task.ts";
 import { UNATTRIBUTED } from "./usage-layout.ts";
 import type { UsageReader } from "./usage-reader.ts";
 import { APP, requestsOf } from "./usage-counters.ts";
@@ -28,7 +29,7 @@ export class BusiestApps {
   #chosen: ReadonlyMap<string, Float64Array> = new Map();
   /** The last sample's sum over all other apps, or null before the first sample. */
   #rest: Float64Array | null = null;
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
 
   /** `other` holds the accumulator, so that an instance on a new thread can continue with it. */
   constructor(reader: UsageReader, appsMax: number, other: SharedArrayBuffer) {
@@ -38,14 +39,12 @@ export class BusiestApps {
   }
 
   sample(nowMs: number): Promise<BusiestSample> {
-    const sample = this.#queue.then(async () => {
+    return this.#enqueue(async () => {
       const apps = [...this.#reader.apps().keys()];
       const knownBefore = this.#scores.length;
       await this.#score(apps, nowMs);
       return await this.#read(apps, this.#choose(apps), knownBefore);
     });
-    this.#queue = Promise.allSettled([sample]);
-    return sample;
   }
 
   async #score(apps: readonly string[], nowMs: number): Promise<void> {

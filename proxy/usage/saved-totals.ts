@@ -2,6 +2,8 @@
 import { readdir, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { fallbackOn } from "#base/errors.ts";
+import { probeProcess } from "#base/system-facts.ts";
 import {
   entryLine,
   type FileSet,
@@ -78,11 +80,7 @@ export class SavedTotals {
 
   /** Returns the totals file first, if it exists, and then the run files of other processes. */
   async #otherFiles(): Promise<string[]> {
-    const directory = this.#directory;
-    const names = await readdir(directory).catch((error: NodeJS.ErrnoException): string[] => {
-      if (error.code === "ENOENT") return [];
-      throw error;
-    });
+    const names = await readdir(this.#directory).catch(fallbackOn<string[]>("ENOENT", []));
     const own = runFileOf(this.#plan.runId);
     const runs = names.filter((name) => pidOfRunFile(name) !== null && !name.startsWith(own));
     return names.includes(TOTALS_FILE) ? [TOTALS_FILE, ...runs] : runs;
@@ -130,12 +128,8 @@ function isComplete(name: string): boolean {
  */
 function hasExited(pid: number | null): boolean {
   if (pid === null) return false;
-  try {
-    return pid === process.pid || !process.kill(pid, 0);
-  } catch {
-    // The process has exited, or its PID belongs to another user's process.
-    return true;
-  }
+  // Another user's process can have reused the PID.
+  return pid === process.pid || probeProcess(pid) !== "own";
 }
 
 const WRITE_LENGTH = 65_536;

@@ -11,6 +11,7 @@
 import { readFile } from "node:fs/promises";
 import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
+import { tryParseJson } from "#base/text/json.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { type PlacedTotal, TOTALS_BY_SET } from "./usage-counters.ts";
 
@@ -77,7 +78,7 @@ export async function readUsageFile(
   const zeroAt = path.endsWith(TOTALS_FILE) ? -1 : bytes.indexOf(0);
   const length = bytes.lastIndexOf("\n", zeroAt) + 1;
   let end = bytes.indexOf("\n");
-  const header = parse(bytes.toString("utf8", 0, end));
+  const header = tryParseJson(bytes.toString("utf8", 0, end));
   if (isObject(header) && typeof header["format"] === "number" && header["format"] !== FORMAT) {
     const text = `${path} has format ${header["format"]}, which needs a newer version of Patina`;
     throw new PatinaError("USAGE_FILE", text);
@@ -87,7 +88,7 @@ export async function readUsageFile(
   for (; end + 1 < length; line++) {
     const start = end + 1;
     end = bytes.indexOf("\n", start);
-    const entry = parse(bytes.toString("utf8", start, end));
+    const entry = tryParseJson(bytes.toString("utf8", start, end));
     if (!isEntry(entry, set)) throw damaged(path, line);
     const [app, ...totals] = entry;
     const sum = totalsByApp.get(app);
@@ -97,15 +98,6 @@ export async function readUsageFile(
   }
   if (length < bytes.length && path.endsWith(TOTALS_FILE)) throw damaged(path, line);
   return header;
-}
-
-/** Returns undefined for invalid JSON, which the caller reports with its line number. */
-function parse(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 function isHeader(value: unknown): value is UsageHeader {

@@ -6,6 +6,7 @@
  * one writer.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import type { DeletedApps } from "./deleted-apps.ts";
 import { SavedTotals } from "./saved-totals.ts";
 import type { UsagePage, UsageQuery } from "./usage-types.ts";
@@ -20,7 +21,7 @@ export class UsageLedger {
   readonly #reader: UsageReader;
   readonly #traffic: SavedTotals;
   readonly #details: readonly SavedTotals[];
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #queue = serialQueue();
 
   constructor(plan: UsagePlan, reader: UsageReader) {
     this.#plan = plan;
@@ -82,13 +83,11 @@ export class UsageLedger {
   }
 
   #enqueue<Result>(task: () => Promise<Result>): Promise<Result> {
-    const result = this.#queue.then(task).catch((cause: unknown) => {
+    return this.#queue(task).catch((cause: unknown) => {
       if (cause instanceof PatinaError) throw cause;
       const text = `cannot use the usage totals in ${this.#plan.directory}: ${errorText(cause)}`;
       throw new PatinaError("USAGE_FILE", text, { cause });
     });
-    this.#queue = Promise.allSettled([result]);
-    return result;
   }
 }
 

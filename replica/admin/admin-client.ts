@@ -1,6 +1,6 @@
 /** Client for the admin socket, used by commands and tests. It sends one request per connection. */
 import { connect, type Socket } from "node:net";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorCode, errorText, PatinaError } from "#base/errors.ts";
 import {
   AdminFrames,
   RESPONSE_BYTES_MAX,
@@ -49,7 +49,7 @@ export async function* sendAdminRequest(
     }
     throw new Error("the connection closed before the response was complete");
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ADMIN_REFUSED") throw error;
+    if (errorCode(error) === "ADMIN_REFUSED") throw error;
     throw adminError("ADMIN_UNREACHABLE", unreachableText(target.path, error), error);
   } finally {
     socket.destroy();
@@ -62,11 +62,11 @@ export async function* sendAdminRequest(
  */
 export function isNotRunning(error: unknown): boolean {
   if (!(error instanceof PatinaError) || error.code !== "ADMIN_UNREACHABLE") return false;
-  return ["ENOENT", "ECONNREFUSED"].includes(codeOf(error.cause));
+  return ["ENOENT", "ECONNREFUSED"].includes(errorCode(error.cause));
 }
 
 function unreachableText(path: string, error: unknown): string {
-  switch (codeOf(error)) {
+  switch (errorCode(error)) {
     case "ENOENT":
     case "ECONNREFUSED":
       return `no replica is listening at ${path}: select another with --config or --admin-path`;
@@ -75,10 +75,6 @@ function unreachableText(path: string, error: unknown): string {
     default:
       return `${path}: ${errorText(error)}; use --admin-path to select another socket`;
   }
-}
-
-function codeOf(error: unknown): string {
-  return error instanceof Error && "code" in error ? String(error.code) : "";
 }
 
 async function* answers(socket: Socket): AsyncGenerator {

@@ -40,6 +40,20 @@ export function errorText(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message.replace(NODE_ADVICE, "") : String(thrown);
 }
 
+/** Returns the code of a thrown value, such as `ENOENT`, or an empty string if it has none. */
+export function errorCode(thrown: unknown): string {
+  const code = (thrown as { readonly code?: unknown } | null | undefined)?.code;
+  return typeof code === "string" ? code : "";
+}
+
+/** Returns a rejection handler that turns the error with this code into `value`, and rethrows others. */
+export function fallbackOn<Value>(code: string, value: Value): (thrown: unknown) => Value {
+  return (thrown) => {
+    if (errorCode(thrown) === code) return value;
+    throw thrown;
+  };
+}
+
 /** For an untrusted certificate, Node recommends a flag of its own command line, which Patina does not have. */
 const NODE_ADVICE =
   "; if the root CA is installed locally, try running Node.js with --use-system-ca";

@@ -3,6 +3,7 @@
  * makes files accessible only to their owner, and its threads and child processes inherit it. A
  * file that is meant for other users is given its mode by the code that creates it.
  */
+import { errorCode, fallbackOn } from "./errors.ts";
 
 /** Umask that removes all permissions for the group and for others. */
 export const OWNER_ONLY_UMASK = 0o077;
@@ -69,20 +70,12 @@ function modeAfter({ mode }: Permissions, isGroupPreserved: boolean): number {
   return mode & (isGroupPreserved ? 0o777 : 0o707);
 }
 
-/** Returns a rejection handler that turns the error with this code into `value`. */
-function fallbackOn<Value>(code: string, value: Value): (error: unknown) => Value {
-  return (error) => {
-    if ((error as { readonly code?: unknown }).code === code) return value;
-    throw error;
-  };
-}
-
 function tryChown(files: PermissionsFs, file: string, owner: Omit<Permissions, "mode">): boolean {
   try {
     files.chownSync(file, owner.uid, owner.gid);
     return true;
   } catch (error) {
-    if ((error as { readonly code?: unknown }).code === "EPERM") return false;
+    if (errorCode(error) === "EPERM") return false;
     throw error;
   }
 }

@@ -1,4 +1,4 @@
-/** Limits an asynchronous task to one run at a time, so that calls do not pile up behind a stalled disk. */
+/** Limits asynchronous tasks to one run at a time, so that calls do not pile up behind a stalled disk. */
 
 /**
  * Returns a function that runs `task`. Calls during a run share one further run, so each call resolves
@@ -12,4 +12,18 @@ export function serialTask(task: () => Promise<void>): () => Promise<void> {
     return (running = task().finally(() => (running = null)));
   };
   return () => next ?? (running === null ? start() : (next = running.then(start, start)));
+}
+
+/**
+ * Returns a function that runs the tasks passed to it one at a time, in order. Each call settles like its
+ * task, and a failure does not affect later tasks. The caller must limit how many are waiting.
+ */
+export function serialQueue(): <Value>(task: () => Promise<Value>) => Promise<Value> {
+  let last: Promise<unknown> = Promise.resolve();
+  return (task) => {
+    const result = last.then(task);
+    // The caller handles a failure through `result`.
+    last = result.catch(() => undefined);
+    return result;
+  };
 }

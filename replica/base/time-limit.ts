@@ -1,4 +1,4 @@
-/** Bounds the wait for operations that cannot be cancelled, such as a file operation on a stalled disk. */
+/** Bounds waits, such as the wait for a file operation on a stalled disk, which cannot be cancelled. */
 
 /** Settles like `operation`, or resolves with `fallback` after `limitMs`. The operation continues. */
 export async function withinLimit<Value, Fallback>(
@@ -13,4 +13,13 @@ export async function withinLimit<Value, Fallback>(
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** Resolves after `ms`, or as soon as `signal` aborts. Never rejects. */
+export async function pause(ms: number, signal: AbortSignal): Promise<void> {
+  if (signal.aborted) return;
+  const { promise: aborted, resolve } = Promise.withResolvers<unknown>();
+  signal.addEventListener("abort", resolve);
+  await withinLimit(aborted, Math.max(ms, 0), null);
+  signal.removeEventListener("abort", resolve);
 }

@@ -11,6 +11,7 @@ import { existsSync, mkdirSync } from "node:fs";
 import { rm, readdir, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Progress } from "#base/progress.ts";
+import { probeProcess } from "#base/system-facts.ts";
 import type { CheckpointsConfig } from "../config.ts";
 import {
   copyWithoutIdentity,
@@ -181,16 +182,8 @@ export async function sweepScratch(database: string): Promise<void> {
     const found = /^\.(?:checkpoint|restore|part)-(\d+)/.exec(
       name.slice(basename(database).length),
     );
-    if (found === null || isRunning(Number(found[1]))) continue;
+    if (found === null || probeProcess(Number(found[1])) !== "absent") continue;
     await rm(join(folder, name), { force: true });
-  }
-}
-
-function isRunning(pid: number): boolean {
-  try {
-    return process.kill(pid, 0);
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === "EPERM";
   }
 }
 

@@ -10,6 +10,7 @@
  * first host of a cluster, is not isolated. Time during which this process was suspended is not
  * counted.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import type { StateMachine } from "#base/state-machine.ts";
 import type { Address } from "../types.ts";
 
@@ -148,10 +149,7 @@ export class Isolation implements StateMachine<IsolationInput, IsolationOutput> 
     const isIncompatible = kind === "stranger";
     // A later connection failure must not hide that the replica at this address is incompatible.
     if (this.#causes.get(address)?.isIncompatible === true && !isIncompatible) return;
-    this.#causes.delete(address);
-    const [oldest] = this.#causes.keys();
-    if (this.#causes.size >= CAUSES_MAX && oldest !== undefined) this.#causes.delete(oldest);
-    this.#causes.set(address, { reason, isIncompatible });
+    setNewest(this.#causes, address, { reason, isIncompatible }, CAUSES_MAX);
   }
 
   #onResponse(address: Address, nowMs: number): void {

@@ -3,6 +3,7 @@
  * so on rejection is logged. There is also an overall limit per minute, because junk traffic comes
  * from many addresses.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
 
 /** Counts rejections and decides which to log. Times are on a monotonic clock. */
@@ -19,9 +20,6 @@ export class Rejections {
   note(host: string, reason: string, nowMs: number): number | null {
     const key = `${host}\n${reason}`;
     const times = (this.#times.get(key) ?? 0) + 1;
-    this.#times.delete(key);
-    const [oldest] = this.#times.keys();
-    if (this.#times.size >= KNOWN_MAX && oldest !== undefined) this.#times.delete(oldest);
     if (nowMs - this.#minuteMs >= 60_000) {
       this.#minuteMs = nowMs;
       this.#linesLeft = LINES_PER_MINUTE;
@@ -29,7 +27,7 @@ export class Rejections {
     const isDue = isPowerOfTen(times);
     // If this minute's limit is used up, leave the count unchanged so that a later rejection is
     // logged instead.
-    this.#times.set(key, isDue && this.#linesLeft === 0 ? times - 1 : times);
+    setNewest(this.#times, key, isDue && this.#linesLeft === 0 ? times - 1 : times, KNOWN_MAX);
     if (!isDue || this.#linesLeft === 0) return null;
     this.#linesLeft -= 1;
     return times;

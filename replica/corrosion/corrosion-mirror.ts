@@ -9,13 +9,13 @@
  * retries with jittered exponential backoff.
  */
 import { createInterface } from "node:readline";
-import { setTimeout as wait } from "node:timers/promises";
 import { request } from "undici";
 import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricCounter, MetricGauge } from "#base/shared-memory/metric-slots.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
+import { pause } from "#base/time-limit.ts";
 import type { CorrosionConfig } from "../config.ts";
 import type { Statement } from "../types.ts";
 import { parseJson, readSqlValue } from "../api/body/api-json.ts";
@@ -106,7 +106,7 @@ export class CorrosionMirror {
         pauseMs = await this.#failed(one, error);
       }
       this.#setLive(one, false);
-      await this.#pause(pauseMs);
+      await pause(pauseMs, this.#stopped.signal);
     }
   }
 
@@ -214,7 +214,7 @@ export class CorrosionMirror {
     this.#isWriting = true;
     try {
       for (let one = this.#behind(); one !== undefined; one = this.#behind()) {
-        if (!(await this.#writeSome(one))) await this.#pause(WRITE_PAUSE_MS);
+        if (!(await this.#writeSome(one))) await pause(WRITE_PAUSE_MS, this.#stopped.signal);
         if (this.#isStopped) return;
       }
     } finally {
@@ -248,7 +248,7 @@ export class CorrosionMirror {
         if (!isLogged) log.warn?.("corrosion-doubted", MISSING_ROWS_WARNING, fields);
         isLogged = true;
         this.#countUnconfirmed();
-        await this.#pause(corrosion.poll_secs * 1_000);
+        await pause(corrosion.poll_secs * 1_000, this.#stopped.signal);
       }
     }
     if (this.#isStopped) return;
@@ -324,10 +324,6 @@ export class CorrosionMirror {
   get #isStopped(): boolean {
     return this.#stopped.signal.aborted;
   }
-
-  async #pause(ms: number): Promise<void> {
-    await wait(ms, undefined, { signal: this.#stopped.signal }).catch(ignoreAbort);
-  }
 }
 
 /** An error for a response from Corrosion's API with a status other than 200. */
@@ -345,10 +341,6 @@ function lineOf(text: string): QueryLine {
     return { [kind]: list.with(at, cells) } as unknown as QueryLine;
   }
   return line as unknown as QueryLine;
-}
-
-function ignoreAbort(error: unknown): void {
-  if (!(error instanceof Error && error.name === "AbortError")) throw error;
 }
 
 const MISSING_ROWS_WARNING =

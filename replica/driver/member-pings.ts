@@ -3,6 +3,7 @@
  * SWIM pings, so every release and Corrosion respond. A missing ack does not affect the member's status.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { setNewest } from "#base/bounded-map.ts";
 import { isPeerOf, placeholderActor, type Actor } from "../core/swim/actor.ts";
 import { encodePacket } from "../core/swim/codec.ts";
 import type { SwimMessage, SwimPacket } from "../core/swim/packet.ts";
@@ -62,10 +63,7 @@ export class MemberPings {
     contact.receivedMs = receivedMs;
     if (message.kind === "ack") [contact.ackedMs, contact.address] = [receivedMs, source.addr];
     // The map is ordered by the time of the last packet.
-    this.#contacts.delete(source.id);
-    this.#contacts.set(source.id, contact);
-    const [oldest = ""] = this.#contacts.keys();
-    if (this.#contacts.size > CONTACTS_MAX) this.#contacts.delete(oldest);
+    setNewest(this.#contacts, source.id, contact, CONTACTS_MAX);
   }
 
   #send(target: Actor, message: SwimMessage): void {

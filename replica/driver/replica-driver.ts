@@ -4,6 +4,7 @@
  *
  * It also encodes and decodes messages. Malformed messages are counted and dropped.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
@@ -273,12 +274,9 @@ export class ReplicaDriver {
   }
 
   #noteLost(address: Address): void {
-    // Evict the oldest entry, which is the peer least likely to come back.
-    if (this.#lostConnections.size >= LOST_MAX) {
-      const [oldest] = this.#lostConnections;
-      if (oldest !== undefined) this.#lostConnections.delete(oldest);
-    }
     this.#lostConnections.add(address);
+    // The oldest entry is the peer that is least likely to come back.
+    evictOldest(this.#lostConnections, LOST_MAX);
   }
 
   /** Schedules the next deadline. An earlier timer is kept, because Node would wake up for it anyway. */

@@ -10,6 +10,7 @@
  * `THREADS_MAX` and blocks `process.exit`. The process must therefore be able to kill itself.
  */
 import { IdleTimeout } from "#base/idle-timeout.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { Statement } from "../types.ts";
 import type { MaybeSerialized } from "../driver/serialized-value.ts";
 import { storeError } from "../store/errors.ts";
@@ -136,12 +137,7 @@ export class QueryThread {
     const workers = [...this.#workers];
     for (const worker of workers) this.#abandon(worker, "the store is closed");
     clearTimeout(this.#idleTimer);
-    let timer: NodeJS.Timeout | undefined;
-    const limit = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, CLOSE_LIMIT_MS);
-    });
-    await Promise.race([Promise.all(workers.map((worker) => worker.exited)), limit]);
-    clearTimeout(timer);
+    await withinLimit(Promise.all(workers.map((worker) => worker.exited)), CLOSE_LIMIT_MS, null);
   }
 
   async #start<Page extends QueryPage | Uint8Array>(

@@ -12,12 +12,13 @@ import { accessSync, chmodSync, chownSync, constants, existsSync } from "node:fs
 import { realpathSync, statSync } from "node:fs";
 import Database from "better-sqlite3";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { readBootId } from "#base/system-facts.ts";
 import { unixMsToNtp64 } from "../core/hlc.ts";
 import { actorIdFromBytes, actorIdToBytes } from "../core/wire/actor-id.ts";
 import { checkClusterId } from "./cluster-id.ts";
 import { sqliteCode, storeError, toFileError } from "./errors.ts";
 import { renewIfRequested } from "./crsqlite/renew-identity.ts";
-import { readBootId, Run, type Synchronous } from "./merge/run-marks.ts";
+import { Run, type Synchronous } from "./merge/run-marks.ts";
 import { SqlDeadline } from "./sql/sql-deadline.ts";
 import { addSqlFunctions } from "./sql/sql-functions.ts";
 import type { ActorId } from "../types.ts";

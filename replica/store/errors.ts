@@ -4,7 +4,7 @@
  * Each code is declared once, with its meaning, its effect on stored data, whether a retry can
  * succeed, and the HTTP status that API clients receive.
  */
-import { type ErrorKind, errorText, PatinaError } from "#base/errors.ts";
+import { errorCode, type ErrorKind, errorText, PatinaError } from "#base/errors.ts";
 
 /** Description of a store error code, including the HTTP status that API clients receive. */
 export interface StoreErrorKind extends ErrorKind {
@@ -165,8 +165,8 @@ export function toFileError(thrown: unknown, path: string, fallback: StoreErrorC
  * is not a SQLite error.
  */
 export function sqliteCode(thrown: unknown): string {
-  if (typeof thrown !== "object" || thrown === null || !("code" in thrown)) return "";
-  return typeof thrown.code === "string" && thrown.code.startsWith("SQLITE_") ? thrown.code : "";
+  const code = errorCode(thrown);
+  return code.startsWith("SQLITE_") ? code : "";
 }
 
 /**

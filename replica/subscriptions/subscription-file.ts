@@ -11,9 +11,10 @@
  * Writes are not fsynced, which is safe against kill -9. A file that was open when the host went
  * down may be corrupt and is not restored.
  */
-import { mkdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
+import { readBootId } from "#base/system-facts.ts";
 
 /** The immutable definition of a subscription. */
 interface SubscriptionRecord {
@@ -64,7 +65,7 @@ export class SubscriptionFile {
     mkdirSync(folder, { recursive: true });
     const database = connect(folder);
     database.exec(tablesFor(record.itemCount));
-    writeMeta(database, { ...record, boot: bootId(), state: "open" });
+    writeMeta(database, { ...record, boot: readBootId() ?? "", state: "open" });
     return new SubscriptionFile(folder, database, record);
   }
 
@@ -76,12 +77,12 @@ export class SubscriptionFile {
     const database = connect(folder);
     try {
       const meta = readMeta(database);
-      const isSameBoot = meta.boot === bootId() && meta.boot !== "";
+      const isSameBoot = meta.boot === readBootId();
       if (meta.isComplete !== true || (meta.state !== "closed" && !isSameBoot)) {
         database.close();
         return null;
       }
-      writeMeta(database, { boot: bootId(), state: "open" });
+      writeMeta(database, { boot: readBootId() ?? "", state: "open" });
       return new SubscriptionFile(folder, database, meta as SubscriptionRecord);
     } catch (thrown) {
       database.close();
@@ -322,17 +323,6 @@ function readMeta(database: Database.Database): Meta {
     .prepare<[], { key: string; value: string }>("SELECT key, value FROM meta")
     .all();
   return Object.fromEntries(rows.map(({ key, value }) => [key, JSON.parse(value) as unknown]));
-}
-
-/** Returns an ID that changes at every boot, or an empty string if the system has none. */
-function bootId(): string {
-  try {
-    return readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
-  } catch (thrown) {
-    // The file exists only on Linux.
-    if (thrown instanceof Error) return "";
-    throw thrown;
-  }
 }
 
 const FILE_NAME = "sub.sqlite";

@@ -9,7 +9,8 @@
  */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { evictOldest } from "#base/bounded-map.ts";
+import { errorCode, errorText, PatinaError } from "#base/errors.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import { subscriptionError } from "./errors.ts";
 import {
@@ -162,8 +163,7 @@ export class SubscriptionThread {
 
   #noteSlow(sql: string, worker: OnDemandWorker): void {
     this.#slowBySql.set(sql, worker);
-    const [oldest] = this.#slowBySql.keys();
-    if (this.#slowBySql.size > SLOW_MAX && oldest !== undefined) this.#slowBySql.delete(oldest);
+    evictOldest(this.#slowBySql, SLOW_MAX);
   }
 }
 
@@ -248,7 +248,7 @@ function hasKept(folder: string): boolean {
   try {
     return readdirSync(folder).some((name) => !SLOW_FOLDERS.includes(name));
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ENOENT") return false;
+    if (errorCode(error) === "ENOENT") return false;
     throw error;
   }
 }

@@ -6,6 +6,7 @@ import { Worker } from "node:worker_threads";
 import { CallChannel } from "#base/call-channel.ts";
 import { errorText } from "#base/errors.ts";
 import type { PatinaError } from "#base/errors.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { buffersOf } from "../driver/serialized-value.ts";
 import { recordToError } from "../store/errors.ts";
 import { subscriptionError } from "./errors.ts";
@@ -125,12 +126,7 @@ export class SubscriptionWorkerHandle {
   async close(): Promise<void> {
     this.#isClosing = true;
     this.#post({ kind: "close" });
-    let timer: NodeJS.Timeout | undefined;
-    const limit = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, CLOSE_LIMIT_MS);
-    });
-    await Promise.race([this.#exited, limit]);
-    clearTimeout(timer);
+    await withinLimit(this.#exited, CLOSE_LIMIT_MS, null);
     this.#lose();
     // Do not wait for the exit, because the thread may be in the middle of a query.
     void this.#worker.terminate();

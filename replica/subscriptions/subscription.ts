@@ -4,19 +4,19 @@
  *
  * When table rows change, only the affected result rows are re-read if the query plan allows it.
  * Otherwise the full result is re-read, which costs the query's time plus about 5 µs per row.
- * `RefreshThrottle` runs a full refresh immediately if recent ones were cheap, and otherwise limits
- * them to a fifth of the time. Under continuous changes, a query that takes 40 ms therefore lags by
+ * A full refresh runs immediately if recent ones were cheap. Otherwise, refreshes are limited
+ * to a fifth of the time. Under continuous changes, a query that takes 40 ms therefore lags by
  * up to 200 ms and reports changes in batches.
  *
  * Changes are committed to the subscription's file before they are sent, so a change ID is never
  * reused, even after a crash.
  */
+import { RateBucket } from "#base/rate-bucket.ts";
 import { storeError } from "../store/errors.ts";
 import { isInterrupt, type SqlDeadline } from "../store/sql/sql-deadline.ts";
 import type { SqlValue } from "../types.ts";
 import { parseKey, printKey, type PlanRow, type QueryPlan } from "./query-plan.ts";
 import type { Reader } from "./reader.ts";
-import { RefreshThrottle } from "./refresh-throttle.ts";
 import { seaHashHex } from "#base/bytes/sea-hash.ts";
 import type { NewRow, SubscriptionFile } from "./subscription-file.ts";
 import type { ResumePoint, SubscriptionLimits, SubscriptionView } from "./subscription-messages.ts";
@@ -36,7 +36,7 @@ export class Subscription {
   readonly #deadline: SqlDeadline;
   /** Whether a full refresh is needed as soon as the throttle allows. */
   #isStale = false;
-  readonly #throttle = new RefreshThrottle();
+  readonly #throttle = new RateBucket(REFRESH_MS_RATE);
   /** Time of the last full refresh. */
   #readMs = -Infinity;
   readonly #cost = new CostAverage();
@@ -128,7 +128,7 @@ export class Subscription {
       this.#update(() => this.#compareAll(), this.#isPatient ? 0 : this.#limits.queryMsMax);
       this.#isStale = false;
       this.#readMs = this.#clock();
-      this.#throttle.note(startMs, this.#readMs);
+      this.#throttle.spend(this.#readMs - startMs, startMs);
     } else {
       this.#update(() => {
         for (const table of tables) {
@@ -189,8 +189,8 @@ export class Subscription {
 
   /** Earliest time for the next full refresh. Without readers, refreshes are less frequent. */
   get #readableMs(): number {
-    if (this.readers.size > 0) return this.#throttle.dueMs;
-    return Math.max(this.#throttle.dueMs, this.#readMs + UNREAD_MS);
+    const dueMs = this.#throttle.availableAtMs(0);
+    return this.readers.size > 0 ? dueMs : Math.max(dueMs, this.#readMs + UNREAD_MS);
   }
 
   #touched(changed: ReadonlyMap<string, readonly ChangedRow[]>): string[] {
@@ -381,3 +381,8 @@ const FULL_READ_MS_MAX = 600_000;
 /** A result with up to this many rows is sent as one chunk, without a separate connection. */
 const SHORT_ROWS = 500;
 const TEXT_SIZE = 64 * 1024;
+/**
+ * Milliseconds of the thread's time for one subscription's full refreshes. During a burst, the query is
+ * re-run for every change until those runs have used 100 ms. Five expensive queries saturate the thread.
+ */
+const REFRESH_MS_RATE = { burst: 100, perSecond: 200 };

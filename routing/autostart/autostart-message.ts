@@ -3,6 +3,7 @@
  * start and stop machines. Each datagram is a JSON array of messages. Unknown kinds and fields are
  * ignored, so that later versions can extend the format.
  */
+import { tryParseJson } from "#base/text/json.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { ActorId } from "../../replica/types.ts";
 
@@ -70,13 +71,8 @@ export function encodeMessages(
 
 /** Decodes a datagram and returns its well-formed messages. */
 export function decodeMessages(payload: Uint8Array): AutostartMessage[] {
-  try {
-    const items: unknown = JSON.parse(DECODER.decode(payload));
-    return Array.isArray(items) ? items.filter(isMessage) : [];
-  } catch (error) {
-    if (error instanceof SyntaxError) return [];
-    throw error;
-  }
+  const items = tryParseJson(DECODER.decode(payload));
+  return Array.isArray(items) ? items.filter(isMessage) : [];
 }
 
 function isMessage(item: unknown): item is AutostartMessage {

@@ -443,6 +443,7 @@ const BASE_WITH_IO: ReadonlySet<string> = new Set([
   "replica/base/broadcast-channel.ts",
   "replica/base/file-watch.ts",
   "replica/base/state-file.ts",
+  "replica/base/system-facts.ts",
   "replica/base/net/outbound.ts",
   "replica/base/net/own-address.ts",
   "replica/base/net/tcp-probe.ts",

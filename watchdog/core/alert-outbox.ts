@@ -15,6 +15,7 @@
  * The queue is persisted across restarts, so an alert may be delivered twice. Receivers can
  * deduplicate by its ID. This state machine does no I/O and reads no clock.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import { CONDITION_CODES, CONDITIONS, isAlerting } from "#model/conditions/declarations.ts";
 import { backoffMs } from "#base/backoff.ts";
 import type { StateMachine } from "#base/state-machine.ts";
@@ -244,10 +245,7 @@ export class AlertOutbox implements StateMachine<AlertInput, AlertOutput> {
   }
 
   #note(key: string, nowMs: number): void {
-    this.#raisedMs.delete(key);
-    const [oldest] = this.#raisedMs.keys();
-    if (this.#raisedMs.size >= SUBJECTS_MAX && oldest !== undefined) this.#raisedMs.delete(oldest);
-    this.#raisedMs.set(key, nowMs);
+    setNewest(this.#raisedMs, key, nowMs, SUBJECTS_MAX);
   }
 
   #count(total: "repeated" | "delivered" | "failed" | "dropped"): void {

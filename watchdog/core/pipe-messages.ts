@@ -20,6 +20,7 @@
  * The edge may die in the middle of a line or write garbage. An unknown line only shows that the
  * process is alive, and at most 16 KiB of an incomplete line is buffered.
  */
+import { tryParseJson } from "#base/text/json.ts";
 import type { Alert, LoopPhase, ReadyState } from "../types.ts";
 import { readAlert } from "./alert-outbox.ts";
 import { PHASES } from "./shared-layout.ts";
@@ -107,39 +108,24 @@ function parseLine(line: string): PipeMessage {
 }
 
 function parseAlert(text: string): PipeMessage {
-  try {
-    const alert = readAlert(JSON.parse(text));
-    return alert === null ? { kind: "unknown" } : { kind: "alert", alert };
-  } catch {
-    // A truncated or invalid line still shows that the process is alive.
-    return { kind: "unknown" };
-  }
+  // A truncated or invalid line is `unknown`, and still shows that the process is alive.
+  const alert = readAlert(tryParseJson(text));
+  return alert === null ? { kind: "unknown" } : { kind: "alert", alert };
 }
 
 function parseStartup(json: string): PipeMessage {
-  try {
-    const { text, isLoading } = (JSON.parse(json) as Partial<StartupReport> | null) ?? {};
-    if (typeof text !== "string") return { kind: "unknown" };
-    return { kind: "startup", report: { text, isLoading: isLoading === true } };
-  } catch {
-    // A truncated or invalid line still shows that the process is alive.
-    return { kind: "unknown" };
-  }
+  const { text, isLoading } = (tryParseJson(json) ?? {}) as Partial<StartupReport>;
+  if (typeof text !== "string") return { kind: "unknown" };
+  return { kind: "startup", report: { text, isLoading: isLoading === true } };
 }
 
 function parseWork(text: string): PipeMessage {
-  try {
-    const value = JSON.parse(text) as Partial<LateWork> | null;
-    const { loop, phase, breadcrumb } = value ?? {};
-    const known = PHASES.find((one) => one === phase);
-    if (typeof loop !== "string" || known === undefined || breadcrumb === undefined) {
-      return { kind: "unknown" };
-    }
-    return { kind: "work", work: { loop, phase: known, breadcrumb } };
-  } catch {
-    // A truncated or invalid line still shows that the process is alive.
+  const { loop, phase, breadcrumb } = (tryParseJson(text) ?? {}) as Partial<LateWork>;
+  const known = PHASES.find((one) => one === phase);
+  if (typeof loop !== "string" || known === undefined || breadcrumb === undefined) {
     return { kind: "unknown" };
   }
+  return { kind: "work", work: { loop, phase: known, breadcrumb } };
 }
 
 /** JSON replacer that converts bigints to strings. */

@@ -1,6 +1,7 @@
 /** Writes stall and crash reports, and limits the time for which the disk can delay a recovery. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import { withinLimit } from "#base/time-limit.ts";
 import type { DiskState } from "../disk-state.ts";
 import { sourceFrames } from "../line-table.ts";
@@ -18,8 +19,8 @@ interface ReportWriterOptions {
 
 export class ReportWriter {
   readonly #options: ReportWriterOptions;
-  /** The last write. Writes run in sequence, so that a stalled disk occupies one thread of libuv's pool. */
-  #writing: Promise<unknown> = Promise.resolve();
+  /** Writes run in sequence, so that a stalled disk occupies one thread of libuv's pool. */
+  readonly #inSequence = serialQueue();
   /** Resolves when the last report is on disk, or has been logged instead. */
   settled: Promise<void> = Promise.resolve();
 
@@ -59,12 +60,9 @@ export class ReportWriter {
     try {
       if (disk.addReportWrites(1) > data.stallFilesMax)
         throw new Error("too many reports are waiting for the disk");
-      const writing = this.#writing.then(async () =>
+      return await this.#inSequence(async () =>
         writeStall(data.stateFolder, await withSourceFrames(report), data.stallFilesMax),
       );
-      // The caller handles a failure through `writing`.
-      this.#writing = writing.catch(() => undefined);
-      return await writing;
     } finally {
       disk.addReportWrites(-1);
     }

@@ -22,6 +22,7 @@ import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { objectWith, readStateFileSync } from "#base/state-file.ts";
+import { probeProcess } from "#base/system-facts.ts";
 import { installedBuild, type SupervisorBuild } from "./supervisor-build.ts";
 
 /**
@@ -111,15 +112,7 @@ export function runningSupervisor(stateFolder: string): number | null {
 function liveOwner(file: string): number | null {
   const mark = read(file);
   const pid = Number(mark.split(" ", 1)[0]);
-  if (!Number.isSafeInteger(pid) || pid < 1) return null;
-  try {
-    process.kill(pid, 0);
-  } catch (error) {
-    const { code } = error as NodeJS.ErrnoException;
-    if (code === "ESRCH") return null;
-    // EPERM means that the process is running as another user.
-    if (code !== "EPERM") throw error;
-  }
+  if (!Number.isSafeInteger(pid) || probeProcess(pid) === "absent") return null;
   return lockContents(pid) === mark ? pid : null;
 }
 

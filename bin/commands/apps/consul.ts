@@ -4,11 +4,11 @@
  */
 import { createServer, type Server } from "node:http";
 import { once } from "node:events";
-import { setTimeout as wait } from "node:timers/promises";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { createLogger, type LogLevel } from "#base/logger.ts";
+import { pause } from "#base/time-limit.ts";
 import {
   ConsulResponseError,
   ConsulStatusError,
@@ -49,7 +49,7 @@ export async function sync(options: GlobalOptions & { readonly token?: string })
   try {
     while (!ended.signal.aborted) {
       const waitMs = await sync.round();
-      await wait(waitMs, undefined, { signal: ended.signal }).catch(ignoreAbort);
+      await pause(waitMs, ended.signal);
     }
   } finally {
     server?.close();
@@ -191,8 +191,4 @@ interface QueryEvent {
   readonly row?: readonly [number, readonly unknown[]];
   readonly error?: string;
   readonly eoq?: unknown;
-}
-
-function ignoreAbort(error: unknown): void {
-  if (!(error instanceof Error && error.name === "AbortError")) throw error;
 }

@@ -1,6 +1,7 @@
 /** Lets `patina explain`, which runs on the table thread, look up a URL through a data-plane thread. */
 import { randomUUID } from "node:crypto";
 import { openBroadcastChannel } from "#base/broadcast-channel.ts";
+import { withinLimit } from "#base/time-limit.ts";
 
 export interface Probe {
   readonly app: string;
@@ -33,11 +34,9 @@ async function firstReplyTo(probe: Probe): Promise<Lifetimes> {
   const replyTo = randomUUID();
   const inbox = openBroadcastChannel(replyTo);
   const { promise, resolve } = Promise.withResolvers<Lifetimes>();
-  const timer = setTimeout(resolve, REPLY_MS, []);
   inbox.addEventListener("message", (event) => resolve((event as MessageEvent).data as Lifetimes));
   sendToChannel(CHANNEL_NAME, { ...probe, replyTo });
-  const lifetimes = await promise;
-  clearTimeout(timer);
+  const lifetimes = await withinLimit(promise, REPLY_MS, []);
   inbox.close();
   return lifetimes;
 }

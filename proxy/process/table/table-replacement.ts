@@ -8,6 +8,7 @@
  * because a stale routing table is better than an edge that serves nothing.
  */
 import type { MessagePort } from "node:worker_threads";
+import { evictOldest } from "#base/bounded-map.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
@@ -266,9 +267,8 @@ export class TableReplacement {
       return;
     const of = "actorId" in update ? update.actorId : "name" in update ? update.name : "";
     const key = `${update.kind} ${of}`;
-    const [oldest] = this.#updates.keys();
-    if (this.#updates.size >= UPDATES_MAX && oldest !== undefined) this.#updates.delete(oldest);
     this.#updates.set(key, update);
+    evictOldest(this.#updates, UPDATES_MAX);
   }
 }
 

@@ -3,34 +3,30 @@
  * adds to a bulk write, and the speed at which one writer or app can fill the log.
  */
 
+import { setNewest } from "#base/bounded-map.ts";
+import { type Rate, RateBucket } from "#base/rate-bucket.ts";
+
 /** A token bucket per key. */
 export class EntryLimiter {
-  readonly #burst: number;
-  readonly #intervalMs: number;
-  /** The time at which each key's bucket is full again. */
-  readonly #fullAtMs = new Map<string, number>();
+  readonly #rate: Rate;
+  readonly #buckets = new Map<string, RateBucket>();
 
-  constructor({ burst, perSecond }: { readonly burst: number; readonly perSecond: number }) {
-    this.#burst = burst;
-    this.#intervalMs = 1_000 / perSecond;
+  constructor(rate: Rate) {
+    this.#rate = rate;
   }
 
   /** Returns the number of whole tokens in a bucket. */
   tokens(key: string, nowMs: number): number {
-    const debtMs = (this.#fullAtMs.get(key) ?? nowMs) - nowMs;
-    // A debt beyond the burst means that the clock was set back.
-    if (debtMs > (this.#burst + 1) * this.#intervalMs) this.#fullAtMs.delete(key);
-    return Math.max(this.#burst - Math.ceil(Math.max(debtMs, 0) / this.#intervalMs), 0);
+    const tokens = this.#buckets.get(key)?.tokens(nowMs) ?? this.#rate.burst;
+    // Callers never overspend, so a debt means that the clock was set back.
+    if (tokens < -1) this.#buckets.delete(key);
+    return Math.max(Math.floor(tokens), 0);
   }
 
   spend(key: string, nowMs: number, count = 1): void {
-    const fullAtMs = Math.max(this.#fullAtMs.get(key) ?? nowMs, nowMs) + count * this.#intervalMs;
-    // Reinsert the key, so that the map is ordered by last use.
-    this.#fullAtMs.delete(key);
-    this.#fullAtMs.set(key, fullAtMs);
-    if (this.#fullAtMs.size <= KEYS_MAX) return;
-    const [oldest = ""] = this.#fullAtMs.keys();
-    this.#fullAtMs.delete(oldest);
+    const bucket = this.#buckets.get(key) ?? new RateBucket(this.#rate);
+    bucket.spend(count, nowMs);
+    setNewest(this.#buckets, key, bucket, KEYS_MAX);
   }
 }
 

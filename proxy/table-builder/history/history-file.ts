@@ -2,6 +2,7 @@
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { readStateFileSync } from "#base/state-file.ts";
 import type { HistoryLog, NewEntry } from "./history-log.ts";
@@ -10,10 +11,10 @@ export class HistoryFile {
   readonly #path: string;
   readonly #history: HistoryLog;
   readonly #log: Logger;
-  readonly #timer = setInterval(() => this.#save(), PERIOD_MS).unref();
+  readonly #save = serialTask(() => this.#write());
+  readonly #timer = setInterval(() => void this.#save(), PERIOD_MS).unref();
   #savedRevision = 0;
   #isFailing = false;
-  #saving = Promise.resolve();
 
   /** Adds the file's entries to `history`, and starts saving it. No other process may be saving. */
   constructor(path: string, history: HistoryLog, log: Logger) {
@@ -32,12 +33,7 @@ export class HistoryFile {
   /** Saves the history for the last time. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
-    this.#save();
-    await this.#saving;
-  }
-
-  #save(): void {
-    this.#saving = this.#saving.then(() => this.#write());
+    await this.#save();
   }
 
   async #write(): Promise<void> {

@@ -24,7 +24,7 @@ import { closeSync, fstatSync, openSync, readFileSync, readSync } from "node:fs"
 import { type FileHandle, open, readFile, rm, stat } from "node:fs/promises";
 import { crc32 } from "node:zlib";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { errorText } from "#base/errors.ts";
+import { errorText, fallbackOn } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/result.ts";
 import type { Watermark } from "../../../replica/types.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
@@ -184,10 +184,7 @@ function deltaFileOf(path: string): string {
   return `${path}.delta`;
 }
 
-function nullIfMissing(error: unknown): null {
-  if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-  return null;
-}
+const nullIfMissing = fallbackOn("ENOENT", null);
 
 /** Reads a snapshot's delta file. The value is null if there is none. */
 function readDelta(path: string): Result<{ head: FileHead; records: Buffer } | null, string> {

@@ -5,6 +5,7 @@
  * The scanners expect text that a parser has accepted. On other text they terminate, but their
  * result is meaningless.
  */
+import { tryParseJson } from "./json.ts";
 
 /** A position in a text file. Both numbers start at 1. */
 export interface Position {
@@ -171,12 +172,8 @@ function childOf(parent: Entry, key: string, offset: number): Entry {
 function unquote(token: string): string {
   if (token.startsWith("'")) return token.slice(1, -1);
   if (!token.startsWith('"')) return token;
-  try {
-    return JSON.parse(token) as string;
-  } catch {
-    // TOML has escapes that JSON lacks. Such a key is reported at its table's position.
-    return token;
-  }
+  // TOML has escapes that JSON lacks. Such a key is reported at its table's position.
+  return (tryParseJson(token) as string | undefined) ?? token;
 }
 
 /** Matches a comment, a string, a date followed by an hour, a bare word or a punctuation mark. */

@@ -10,6 +10,7 @@
  * One urgent chunk makes its entire version urgent. For a local version, all chunks are known up
  * front. A received version becomes urgent when its first urgent chunk arrives.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { SENTINEL, type Changeset, type ColumnChange, type FullChangeset } from "../../types.ts";
 import { unpackKey } from "../wire/packed-key.ts";
@@ -83,10 +84,7 @@ export class UrgentVersions {
     if (this.#versions.has(key)) return "yes";
     if (!isUrgent) return "no";
     this.#versions.add(key);
-    for (const oldest of this.#versions) {
-      if (this.#versions.size <= URGENT_VERSIONS_MAX) break;
-      this.#versions.delete(oldest);
-    }
+    evictOldest(this.#versions, URGENT_VERSIONS_MAX);
     return "turned";
   }
 }

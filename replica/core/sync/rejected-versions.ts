@@ -8,6 +8,7 @@
  * do not request it from us.
  */
 import { backoffMs } from "#base/backoff.ts";
+import { setNewest } from "#base/bounded-map.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { VersionName } from "../quarantine.ts";
 
@@ -31,12 +32,8 @@ export class RejectedVersions {
     const key = `${actorId} ${version}`;
     const times = (this.#entries.get(key)?.times ?? 0) + 1;
     const delayMs = times < FREE_RETRIES ? 0 : backoffMs(times - FREE_RETRIES, BACKOFF);
-    this.#entries.delete(key);
-    this.#entries.set(key, { actorId, version, times, retryMs: nowMs + delayMs });
-    for (const [oldest] of this.#entries) {
-      if (this.#entries.size <= ENTRIES_MAX) break;
-      this.#entries.delete(oldest);
-    }
+    const entry = { actorId, version, times, retryMs: nowMs + delayMs };
+    setNewest(this.#entries, key, entry, ENTRIES_MAX);
     return times;
   }
 

@@ -5,6 +5,7 @@
  * in a small cluster, and never requests one from Corrosion or an older Patina. Handshakes continue during
  * the transfer, because they find more sources and detect an old copy of a database.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import type { ActorId } from "../../types.ts";
 import type { CollectionStamp } from "../collection/messages.ts";
 import type { SessionEnd } from "./client-types.ts";
@@ -35,8 +36,7 @@ export class SnapshotGate {
     if (stamp?.snapshot === "offered") {
       this.phase = "fetching";
       this.sources.add(server);
-      const [oldest] = this.sources;
-      if (oldest !== undefined && this.sources.size > SOURCES_MAX) this.sources.delete(oldest);
+      evictOldest(this.sources, SOURCES_MAX);
     }
     // The cluster has a snapshot if the server is waiting for one.
     return stamp?.snapshot === "awaited" || this.phase === "fetching" ? "snapshot" : null;

@@ -5,6 +5,7 @@
  * A version that no peer can supply must not be awaited forever. An offer therefore lapses when the
  * request for it has been completed, whatever the result, or when its server is no longer a member.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import type { RangeSet } from "#base/range-set.ts";
 import type { ActorId } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
@@ -52,9 +53,7 @@ export class SyncOffers {
       versions.set(actorId, all);
     }
     this.#offers.set(server, { versions, expiresMs: nowMs + OFFER_LIFETIME_MS });
-    for (const oldest of this.#offers.keys()) {
-      if (this.#offers.size > OFFERS_MAX) this.#offers.delete(oldest);
-    }
+    evictOldest(this.#offers, OFFERS_MAX);
   }
 
   sessionEnded(session: ClientSession, end: SessionEnd): void {

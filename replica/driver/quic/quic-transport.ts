@@ -16,6 +16,7 @@
  * amplification limit for unvalidated addresses (RFC 9000, section 8.1).
  */
 import { randomBytes } from "node:crypto";
+import { evictOldest } from "#base/bounded-map.ts";
 import { assert, type PatinaError } from "#base/errors.ts";
 import { INITIAL_DATAGRAM_BYTES } from "../../core/quic/packet.ts";
 import type { Address, BiStream, Transport, TransportEvents } from "../../types.ts";
@@ -454,10 +455,7 @@ export class QuicTransport implements Transport {
    */
   #rememberAbandoned(keys: Iterable<string>): void {
     for (const key of keys) this.#abandonedIds.add(key);
-    for (const oldest of this.#abandonedIds) {
-      if (this.#abandonedIds.size <= ABANDONED_IDS_MAX) break;
-      this.#abandonedIds.delete(oldest);
-    }
+    evictOldest(this.#abandonedIds, ABANDONED_IDS_MAX);
   }
 
   // ------------------------------------------------------------------ scheduling and timers

@@ -1,4 +1,5 @@
 /** Tracks the conditions of one thread, and copies the first instances of each to the shared table. */
+import { evictOldest } from "#base/bounded-map.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { type ConditionTable, hasExpired, type TimedInstance } from "./condition-table.ts";
 import type { ConditionInstance, ConditionSink } from "#base/condition-sink.ts";
@@ -38,8 +39,7 @@ export class ConditionWriter implements ConditionSink<ConditionCode> {
     const isNew = before === undefined || hasExpired(code, before, nowMs);
     // Readers cannot expire an omitted instance, so an expiring condition has none.
     const subjectsMax = CONDITIONS[code].lastsMs === undefined ? SUBJECTS_MAX : SHOWN_MAX;
-    const [oldest = ""] = bySubject.keys();
-    if (before === undefined && bySubject.size >= subjectsMax) bySubject.delete(oldest);
+    if (before === undefined) evictOldest(bySubject, subjectsMax - 1);
     bySubject.set(subject, {
       subject: visibleText(subject).slice(0, SUBJECT_LENGTH_MAX),
       message: visibleText(message).slice(0, MESSAGE_LENGTH_MAX),

@@ -6,6 +6,7 @@
  * change. A hash assigns each range to its row, so a small change rewrites one row, and no range is
  * ever missing while the rows replicate.
  */
+import { tryParseJson } from "#base/text/json.ts";
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { readNetwork } from "#base/net/network-set.ts";
@@ -38,12 +39,7 @@ export const PLATFORM_BLOCK_LIST_ROWS: readonly string[] = BLOCK_LIST_ROWS.map(
 /** Returns the ranges in a row's `settings` column, without validating them, or null if it is malformed. */
 export function rangesOfColumn(column: string): readonly string[] | null {
   if (column === "") return [];
-  let parsed: unknown;
-  try {
-    parsed = JSON.parse(column);
-  } catch {
-    return null;
-  }
+  const parsed = tryParseJson(column);
   const ranges = isObject(parsed) ? parsed["block"] : null;
   return Array.isArray(ranges) && ranges.every((one) => typeof one === "string") ? ranges : null;
 }

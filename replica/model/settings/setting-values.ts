@@ -4,6 +4,7 @@
  * value. No parser throws.
  */
 import { readDuration } from "#base/text/duration.ts";
+import { tryParseJson } from "#base/text/json.ts";
 
 export interface ValueReader<Value> {
   /** Describes the accepted values. Error messages print it after "allowed:". */
@@ -179,13 +180,8 @@ export function parseObject(text: string): JsonObject | null {
 }
 
 function parseUncached(text: string): JsonObject | null {
-  try {
-    const parsed: unknown = JSON.parse(text);
-    return isObject(parsed) ? parsed : null;
-  } catch (error) {
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
+  const parsed = tryParseJson(text);
+  return isObject(parsed) ? parsed : null;
 }
 
 function textOf(written: unknown): string | undefined {

@@ -31,6 +31,7 @@ import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type Database from "better-sqlite3";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { tryParseJson } from "#base/text/json.ts";
 import { toFileError } from "../errors.ts";
 
 /**
@@ -153,18 +154,6 @@ export function wasClosedCleanly(database: Database.Database, path: string): boo
   return !mayHaveLostCommits({ before, sidecar: readSidecar(path), bootId: null });
 }
 
-/** Returns the kernel's boot ID, or null if it is unavailable. */
-export function readBootId(): string | null {
-  try {
-    return readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
-  } catch (error) {
-    // The file exists only on Linux. Any other read error also means that the boot ID is
-    // unavailable.
-    if (error instanceof Error) return null;
-    throw error;
-  }
-}
-
 function mayHaveLostCommits(found: {
   readonly before: Mark | null;
   readonly sidecar: SidecarMark | null;
@@ -181,13 +170,8 @@ function mayHaveLostCommits(found: {
 function readMark(database: Database.Database): Mark | null {
   const text = readState(database, RUN);
   if (text === null) return null;
-  try {
-    return JSON.parse(text) as Mark;
-  } catch (error) {
-    // The marker was modified externally. Treat it as missing.
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
+  // A marker that was modified externally is treated as missing.
+  return (tryParseJson(text) as Mark | undefined) ?? null;
 }
 
 function readState(database: Database.Database, key: string): string | null {

@@ -10,6 +10,7 @@
  * Between `beginBatch` and `commitBatch`, a savepoint takes the place of each write's transaction.
  */
 import type Database from "better-sqlite3";
+import { setNewest } from "#base/bounded-map.ts";
 import { assert } from "#base/errors.ts";
 import type { CompletenessState } from "../../core/recovery/completeness.ts";
 import { chunkVersion } from "../../core/wire/chunker.ts";
@@ -412,11 +413,7 @@ export class LocalWriter {
       mayUpdate: /update/i.test(sql),
       kind: writeKindOf(sql),
     };
-    if (this.#prepared.size >= PREPARED_MAX) {
-      const oldest = this.#prepared.keys().next();
-      if (oldest.done !== true) this.#prepared.delete(oldest.value);
-    }
-    this.#prepared.set(sql, prepared);
+    setNewest(this.#prepared, sql, prepared, PREPARED_MAX);
     return prepared;
   }
 }

@@ -3,6 +3,7 @@
  * the host's `nodes` row, so they are stored by the ID of the host's replica (actor ID) until the
  * row is applied.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import type { RowChange } from "../../types.ts";
 import type { HostCells } from "./host-cells.ts";
@@ -81,11 +82,7 @@ export class HostStatus {
    * reported again while its RTT is stable.
    */
   #keepEarlySample(actorId: ActorId, rttMs: number): void {
-    const [oldest] = this.#earlyRttByActor.keys();
-    if (this.#earlyRttByActor.size >= EARLY_SAMPLES_MAX && oldest !== undefined) {
-      this.#earlyRttByActor.delete(oldest);
-    }
-    this.#earlyRttByActor.set(actorId, rttMs);
+    setNewest(this.#earlyRttByActor, actorId, rttMs, EARLY_SAMPLES_MAX);
   }
 
   /** Drops the status of the host that has been down for longest, among those without a row. */

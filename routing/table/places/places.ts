@@ -9,6 +9,7 @@
  * The measurements are kept on the table thread's heap, and only for the apps that receive requests. A
  * saved table has just the resulting distances, in its candidates.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import { guessRttMs } from "../../pick/distance.ts";
 import type { EdgeLocation } from "../../types.ts";
@@ -80,9 +81,7 @@ export class Places {
   distanceOf(ip: string): AddressDistance {
     const all = this.#distanceByIp;
     const distance = all.get(ip) ?? new AddressDistance();
-    all.delete(ip);
-    if (all.size >= ADDRESSES_MAX) all.delete(all.keys().next().value as string);
-    all.set(ip, distance);
+    setNewest(all, ip, distance, ADDRESSES_MAX);
     return distance;
   }
 

@@ -17,6 +17,7 @@
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { Readable } from "node:stream";
+import { withinLimit } from "#base/time-limit.ts";
 import { type LateWork, type PipeMessage, PipeReader } from "../../core/pipe-messages.ts";
 import type { RelayNotice } from "../../relay-messages.ts";
 import type { RestartOutput } from "../../core/restart-policy.ts";
@@ -155,8 +156,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
   const isPipeRead = readPipe(child, events);
   const onEnd = (code: number | null, signal: NodeJS.Signals | null): void => {
     events.exited(code, signal);
-    const limit = new Promise((resolve) => setTimeout(resolve, PIPE_LIMIT_MS));
-    void Promise.race([isPipeRead, limit]).then(() => events.closed());
+    void withinLimit(isPipeRead, PIPE_LIMIT_MS, null).then(() => events.closed());
   };
   child.on("message", (body) => events.forRelay(body));
   child.once("exit", onEnd);

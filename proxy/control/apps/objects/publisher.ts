@@ -8,6 +8,7 @@
  * it, so a reordered or failed answer writes nothing.
  */
 import { isIP } from "node:net";
+import { evictOldest } from "#base/bounded-map.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { clearCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
@@ -165,8 +166,8 @@ export class Publisher {
 
   /** Makes the next deploy of `machine.appId` wait for the machine's requests. */
   noteRemoval(machine: MachineDocument): void {
-    const [oldest = ""] = this.removedMachines.set(machine.id, machine).keys();
-    if (this.removedMachines.size > REMOVED_MACHINES_MAX) this.removedMachines.delete(oldest);
+    this.removedMachines.set(machine.id, machine);
+    evictOldest(this.removedMachines, REMOVED_MACHINES_MAX);
   }
 
   /** Publishes an object for a source. Rejects like `ObjectBackend.put`. */

@@ -5,6 +5,7 @@
  * The writer therefore has several IDs, each with a ring, and uses the first ring whose next row is old.
  */
 import { PatinaError } from "#base/errors.ts";
+import { RateBucket } from "#base/rate-bucket.ts";
 import type { Statement } from "../../../../replica/types.ts";
 import type { PurgeId } from "../../../filters/cache/purge-messages.ts";
 import {
@@ -36,9 +37,8 @@ interface Ring {
 
 interface AppState {
   readonly rings: Ring[];
-  /** Purges that the app may still send, as of `chargedAtMs`. Negative after a large request. */
-  allowance: number;
-  chargedAtMs: number;
+  /** Purges that the app may still send. The bucket is in debt after a large request. */
+  readonly allowance: RateBucket;
 }
 
 export class PurgeWriter {
@@ -63,8 +63,8 @@ export class PurgeWriter {
       this.#writer = createWriterId(wallMs());
       this.#stateByApp.clear();
     }
-    const initial = { rings: [], allowance: purgesPerMinute, chargedAtMs: nowMs };
-    const state = this.#stateByApp.getOrInsert(app, initial);
+    const allowance = new RateBucket({ burst: purgesPerMinute, perSecond: purgesPerMinute / 60 });
+    const state = this.#stateByApp.getOrInsert(app, { rings: [], allowance });
     const ring = this.#chooseRing(state, nowMs);
     const id = { app, writer: ring.writer, seq: ring.seq + 1 };
     const record = printRecord(id.seq, targets);
@@ -89,17 +89,14 @@ export class PurgeWriter {
     return added;
   }
 
-  #charge(state: AppState, cost: number, nowMs: number): void {
+  #charge({ allowance }: AppState, cost: number, nowMs: number): void {
     const { purgesPerMinute } = this.#options;
-    const regained = ((nowMs - state.chargedAtMs) * purgesPerMinute) / MINUTE_MS;
-    state.allowance = Math.min(state.allowance + regained, purgesPerMinute);
-    state.chargedAtMs = nowMs;
-    if (state.allowance < 1) {
-      const seconds = Math.ceil(((1 - state.allowance) * 60) / purgesPerMinute);
+    if (allowance.tokens(nowMs) < 1) {
+      const seconds = Math.ceil((allowance.availableAtMs(1) - nowMs) / 1_000);
       const text = `an app may send ${purgesPerMinute} purges per minute; retry in ${seconds} s`;
       throw new PatinaError("PURGE_RATE", text);
     }
-    state.allowance -= cost;
+    allowance.spend(cost, nowMs);
   }
 }
 
@@ -107,8 +104,7 @@ export class PurgeWriter {
 const CHARACTERS_PER_PURGE = 1_024;
 /** Bounds the writer's memory. A new writer ID starts all counts again. */
 const APPS_MAX = 100_000;
-const MINUTE_MS = 60_000;
 /** Time that edges have to read a row before it is overwritten. */
-const ROW_MS_MIN = MINUTE_MS;
+const ROW_MS_MIN = 60_000;
 /** Bounds an app's rows. The default rate needs at most 38 rings. */
 const RINGS_MAX = 256;

@@ -1,4 +1,5 @@
 /** Counts each region's apps in the global database by ranges of IDs, so that a change rereads only its own range. */
+import { serialQueue } from "#base/serial-task.ts";
 import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import { REGION_APPS } from "../../../../routing/regions/global-rows.ts";
@@ -24,7 +25,7 @@ export class AppCounts {
   readonly #ranges = [rangeFrom("")];
   /** Null until the first read, so an edge that is never queried does no work. */
   #watch: { close(): void } | null = null;
-  #reading: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
 
   constructor(store: CountedStore) {
     this.#store = store;
@@ -32,10 +33,7 @@ export class AppCounts {
 
   /** Returns every region that has a capacity row, with the number of apps that it can serve. */
   read(): Promise<RegionApps[]> {
-    const count = () => this.#count();
-    const counts = this.#reading.then(count, count);
-    this.#reading = counts;
-    return counts;
+    return this.#enqueue(() => this.#count());
   }
 
   stop(): void {

@@ -8,6 +8,7 @@ import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import { readStateFile } from "#base/state-file.ts";
 import type { AppGrant, StoredToken, TokenInfo } from "./token-documents.ts";
 
@@ -37,7 +38,7 @@ export class ApiTokens {
    * overwritten.
    */
   #problem: string | null = null;
-  #lastChange: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
 
   private constructor(path: string, log: Logger) {
     this.#path = path;
@@ -171,9 +172,7 @@ export class ApiTokens {
   /** Runs changes one at a time, because each of them replaces the whole file. */
   #inTurn<Value>(change: () => Promise<Value>): Promise<Value> {
     this.#assertReadable();
-    const result = this.#lastChange.then(change, change);
-    this.#lastChange = result;
-    return result;
+    return this.#enqueue(change);
   }
 
   async #save(tokens: readonly StoredToken[]): Promise<void> {

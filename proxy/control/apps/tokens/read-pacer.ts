@@ -3,11 +3,12 @@
  * deploy needs several calls to the store, and each of them would otherwise wait behind every polling client.
  */
 
+import { RateBucket } from "#base/rate-bucket.ts";
+
 interface AppReads {
   /** Resolves when the app's last read and the pause after it have finished. */
   last: Promise<void>;
-  /** The time at which the app will have earned all reads so far. */
-  earnedAtMs: number;
+  readonly budget: RateBucket;
 }
 
 export class ReadPacer {
@@ -20,7 +21,10 @@ export class ReadPacer {
 
   /** Runs an app's reads one at a time, with pauses once they have used more than its share. */
   async run<Value>(app: string, read: () => Promise<Value>): Promise<Value> {
-    const reads = this.#byApp.getOrInsert(app, { last: Promise.resolve(), earnedAtMs: 0 });
+    const reads = this.#byApp.getOrInsertComputed(app, () => ({
+      last: Promise.resolve(),
+      budget: new RateBucket(READ_MS_RATE),
+    }));
     const { promise, resolve } = Promise.withResolvers<void>();
     const previous = reads.last;
     reads.last = promise;
@@ -30,20 +34,21 @@ export class ReadPacer {
       return await read();
     } finally {
       const nowMs = performance.now();
-      const costMs = Math.min(nowMs - startMs, COST_MS_MAX);
-      reads.earnedAtMs = Math.max(reads.earnedAtMs, startMs) + costMs / SHARE;
-      const pauseMs = reads.earnedAtMs - nowMs - BURST_MS / SHARE;
+      reads.budget.spend(Math.min(nowMs - startMs, COST_MS_MAX), startMs);
+      const pauseMs = reads.budget.availableAtMs(0) - nowMs;
       if (pauseMs > 0) setTimeout(resolve, pauseMs);
       else resolve();
       // An app that has earned all its reads is in the same state as one without an entry.
       const forget = (): void => void (reads.last === promise && this.#byApp.delete(app));
-      setTimeout(forget, Math.max(reads.earnedAtMs - nowMs, 0)).unref();
+      setTimeout(
+        forget,
+        Math.max(reads.budget.availableAtMs(READ_MS_RATE.burst) - nowMs, 0),
+      ).unref();
     }
   }
 }
 
-const SHARE = 1 / 5;
-/** An app that has been idle can read for this long without a pause. */
-const BURST_MS = 100;
+/** Milliseconds of reading: a fifth of the time, and 100 ms without a pause for an app that has been idle. */
+const READ_MS_RATE = { burst: 100, perSecond: 200 };
 /** A read takes a few milliseconds. One that takes longer has waited for other apps' work. */
 const COST_MS_MAX = 25;

@@ -3,6 +3,7 @@
  * only machine is its gateway, which counts as being at the host's gossip address.
  */
 import { joinHostPort } from "#base/net/host-port.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import { displacementsColumn, parseDisplacements } from "#model/rows/displacements.ts";
 import type { Displacement, Displacements } from "#model/rows/displacements.ts";
 import { grantKeyOf, grantRowId, type GrantKey } from "#model/rows/grants.ts";
@@ -29,7 +30,7 @@ export interface PlacedService {
 export class AddressStore {
   readonly #replica: GrantReplica;
   readonly #isGlobal: boolean;
-  #writing: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
 
   constructor(replica: GrantReplica, { isGlobal }: { readonly isGlobal: boolean }) {
     this.#replica = replica;
@@ -109,16 +110,13 @@ export class AddressStore {
   /** Changes a host's stored displacements. Returns whether that changed the row. */
   edit(host: string, change: (all: Map<string, Displacement>) => void): Promise<boolean> {
     const key = this.#keyOf(host);
-    const writing = this.#writing.then(async () => {
+    return this.#enqueue(async () => {
       const before = await readGrantRow(this.#replica, key);
       const all = parseDisplacements(before ?? "");
       change(all);
       const after = displacementsColumn(all);
       return after !== before && (await writeGrantRow(this.#replica, key, after)) !== null;
     });
-    // The caller handles a failure through `writing`.
-    this.#writing = writing.catch(() => undefined);
-    return writing;
   }
 
   /** Deletes a host's machines that last changed before a Unix time, and returns their number. */

@@ -4,17 +4,18 @@ import { randomUUID } from "node:crypto";
 import { dirname } from "node:path";
 import type { z } from "zod";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { PatinaError } from "#base/errors.ts";
+import { fallbackOn, PatinaError } from "#base/errors.ts";
 import { readStateFile } from "#base/state-file.ts";
+import { tryParseJson } from "#base/text/json.ts";
 
 /** Returns the file's text, or null if the file does not exist. */
 export async function readIfPresent(file: string): Promise<string | null> {
-  return await readFile(file, "utf8").catch(nullIfMissing);
+  return await readFile(file, "utf8").catch(fallbackOn("ENOENT", null));
 }
 
 /** Returns the sorted names in a directory, or none if the directory does not exist. */
 export async function listIfPresent(directory: string): Promise<string[]> {
-  return ((await readdir(directory).catch(nullIfMissing)) ?? []).toSorted();
+  return (await readdir(directory).catch(fallbackOn<string[]>("ENOENT", []))).toSorted();
 }
 
 /** Returns a JSON record, or null if it does not exist. Rejects with `SIGNER_STATE` if it is damaged. */
@@ -31,12 +32,7 @@ export function readRecord<T extends object>(
 
 /** Parses and validates JSON. Returns null if either step fails. */
 export function parseJson<T>(text: string, schema: z.ZodType<T>): T | null {
-  try {
-    return schema.safeParse(JSON.parse(text)).data ?? null;
-  } catch (error) {
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
+  return schema.safeParse(tryParseJson(text)).data ?? null;
 }
 
 /**
@@ -47,9 +43,4 @@ export async function writePrivately(file: string, content: string | Uint8Array)
   await mkdir(dirname(file), { recursive: true, mode: 0o700 });
   const options = { durable: true, mode: 0o600, temporaryPath: `${file}.${randomUUID()}.tmp` };
   await writeAtomically(file, (handle) => handle.writeFile(content), options);
-}
-
-function nullIfMissing(error: NodeJS.ErrnoException): null {
-  if (error.code === "ENOENT") return null;
-  throw error;
 }

@@ -1,4 +1,5 @@
 /** The direct messages of the expiry service. Each is a JSON array whose first element is its kind. */
+import { tryParseJson } from "#base/text/json.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import type { Expiry } from "./expiry-screen.ts";
 
@@ -30,12 +31,7 @@ export function encodeExpiryMessage(message: ExpiryMessage): Uint8Array {
 
 /** Returns null for a malformed message, and for one of a later release. */
 export function decodeExpiryMessage(payload: Uint8Array): ExpiryMessage | null {
-  let parsed: unknown;
-  try {
-    parsed = JSON.parse(Buffer.from(payload).toString());
-  } catch {
-    return null;
-  }
+  const parsed = tryParseJson(Buffer.from(payload).toString());
   const [kind, ...fields]: unknown[] = Array.isArray(parsed) ? parsed : [];
   if (kind === "query") return { kind };
   if (kind === "absences") return fields.every(isAbsence) ? { kind, list: fields } : null;

@@ -5,6 +5,7 @@
  * A member that sees such a host as up defers the transaction. Meanwhile the host's writer inserts the
  * host's rows again, which supersedes the deletes, so the transaction has no effect when it is merged.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import { deletedNodesOf } from "../../../../replica/deleted-nodes.ts";
 import type { VersionName } from "../../../../replica/replica.ts";
 import type { ActorId, Changeset } from "../../../../replica/types.ts";
@@ -55,10 +56,7 @@ export class ExpiryScreen {
     if (this.#handled.has(key) || this.#deferred.size >= DEFERRED_MAX) return;
     if (this.#options.writerOf(expiry.name) === null) return;
     this.#handled.add(key);
-    for (const oldest of this.#handled) {
-      if (this.#handled.size <= HANDLED_MAX) break;
-      this.#handled.delete(oldest);
-    }
+    evictOldest(this.#handled, HANDLED_MAX);
     this.#deferred.set(key, { ...expiry, ticks: 0 });
     this.#options.defer([...this.#deferred.values()]);
     // The replica is in the middle of an input.

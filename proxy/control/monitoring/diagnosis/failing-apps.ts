@@ -2,6 +2,7 @@
  * Raises `app-failing` and `gateway-unreachable`. The sample of failed requests names the apps and the
  * causes, and the usage counters of only those apps give the rates. Successful requests cost nothing more.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import { firstItems, raiseCondition, setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
@@ -58,8 +59,7 @@ export class FailingApps {
       sampled: before.sampled + 1,
       hasSucceededSince: false,
     });
-    const [oldest = ""] = this.#apps.keys();
-    if (this.#apps.size > APPS_MAX) this.#apps.delete(oldest);
+    evictOldest(this.#apps, APPS_MAX);
   }
 
   isFailing(app: string): boolean {

@@ -1,11 +1,11 @@
 /** Merges a running signer's CA directory with its Secret every few seconds. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { pause } from "#base/time-limit.ts";
 import type { KubernetesConfig } from "../../../config/kubernetes-section.ts";
 import type { ProblemBoard } from "../../monitoring/problems/problem-board.ts";
 import { ApiClient, apiAccessOf } from "./api-client.ts";
 import { CaSecret } from "./ca-secret.ts";
-import { pause } from "./list-watch.ts";
 
 interface KeeperOptions {
   readonly config: KubernetesConfig;

@@ -6,11 +6,11 @@
 import { parentPort, workerData } from "node:worker_threads";
 import { CallChannel } from "#base/call-channel.ts";
 import { errorText } from "#base/errors.ts";
+import { pause } from "#base/time-limit.ts";
 import { ApiClient, apiAccessOf } from "./api-client.ts";
 import { watchedKinds } from "./api-paths.ts";
 import { awaitFirstPublication } from "./first-publication.ts";
 import { Lease, LEASE_POLL_MS } from "./lease.ts";
-import { pause } from "./list-watch.ts";
 import type { ObjectStore } from "./object-store.ts";
 import { SavedClaims } from "./saved-claims.ts";
 import { awaitValidEndpoints } from "./saved-endpoints.ts";

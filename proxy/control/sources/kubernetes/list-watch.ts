@@ -2,9 +2,9 @@
  * Follows one kind of object: lists it, and then watches it from the list's version. A list is delivered only
  * when all of its pages have arrived, so a failure can never look like a deletion.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
+import { pause } from "#base/time-limit.ts";
 import { type ApiClient, ApiError, hasStatus } from "./api-client.ts";
 import { listPath, reduceObject } from "./api-paths.ts";
 import type { Kind, KubeObject } from "./core/resources.ts";
@@ -81,12 +81,6 @@ export async function followKind(options: FollowOptions): Promise<void> {
     });
     await pause(startedMs + delayMs - performance.now(), signal);
   }
-}
-
-/** Waits for a time or until `signal` aborts. */
-export async function pause(delayMs: number, signal: AbortSignal): Promise<void> {
-  // The only possible rejection is the abort, which the caller's loop checks.
-  await sleep(Math.max(0, delayMs), undefined, { signal }).catch(() => undefined);
 }
 
 /** Delivers a complete list, and returns its version. */

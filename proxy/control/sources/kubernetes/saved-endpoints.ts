@@ -2,12 +2,13 @@
  * Checks a starting edge's saved endpoints against the pods. Kubernetes reuses addresses quickly, so
  * after a downtime they may lead to another namespace. Only the holder of the Lease removes such endpoints.
  */
+import { pause } from "#base/time-limit.ts";
 import { type ApiClient, hasStatus } from "./api-client.ts";
 import { isPermitted } from "./core/backends.ts";
 import { createModel, type TranslatorSettings } from "./core/model.ts";
 import { keyOf, type Pod } from "./core/resources.ts";
 import { Tracker } from "./core/tables.ts";
-import { listKind, pause } from "./list-watch.ts";
+import { listKind } from "./list-watch.ts";
 import type { ObjectStore } from "./object-store.ts";
 
 interface CheckOptions {

@@ -5,12 +5,13 @@
  */
 import { setMaxListeners } from "node:events";
 import { errorText } from "#base/errors.ts";
+import { pause } from "#base/time-limit.ts";
 import { type ApiClient, hasStatus } from "./api-client.ts";
 import type { TranslatorSettings } from "./core/model.ts";
 import type { Kind } from "./core/resources.ts";
 import { type Changes, Translator } from "./core/translator.ts";
 import { EVENT_PERIOD_MS, EventWriter } from "./event-writer.ts";
-import { followKind, pause } from "./list-watch.ts";
+import { followKind } from "./list-watch.ts";
 import { FOREIGN_APP, type ObjectStore } from "./object-store.ts";
 import { ObjectWriter } from "./object-writer.ts";
 import type { SavedClaims } from "./saved-claims.ts";

@@ -6,6 +6,7 @@
  * A granted order is a credit, which any hostname of the app can spend on that edge. Buckets are in
  * memory, so they start full when the keeper restarts or changes. Limits per hostname use only the buckets.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 
 export class AppBudgets {
   /** Time in which a bucket regains one order, or 0 if there is no limit. */
@@ -58,8 +59,7 @@ export class AppBudgets {
   respond(app: string, requestId: string, nowMs: number): number {
     const waitMs = this.#responses.get(requestId) ?? this.withdraw(app, 1, nowMs);
     this.#responses.set(requestId, waitMs);
-    const [oldest = ""] = this.#responses.keys();
-    if (this.#responses.size > RESPONSES_MAX) this.#responses.delete(oldest);
+    evictOldest(this.#responses, RESPONSES_MAX);
     return waitMs;
   }
 

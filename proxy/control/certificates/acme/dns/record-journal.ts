@@ -6,6 +6,7 @@ import { hash } from "node:crypto";
 import { mkdir, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { fallbackOn } from "#base/errors.ts";
 import { objectWith, readStateFile } from "#base/state-file.ts";
 import type { TxtRecord } from "./dns-provider.ts";
 
@@ -32,10 +33,7 @@ export class RecordJournal {
   }
 
   async list(): Promise<JournalEntry[]> {
-    const files = await readdir(this.#directory).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === "ENOENT") return [];
-      throw error;
-    });
+    const files = await readdir(this.#directory).catch(fallbackOn("ENOENT", []));
     const entries: JournalEntry[] = [];
     for (const file of files.filter((one) => one.endsWith(".json"))) {
       const entry = await readStateFile(join(this.#directory, file), ENTRY, { onDamage: "ignore" });

@@ -4,6 +4,7 @@
  */
 import { randomUUID, type X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
+import { evictOldest } from "#base/bounded-map.ts";
 import { PatinaError } from "#base/errors.ts";
 import { addressValue } from "#base/net/network-set.ts";
 import { failure, success } from "#base/result.ts";
@@ -138,8 +139,7 @@ export class HostSession {
       this.#hasRejections ||= result.status === "rejected";
       this.rejections.delete(result.id);
       if (result.status === "rejected") this.rejections.set(result.id, result);
-      const [oldest = ""] = this.rejections.keys();
-      if (this.rejections.size > REJECTIONS_MAX) this.rejections.delete(oldest);
+      evictOldest(this.rejections, REJECTIONS_MAX);
       this.options.onResult(result);
       this.options.frames.send({ ...result, kind: "result", id: this.#localId(result.id) });
     }

@@ -208,7 +208,8 @@ function relayProcess(
     env: { MALLOC_ARENA_MAX: process.env["MALLOC_ARENA_MAX"] ?? "1" },
     stallLimitMs: watchdog.steady_ms,
     retireLimitMs: hasDrainTimeout ? proxy.drain_timeout_ms : RELAY_RETIRE_MS,
-    stopLimitMs: proxy.drain_timeout_ms + 2 * STOP_MARGIN_MS,
+    // The relay accepts requests until the edge process has exited, and then drains those.
+    stopLimitMs: 2 * (proxy.drain_timeout_ms + STOP_MARGIN_MS),
   };
 }
 

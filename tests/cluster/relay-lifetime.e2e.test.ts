@@ -95,7 +95,7 @@ test("a stalled relay is replaced, and the agent exports the metrics of its repl
   expect(hosts.pidsOf("worker", "edge-main")).toEqual([agent]);
 });
 
-test("a stopping host accepts requests while either relay has a download, and ends an event stream", async () => {
+test("a stopping host accepts and finishes requests while either relay has a download, and ends an event stream", async () => {
   await hosts.serve("worker");
   const earlierDownload = await hosts.open("worker", "/download");
   await hosts.platform.succeed("worker", "upgrade");
@@ -115,7 +115,11 @@ test("a stopping host accepts requests while either relay has a download, and en
   );
   for (let count = 0; count < 100; count += 1) expect(await hosts.request("worker")).toBe("ok");
   expect(await stopTraffic()).toEqual(["ok"]);
+  const lateDownload = await hosts.open("worker", "/download");
   expect(await earlierDownload.finish()).toBe("start end");
+  // The edge fails a request only when the port has been closed for five seconds.
+  await until("the port is closed", async () => (await hosts.request("worker")) !== "ok", WAIT_MS);
+  expect(await lateDownload.finish()).toBe("start end");
   expect((await supervisor.ending).code).toBe(0);
   expect(hosts.count("worker", "relay-drain-timeout")).toBe(0);
 });

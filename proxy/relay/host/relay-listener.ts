@@ -124,7 +124,7 @@ export class RelayListener {
 
   /**
    * Waits for the current streams and for `hostStopped`, and keeps accepting connections meanwhile, because
-   * no other process can serve this host's apps. The streams that are left by then get a short time.
+   * no other process can serve this host's apps. The streams that it has accepted get another `deadlineMs`.
    */
   async stop(deadlineMs: number, hostStopped?: Promise<void>): Promise<void> {
     await Promise.all([
@@ -133,7 +133,10 @@ export class RelayListener {
       this.#hub?.whenUnused(deadlineMs),
     ]);
     this.#closePort();
-    await this.#server.drain(Math.min(deadlineMs, LAST_STREAMS_MS), { isStopping: true });
+    const untilMs = performance.now() + deadlineMs;
+    // An outbound-only host still accepts the sessions that were in transit, which a drain does not await.
+    while (!this.#server.isIdle)
+      await this.#server.drain(Math.max(0, untilMs - performance.now()), { isStopping: true });
     this.#close();
   }
 
@@ -243,5 +246,3 @@ const RETRY_MS = 2_000;
 /** Interval at which a retired relay checks whether its peers' certificates have expired. */
 const EXPIRY_MS = 1_000;
 const NOTICE_MS = 1_000;
-/** No connection is accepted during this time, so it lengthens the outage of a restart. */
-const LAST_STREAMS_MS = 2_000;

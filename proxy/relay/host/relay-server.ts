@@ -90,6 +90,11 @@ export class RelayServer {
     this.share = new SessionShare(options.sockets, windows);
   }
 
+  /** Whether a drain would have nothing to wait for. */
+  get isIdle(): boolean {
+    return this.#leaveBySocket.size === 0;
+  }
+
   accept(handle: SocketHandle): void {
     const socket = new HandleSocket(handle, this.onread);
     const ip = clientAddress(socket.remoteAddress ?? "");

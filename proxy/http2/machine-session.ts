@@ -177,8 +177,8 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     } else if (this.#output.isFlooded) this.close("HTTP2_FRAMES");
   }
 
-  hasAlternative(): boolean {
-    return this.#waiting.every(({ owner }) => owner?.hasAlternative?.() === true);
+  claimAlternative(): boolean {
+    return this.#waiting.every(({ owner }) => owner?.claimAlternative?.() === true);
   }
 
   upstreamUnreachable(): void {

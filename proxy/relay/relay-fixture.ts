@@ -195,7 +195,7 @@ async function openLink(
   connection.owner = {
     relayDraining,
     appId: upstream.appId,
-    hasAlternative: () => hasAlternative,
+    claimAlternative: () => hasAlternative,
     isAwaitingResponse: false,
     upstreamConnected: () => opening.resolve("connected"),
     upstreamBytes: (bytes, start, end) => {

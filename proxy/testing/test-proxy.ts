@@ -48,7 +48,7 @@ export interface TestProxyOptions extends Partial<EnginePorts> {
   readonly isHostDown?: boolean;
   /** Requests are treated as forwarded by an edge that has another region to try. */
   readonly canOriginFailOver?: boolean;
-  /** Makes the machines relayed, and connects to them. */
+  /** Makes each machine relayed by a separate host, and connects to them. */
   readonly hosts?: HostDialer;
   /** The machines use HTTPS. */
   readonly hasTlsUpstreams?: boolean;
@@ -228,7 +228,7 @@ function upstreamsOf(
     nodeId,
     region: "ams",
     rttMs: 1,
-    ...(hosts && { via: { name: "worker", relay: undefined } }),
+    ...(hosts && { via: { name: `worker-${index}`, relay: undefined } }),
   }));
 }
 

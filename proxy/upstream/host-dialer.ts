@@ -25,8 +25,11 @@ export interface HostDial {
    * host's other data, its relay is being replaced, or it has not yet dialled an edge that is starting.
    */
   mayBeLate?: () => boolean;
-  /** Returns whether the request can use another host instead of waiting for this one to connect. */
-  readonly hasAlternative: () => boolean;
+  /**
+   * Returns whether the request will try another host instead of waiting for this one. The dialer must then
+   * fail the dial, and the request returns to this host if the others fail too.
+   */
+  readonly claimAlternative: () => boolean;
   /** `path` is set if the socket is a stream of a session. */
   readonly onSocket: (socket: UpstreamSocket, path?: SharedPath) => void;
   /** Replaces `DialOptions.onConnect` if a relay has connected to the service. */

@@ -134,7 +134,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     };
     this.#hostDial = {
       isTunnel,
-      hasAlternative: () => this.owner?.hasAlternative?.() === true,
+      claimAlternative: () => this.owner?.claimAlternative?.() === true,
       onSocket: (socket, path) => {
         this.#hostDial = null;
         this.sharedPath = path;

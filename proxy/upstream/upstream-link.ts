@@ -13,8 +13,8 @@ export interface UpstreamOwner {
   readonly appId: string;
   /** A request has been sent, or is being sent, and its response has not begun. */
   readonly isAwaitingResponse: boolean;
-  /** Returns whether a failed connect would be retried on a healthy machine of another host. */
-  hasAlternative?(): boolean;
+  /** See `HostDial.claimAlternative`. */
+  claimAlternative?(): boolean;
   /** The TCP connect succeeded; `connectMs` is how long it took. */
   upstreamConnected(connectMs: number): void;
   /** Called with received HTTP/1.1 bytes, which are valid only during the call. */

@@ -44,6 +44,8 @@ export class Attempts {
   #wasMoved = false;
   /** Number of the attempt that left an unresponsive upstream which might still have responded, or 0. */
   #leftEarlyAttempt = 0;
+  /** Number of the last attempt that did not wait for its host because there was another, or 0. */
+  #postponedAttempt = 0;
   /** Number of times that an HTTP/2 connection was too full for the request, or a gateway declined it. */
   #bounces = 0;
   /**
@@ -53,7 +55,7 @@ export class Attempts {
   #earlier = 0;
   /** Number of times that a failed machine stayed eligible because autostart may start it. */
   #spared = 0;
-  /** The keys of the upstreams whose connection attempts timed out, or that the request left early. */
+  /** The keys of the upstreams whose connection attempts timed out, or that the request did not wait for. */
   #timedOutKeys = NO_KEYS;
   /** Whether an upstream that timed out is being retried because no other is left. */
   #isLastResort = false;
@@ -87,6 +89,7 @@ export class Attempts {
     this.#wasMoved = false;
     this.#record.lostByKey = "";
     this.#leftEarlyAttempt = 0;
+    this.#postponedAttempt = 0;
     this.#bounces = 0;
     this.#timedOutKeys = NO_KEYS;
     this.#isLastResort = false;
@@ -210,7 +213,7 @@ export class Attempts {
    */
   extendConnectTimeout(): boolean {
     const { client, connection } = this.#exchange;
-    if (connection?.mayBeLate?.() !== true || this.hasAlternative()) return false;
+    if (connection?.mayBeLate?.() !== true || this.#hasAlternative()) return false;
     const extraMs = this.#budget.extend(this.#parts.deadlines.nowMs);
     if (extraMs > 0) client.setDeadline(extraMs);
     return extraMs > 0;
@@ -308,11 +311,11 @@ export class Attempts {
     const ofMachine = isTimeout ? "UPSTREAM_CONNECT_TIMEOUT" : "UPSTREAM_CONNECT";
     this.lastCode = upstream.isGateway ? "UPSTREAM_GATEWAY" : ofMachine;
     this.#budget.stop(this.#parts.deadlines.nowMs);
-    if (isTimeout) {
-      if (!this.#isLastResort && !this.#leavesRetryToOrigin(upstream))
-        this.#timedOutKeys = [...this.#timedOutKeys, upstream.key];
+    const mayConnectLater = isTimeout || this.#postponedAttempt === this.#record.attempts;
+    if (mayConnectLater && !this.#isLastResort && !this.#leavesRetryToOrigin(upstream))
+      this.#timedOutKeys = [...this.#timedOutKeys, upstream.key];
+    if (isTimeout)
       this.#parts.settings.pool.suspectHosts.suspect(upstream, this.#parts.deadlines.nowMs);
-    }
     if (!isTimeout || !this.#budget.isShortened) {
       this.#parts.settings.router.connectFailed(upstream, code === "" ? "ECONNRESET" : code);
     }
@@ -355,8 +358,15 @@ export class Attempts {
     return hasAttempt && !this.#wasRepeated && this.#mayBeDuplicated();
   }
 
+  /** See `HostDial.claimAlternative`. */
+  claimAlternative(): boolean {
+    if (!this.#hasAlternative()) return false;
+    this.#postponedAttempt = this.#record.attempts;
+    return true;
+  }
+
   /** Returns whether a failed connect would be retried on a healthy machine of another host. */
-  hasAlternative(): boolean {
+  #hasAlternative(): boolean {
     const hasAttempt = this.#attemptsUsed < this.#parts.settings.sizes.attemptsMax;
     return hasAttempt && this.#hasHealthyHostBesides(this.#record.upstream as Upstream);
   }

@@ -86,8 +86,8 @@ export class UpstreamEvents implements UpstreamOwner {
     return this.#exchange.phase === "sent";
   }
 
-  hasAlternative(): boolean {
-    return this.#attempts.hasAlternative();
+  claimAlternative(): boolean {
+    return this.#attempts.claimAlternative();
   }
 
   upstreamConnected(connectMs: number): void {

@@ -129,7 +129,7 @@ export class EdgeSession {
   /** Fails the dials that can use another machine. The others wait for the host until their timeout. */
   #handleAbsentHost(): void {
     for (const dial of this.#pending.keys())
-      if (dial.events.hasAlternative()) this.#fail(dial, "RELAY_NO_SESSION");
+      if (dial.events.claimAlternative()) this.#fail(dial, "RELAY_NO_SESSION");
     if (this.load === 0) this.retire();
   }
 

@@ -100,7 +100,7 @@ export class SessionPool implements EdgeSessionOwner {
   /** A starting relay also closes connections, while it checks that its port is free. */
   #shouldAwaitRelay({ events }: ServiceDial, code: string): boolean {
     if (code !== "RELAY_UNREACHABLE" && code !== "RELAY_CLOSED") return false;
-    return performance.now() < (this.#relayDueAtMs ?? -Infinity) && !events.hasAlternative();
+    return performance.now() < (this.#relayDueAtMs ?? -Infinity) && !events.claimAlternative();
   }
 
   #retryLater(dial: ServiceDial): void {

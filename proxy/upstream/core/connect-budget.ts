@@ -61,8 +61,13 @@ export class ConnectBudget {
     return isLast ? Math.max(usualMs, leftMs / (1 + Math.max(laterCount, 0))) : usualMs;
   }
 
-  /** Returns the time by which an attempt that has timed out may continue. It is not positive at the limit. */
+  /**
+   * Returns the time by which an attempt that has timed out may continue. It is not positive at the limit.
+   * This time does not count towards the total, so a host that never responds leaves the others their share.
+   */
   extend(nowMs: number): number {
+    this.stop(nowMs);
+    this.#startedAtMs = Infinity;
     this.#extendedAtMs = Math.min(this.#extendedAtMs, nowMs);
     const untilMs = Math.min(this.#untilMs, this.#extendedAtMs + EXTENSION.totalMs);
     return Math.min(EXTENSION.stepMs, untilMs - nowMs);

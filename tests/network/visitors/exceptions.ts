@@ -9,12 +9,29 @@ export const EXCEPTIONS = {
   "retry after a failure": "An app can receive an idempotent request or an auth check twice",
   "in flight": "A request fails only if it was in flight on something that failed",
   "no healthy machine": "This holds while a healthy edge can reach a healthy machine.",
+  "late relay": "A request waits for at most 5 seconds for a [crashed relay's]",
   "isolated edge": "An isolated edge keeps its old routes, and may reach none of their machines.",
   "restarted edge": "That also goes for a restarted, restored or",
   "refused connection": "A new, returning or stopping edge refuses connections",
   "outlasted a drain": "A connection that outlasts a",
 } as const;
 export type Exception = keyof typeof EXCEPTIONS;
+
+/** The manual's exceptions to promise 4 that the oracle never allows. */
+export const UNUSED_EXCEPTIONS = [
+  // No step drops the packets of visitors, and no host has sockets from systemd.
+  "A silent edge",
+  // No host runs in a container.
+  "Docker's userland proxy",
+  // The visitors use Node's client, which retries a stream that a GOAWAY has refused.
+  "Chromium can fail a request at a GOAWAY",
+  // The load is far below every default limit.
+  "Configured limits and timeouts reject requests",
+  // No step gives a restricted host's site an access rule.
+  "closes the app until you approve it",
+  // A seed that meets a known bug should fail.
+  "Known bugs",
+] as const;
 
 /** An exception that applies to a request, and the fault or change that justifies it. */
 export interface Excuse {
@@ -27,7 +44,7 @@ export const LIMITS = {
   spreadMs: 5_000,
   /** From an edge's first use of a change until its other processes and its saved table have it. */
   saveMs: 2_000,
-  /** From a host's start, or the repair of its line, until it works normally. */
+  /** From a host's start, its relay's crash or the repair of its line, until it works normally. */
   recoveryMs: 15_000,
   /** From the end of a process until no request is sent to it. */
   closeMs: 1_000,
@@ -40,6 +57,9 @@ export type Limits = Readonly<Record<keyof typeof LIMITS, number>>;
 
 /** A shorter network outage fails no request that was in flight. */
 export const TOLERATED_OUTAGE_MS = 4_000;
+
+/** Time for which requests wait for a crashed relay's replacement. */
+export const RELAY_WAIT_MS = 5_000;
 
 export function multiplyLimits(factor: number): Limits {
   return Object.fromEntries(

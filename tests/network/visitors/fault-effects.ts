@@ -3,6 +3,7 @@ import {
   appliedBy,
   type Excuse,
   type Limits,
+  RELAY_WAIT_MS,
   TOLERATED_OUTAGE_MS,
   untilRecovered,
 } from "./exceptions.ts";
@@ -96,7 +97,8 @@ export function explainNoMachine(
     if (outages.every((outage) => outage !== undefined)) {
       const emptied = { startMs: atMs, endMs: placements[at + 1]?.atMs ?? Infinity };
       const latest = faults.findLast((fault) => outages.includes(fault));
-      return { exception: "no healthy machine", cause: latest ?? emptied };
+      const exception = latest?.kind === "crash-relay" ? "late relay" : "no healthy machine";
+      return { exception, cause: latest ?? emptied };
     }
     const hasOwnMachine = hosts.some((host, index) => host === edge && !outages[index]);
     if (isolation && !hasOwnMachine) return { exception: "isolated edge", cause: isolation };
@@ -159,12 +161,14 @@ function wasOpenDuring({ limits, visit }: Context, fault: Fault): boolean {
   return overlaps({ startMs: fault.startMs, endMs: endMs + limits.closeMs }, visit);
 }
 
-/** Returns whether a fault makes a host's machines unreachable. The replacement of a crashed process does not. */
+/** Returns whether a fault makes a host's machines unreachable. A crash does so only if a new relay is late. */
 function cutsOff(context: Context, fault: Fault, host: string): boolean {
   const { history, visit } = context;
   // An edge keeps its own machines through a restart, but must publish them again after a wipe.
   if (host === visit.edge) return fault.host === host && fault.kind === "wipe";
-  if (fault.kind === "freeze-relay") return isOnPath(context, fault, { app: "", host });
+  const isRelayLate = fault.kind === "crash-relay" && visit.endMs >= fault.startMs + RELAY_WAIT_MS;
+  if (isRelayLate || fault.kind === "freeze-relay")
+    return isOnPath(context, fault, { app: "", host });
   const isGateway = fault.host === history.gateways[host] && fault.host !== visit.edge;
   if (fault.kind === "freeze-main") return isGateway;
   return (

@@ -3,7 +3,14 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { ROOT } from "../../support/source-tree.ts";
-import { EXCEPTIONS, LIMITS, multiplyLimits, TOLERATED_OUTAGE_MS } from "./exceptions.ts";
+import {
+  EXCEPTIONS,
+  LIMITS,
+  multiplyLimits,
+  RELAY_WAIT_MS,
+  TOLERATED_OUTAGE_MS,
+  UNUSED_EXCEPTIONS,
+} from "./exceptions.ts";
 import {
   ALICE_ONLY,
   change,
@@ -24,6 +31,14 @@ describe("the manual", () => {
     expect(manual).toContain(sentence);
   });
 
+  test("has no exception to promise 4 that the oracle does not know", () => {
+    const section = manual.slice(manual.indexOf("## 4."), manual.indexOf("## How long"));
+    const items = section.split("\n- ").slice(1);
+    const known = [...Object.values(EXCEPTIONS), ...UNUSED_EXCEPTIONS];
+    expect(items).not.toEqual([]);
+    expect(items.filter((item) => !known.some((one) => item.includes(one)))).toEqual([]);
+  });
+
   test("states each time limit that the oracle applies", () => {
     const limitOf = (words: string) =>
       1_000 * Number(new RegExp(`(\\d+) seconds? ${words}`).exec(manual)?.[1]);
@@ -36,6 +51,7 @@ describe("the manual", () => {
       drainMs: limitOf("after the drain began"),
     }).toEqual(LIMITS);
     expect(limitOf("fails none")).toBe(TOLERATED_OUTAGE_MS);
+    expect(limitOf("for a \\[crashed relay's")).toBe(RELAY_WAIT_MS);
   });
 });
 
@@ -249,14 +265,23 @@ describe("promise 4", () => {
     expect(findingsOf({ requests, faults: [one] })).toEqual([finding]);
   });
 
-  test("a new request must wait for the replacement of a crashed relay", () => {
-    const history = {
-      placements: [change("shop", ["worker-1"], 1)],
-      faults: [fault("crash-relay", "worker-1", 20)],
-      requests: [{ at: 20.5, failure: "502 UPSTREAM_CONNECT", receipts: [] }],
-    };
-    expect(findingsOf(history)).toEqual([4]);
-  });
+  test.each([
+    [20.5, 24, ["worker-1"], 4],
+    [20.5, 25.5, ["worker-1"], "late relay"],
+    [34, 34.1, ["worker-1"], "late relay"],
+    [36, 36.1, ["worker-1"], 4],
+    [20.5, 25.5, ["worker-1", "worker-2"], 4],
+  ])(
+    "a relay's crash may fail a new request only after the wait, and only without another host, case %#",
+    (at, until, hosts, finding) => {
+      const history = {
+        placements: [change("shop", hosts, 1)],
+        faults: [fault("crash-relay", "worker-1", 20)],
+        requests: [{ at, until, failure: "502 UPSTREAM_CONNECT", receipts: [] }],
+      };
+      expect(findingsOf(history)).toEqual([finding]);
+    },
+  );
 
   test("a frozen edge process may fail requests on kept connections, but not on new ones", () => {
     const faults = [fault("freeze-main", "edge-1", 20, 32)];

@@ -1,6 +1,6 @@
 /** Reads the paging parameters of the API's lists, and pages the lists that are in memory. */
 import { HttpProblem } from "../../replica/api/server/http-problem.ts";
-import { printShort } from "./apps/objects/documents/validation.ts";
+import { printShort } from "#base/text/print-short.ts";
 
 interface ListOrder<Item> {
   /** Returns an item's unique position, which is the cursor. */

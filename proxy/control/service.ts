@@ -18,7 +18,7 @@ import type { HostUpdate } from "../data-plane/updates.ts";
 import type { InFlight } from "../../routing/routing-table.ts";
 import type { EdgeQuery } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
-import type { TokenInfo } from "./apps/tokens/token-documents.ts";
+import type { TokenInfo } from "./token-info.ts";
 
 /** `State` is the service's running instance, which its routes and later services receive. */
 export interface ControlService<State extends object = object> {

@@ -29,7 +29,7 @@ import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import { hookOf } from "./machine-hook.ts";
 import { runTask } from "./machine-tasks.ts";
 import type { CheckRunner } from "../apps/checks/check-runner.ts";
-import type { GoneHosts } from "../hosts/expiry/service.ts";
+import type { GoneHosts } from "../hosts/expiry/start-expiry.ts";
 import type { Uplink } from "../hosts/uplink/agent/uplink.ts";
 
 export interface HostDriverOptions {

@@ -2,7 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
-import type { AppGrant } from "../apps/tokens/token-documents.ts";
+import type { AppGrant } from "../token-info.ts";
 import { timeoutText } from "./core/handover-machine.ts";
 import { EdgeWatch } from "./edge-watch.ts";
 import type { HandoverReader } from "./handover-route.ts";

@@ -23,7 +23,7 @@ import { sendJson, sendJsonText, writeText } from "../../../../replica/api/serve
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { readHostnameOrPort } from "./documents/hostname.ts";
-import { printShort } from "./documents/validation.ts";
+import { printShort } from "#base/text/print-short.ts";
 import { printObject } from "./documents/print-object.ts";
 import { ReadPacer } from "../tokens/read-pacer.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";

@@ -4,7 +4,7 @@ import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
 import { namePatternOf, withoutParameters } from "../../../filters/cache/purges.ts";
 import { readHostname } from "../objects/documents/hostname.ts";
-import { printShort } from "../objects/documents/validation.ts";
+import { printShort } from "#base/text/print-short.ts";
 import { WHOLE_APP, type PurgeTarget } from "./purge-rows.ts";
 
 const TARGETS_MAX = 100;

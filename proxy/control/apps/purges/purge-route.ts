@@ -8,7 +8,7 @@ import { pathParameter, sendJson } from "../../../../replica/api/server/api-requ
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
 import { readFlag } from "../../list-pages.ts";
 import type { EdgeConfirmation } from "../../../filters/cache/purge-messages.ts";
-import { printShort } from "../objects/documents/validation.ts";
+import { printShort } from "#base/text/print-short.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { countWrite } from "../tokens/write-quota.ts";
 import { isName } from "./confirmation-messages.ts";

@@ -4,7 +4,7 @@ import type { AppSettings, SettingsOf } from "#model/settings/settings-schema.ts
 import { listsApp } from "../../../../routing/rules/app-consent.ts";
 import type { Rule, RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
 import { pathOf } from "../../../../routing/rules/rule-request.ts";
-import { printShort } from "../objects/documents/validation.ts";
+import { printShort } from "#base/text/print-short.ts";
 import type { PurgeTarget } from "./purge-rows.ts";
 
 /** Reads this host's database, which lacks the objects of other regions. */

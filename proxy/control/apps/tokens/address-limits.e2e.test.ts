@@ -11,7 +11,7 @@ import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.
 import { AddressGuard } from "./address-limits.ts";
 import { confineToApp } from "./app-backend.ts";
 import { containerWarningOf, portWarningOf } from "./port-warning.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 
 const GRANT: AppGrant = {
   scope: "app",

@@ -20,7 +20,7 @@ import { type MachineListener, pacedScan, readOwnServices } from "../objects/own
 import { objectKey, type Publisher } from "../objects/publisher.ts";
 import { assertPortGranted } from "./app-limits.ts";
 import { BOUND_SERVICES, boundStateOf, DETACHED, withBindings } from "./container-binding.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 
 /** The addresses of a running container. */
 export interface AppContainer {

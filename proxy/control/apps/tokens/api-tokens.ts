@@ -10,7 +10,8 @@ import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialQueue } from "#base/serial-task.ts";
 import { readStateFile } from "#base/state-file.ts";
-import type { AppGrant, StoredToken, TokenInfo } from "./token-documents.ts";
+import type { StoredToken } from "./token-documents.ts";
+import type { AppGrant, TokenInfo } from "../../token-info.ts";
 
 /** Loaded on first use, so that a host without tokens does not build the schemas. */
 export const loadTokenDocuments = lazyImport(() => import("./token-documents.ts"));

@@ -4,7 +4,7 @@ import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
 import { confineToApp } from "./app-backend.ts";
 import { warnAboutTokens } from "./app-deletion.ts";
 import type { Claim } from "./other-regions.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 
 const DENIED = { code: "TOKEN_SCOPE" };
 let api: ApiFixture;

@@ -34,7 +34,7 @@ import {
 import { scopeError } from "../../../../replica/api/server/route-access.ts";
 import { DETACHED } from "./container-binding.ts";
 import type { OtherRegions } from "./other-regions.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 import { countWrite } from "./write-quota.ts";
 
 type Regions = Pick<OtherRegions, "isTaken">;

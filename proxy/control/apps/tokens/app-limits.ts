@@ -16,7 +16,7 @@ import { hostRulesIn } from "../../../../routing/rules/rule-settings.ts";
 import type { Place } from "../../../../routing/types.ts";
 import { APP_SETTINGS, selectSettings } from "../../../filters/settings.ts";
 import { assertWithinBudgets, type SettingsChange } from "./setting-budgets.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 
 /**
  * The settings that affect only an app's own requests. Settings for resource shares and sizes

@@ -3,7 +3,7 @@ import { firstItems } from "#model/conditions/conditions.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { LocalTargets } from "../../../relay/host/local-targets.ts";
-import type { TokenInfo } from "./token-documents.ts";
+import type { TokenInfo } from "../../token-info.ts";
 
 /** Returns null if no token is concerned. */
 export function portWarningOf(

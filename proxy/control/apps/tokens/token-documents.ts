@@ -7,38 +7,7 @@ import { readNetwork } from "#base/net/network-set.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "../objects/documents/hostname.ts";
 import { parse } from "../objects/documents/validation.ts";
-
-/** The permissions of an app token. */
-export interface AppGrant {
-  readonly scope: "app";
-  readonly app: string;
-  /** Hostnames and port claims that the token may publish. `*.name` also grants every name below `name`. */
-  readonly hostnames: readonly string[];
-  /** Whether the token may also publish any exact, public hostname that is not reserved. */
-  readonly custom_domains?: boolean | undefined;
-  /** Networks in which the token may publish services. */
-  readonly networks: readonly string[];
-  /** Ports and ranges that the token may use on loopback and on the host's own addresses, if the host has a relay. */
-  readonly loopback_ports?: readonly string[] | undefined;
-  /** The required beginning of the IDs of machines that the token creates. */
-  readonly machine_prefix: string;
-  /** The quotas. Each is unlimited if it is absent, as in the tokens of version 0.1. */
-  readonly machines_max?: number | undefined;
-  readonly hostnames_max?: number | undefined;
-  readonly writes_per_minute?: number | undefined;
-  readonly settings_bytes_max?: number | undefined;
-  /** Returns whether the app had access rules when this host last saw its row. It is not stored. */
-  readonly wasProtected?: () => boolean;
-}
-
-type Grant = AppGrant | { readonly scope: "admin" | "read" };
-
-/** A token as the API lists it. Times are in Unix milliseconds. */
-export type TokenInfo = Grant & {
-  readonly name: string;
-  readonly created_at: number;
-  readonly expires_at: number | null;
-};
+import type { TokenInfo } from "../../token-info.ts";
 
 export type StoredToken = TokenInfo & { readonly sha256: string };
 

@@ -11,7 +11,7 @@ import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
 import { callPatina } from "../../../../tests/support/command-fixture.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { confineToApp } from "./app-backend.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 import { countWrite } from "./write-quota.ts";
 
 const ROOT = "root-token";

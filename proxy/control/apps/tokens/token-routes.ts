@@ -16,7 +16,7 @@ import {
 } from "../../../../replica/api/server/api-request.ts";
 import { hostname, syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import type { ServiceRoute } from "../../service.ts";
-import type { TokenInfo } from "./token-documents.ts";
+import type { TokenInfo } from "../../token-info.ts";
 import { matches, pageOf } from "../../list-pages.ts";
 
 export interface TokenState {

@@ -1,7 +1,7 @@
 /** Limits the rate at which an app token writes. */
 import { PatinaError } from "#base/errors.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
-import type { AppGrant } from "./token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 
 /**
  * Counts one write, or throws `TOKEN_RATE`. A token can use a whole minute's writes in one burst, and

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { HostnameView } from "../../../certificates/certificate-types.ts";
-import type { AppGrant } from "../../apps/tokens/token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 import { RenewalLimits } from "./renewal-limits.ts";
 
 function viewOf(hostname: string, state: string, requestedAtMs: number | null): HostnameView {

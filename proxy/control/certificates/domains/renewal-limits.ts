@@ -5,7 +5,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { HostnameView } from "../../../certificates/certificate-types.ts";
-import type { AppGrant } from "../../apps/tokens/token-documents.ts";
+import type { AppGrant } from "../../token-info.ts";
 import { countWrite } from "../../apps/tokens/write-quota.ts";
 import { AppBudgets } from "../acme/core/app-budgets.ts";
 

@@ -14,7 +14,14 @@ import { certificatesIn } from "../../../tls/pem-files.ts";
 import { movedColumn, readFormerIps } from "../addresses/former-addresses.ts";
 import type { ControlContext } from "../../service.ts";
 import { HostExpiry } from "./host-expiry.ts";
-import type { Expiry } from "./service.ts";
+
+export type GoneHosts = Pick<HostExpiry, "summary" | "isGone" | "unlistedEdges" | "onChange">;
+
+export interface Expiry {
+  readonly hosts: GoneHosts & Pick<HostExpiry, "hasExpired" | "isTurnToSucceed">;
+  /** Returns whether a later host has taken the name in a verified certificate. */
+  readonly isPredecessor: (certificate: X509Certificate) => boolean;
+}
 
 export async function startExpiry(context: ControlContext): Promise<Expiry & { stop(): void }> {
   const { config, mode, cluster, stateFolder, replica, log } = context;

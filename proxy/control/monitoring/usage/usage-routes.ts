@@ -10,7 +10,7 @@
 import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import type { UsageBackend } from "../../../usage/usage-types.ts";
-import type { TokenInfo } from "../../apps/tokens/token-documents.ts";
+import type { TokenInfo } from "../../token-info.ts";
 import { sendJson, writeText } from "../../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
 import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";

@@ -35,7 +35,8 @@ import {
   type ServiceAddress,
 } from "./service-address.ts";
 import { unknownFields } from "./unknown-fields.ts";
-import { describeIssue, parse, printShort } from "./validation.ts";
+import { describeIssue, parse } from "./validation.ts";
+import { printShort } from "#base/text/print-short.ts";
 import { type UncheckedPatch, uncheckedSettings } from "./app-settings.ts";
 
 /** A valid document, with warnings about ignored fields and suspicious values. */

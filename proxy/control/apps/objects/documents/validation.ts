@@ -1,4 +1,5 @@
 /** Validates a request body, and describes each error with its position and the allowed values. */
+import { printShort } from "#base/text/print-short.ts";
 import type { z } from "zod";
 import { quotableValue } from "#base/text/secrets.ts";
 import { failure, success, type Result } from "#base/result.ts";
@@ -22,11 +23,4 @@ export function describeIssue(issue: z.core.$ZodIssue): string {
         ? issue.values.map((value) => JSON.stringify(value)).join(", ")
         : issue.message;
   return `${place}: found ${found}; allowed: ${allowed}`;
-}
-
-export function printShort(value: unknown): string {
-  const printed = JSON.stringify(value, (_key, one: unknown) =>
-    typeof one === "bigint" ? Number(one) : one,
-  );
-  return printed.length > 80 ? `${printed.slice(0, 80)}...` : printed;
 }

@@ -14,7 +14,7 @@ import { blockedNamesOf } from "../../../../removals/removal.ts";
 import { RemovalStore } from "../../../../removals/removal-store.ts";
 import type { HostSessions } from "../../../monitoring/dashboard/api-schemas.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
-import type { Expiry, GoneHosts } from "../../expiry/service.ts";
+import type { Expiry, GoneHosts } from "../../expiry/start-expiry.ts";
 import { readGrantRow } from "../../grants/grant-rows.ts";
 import type { Grants } from "../../grants/grants.ts";
 import type { ObjectBackend } from "../../../apps/objects/object-backend.ts";

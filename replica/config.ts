@@ -127,8 +127,8 @@ export const openApiSection = z.strictObject({
 });
 
 /** Arguments for `refine` that require a bearer token if any API address is not loopback. */
-export const GUARDED = [
-  (api: Parameters<typeof unguardedAddresses>[0]) => unguardedAddresses(api).length === 0,
+export const REQUIRES_TOKEN = [
+  (api: Parameters<typeof unprotectedAddresses>[0]) => unprotectedAddresses(api).length === 0,
   {
     path: ["addr"],
     message: "a loopback address, or any address together with [api.authz] bearer-token",
@@ -136,7 +136,7 @@ export const GUARDED = [
 ] as const satisfies Parameters<typeof openApiSection.refine>;
 
 /** The `[api]` section: the replica's HTTP API. */
-export const apiSection = openApiSection.refine(...GUARDED);
+export const apiSection = openApiSection.refine(...REQUIRES_TOKEN);
 
 /** The `[admin]` section: the Unix socket for operator commands. */
 export const adminSection = z.strictObject({
@@ -485,7 +485,7 @@ export type CorrosionConfig = NonNullable<ReplicaIdentityConfig["corrosion"]>;
 export type ReplicaIdentityConfig = z.infer<typeof replicaSection>;
 
 /** Returns the API addresses that are neither loopback nor protected by a token. */
-export function unguardedAddresses(api: ApiConfig): readonly string[] {
+export function unprotectedAddresses(api: ApiConfig): readonly string[] {
   if (api.authz !== undefined) return [];
   return [api.addr].flat().filter((addr) => !isLoopbackHost(splitHostPort(addr).host));
 }

@@ -482,8 +482,8 @@ export class RoutingTable {
     if (this.#previous === null) return;
     activate(this.#active, this.#place);
     this.#previous = null;
-    this.#cells.finishHandover();
-    this.#hostCells.finishHandover();
+    this.#cells.freeUninherited();
+    this.#hostCells.freeUninherited();
     this.#cells.settle();
   }
 

@@ -18,7 +18,7 @@ import { agentConfigFile, configFile, type PatinaConfig } from "../../proxy/conf
 import { KEYS_WITHOUT_EFFECT } from "../../proxy/config/watchdog-section.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import type { Mode } from "../../proxy/config/host-role.ts";
-import { gossipSection, unguardedAddresses } from "../../replica/config.ts";
+import { gossipSection, unprotectedAddresses } from "../../replica/config.ts";
 import { type PathRemark, withAbsolutePaths } from "./config-paths.ts";
 import {
   ignoredKeyNote,
@@ -172,7 +172,7 @@ export function loadConfig(options: {
   );
   const { config, memory } = isAgent ? { config: named } : fitToMemory(named, raw, options);
   if (!isAgent) rejectSharedFiles(config, file);
-  for (const addr of unguardedAddresses(config.api)) {
+  for (const addr of unprotectedAddresses(config.api)) {
     const source = sourceByKey.get("api.addr") ?? file;
     warnings.push(
       `${source}: api.addr: OPEN TO ALL: any client that can reach ${addr} can read and write` +

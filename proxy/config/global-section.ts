@@ -7,7 +7,7 @@ import {
   checkpointsSection,
   dbSection,
   gossipSection,
-  GUARDED,
+  REQUIRES_TOKEN,
   openApiSection,
 } from "../../replica/config.ts";
 import { hostPort, ipPort, path } from "../../replica/config-fields.ts";
@@ -67,7 +67,7 @@ export const globalSection = z.strictObject({
             " Unless `global.api.authz` is set, it requires the token in `api.authz`.",
         ),
     })
-    .refine(...GUARDED)
+    .refine(...REQUIRES_TOKEN)
     .prefault({}),
   checkpoints: checkpointsSection.optional(),
   gateway: gateway.prefault({}),

@@ -20,7 +20,7 @@ export function compileRules(rules: readonly Rule[]): AppRules {
 }
 
 /**
- * Does the slow work for `apply`, or for `guard` with the same arguments, between the thread's other work.
+ * Does the slow work for `apply`, or for `applyBlocking` with the same arguments, between the thread's other work.
  * Returns null if there is none left. Otherwise the caller waits, and then calls this function again.
  */
 export function prepareRules(

@@ -291,13 +291,13 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
         break;
       }
       if (verdict !== DONE) {
-        if (this.#handOver(head, { bytes, start: at, end })) return;
+        if (this.#switchToHttp2(head, { bytes, start: at, end })) return;
         this.#parts.settings.observer.parseRefused("client", head.refusal);
         this.#refuse(head.refusal, bytes, at);
         at = end;
         break;
       }
-      if (this.#share.forwardTcp !== null && this.#handOverTcp(head, { bytes, start: at, end }))
+      if (this.#share.forwardTcp !== null && this.#switchToTcp(head, { bytes, start: at, end }))
         return;
       at = this.#startExchange(head, { bytes, start: at, end });
     }
@@ -318,7 +318,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
    * Detects the HTTP/2 preface on a plain connection (RFC 9113 section 3.3). Returns true if the
    * socket has been handed to an HTTP/2 session.
    */
-  #handOver(head: RequestHead, first: Window): boolean {
+  #switchToHttp2(head: RequestHead, first: Window): boolean {
     const { speakHttp2 } = this.#share;
     const isFirst = this.#requestCount === 0 && head.refusal === "REQUEST_VERSION";
     if (speakHttp2 === null || !isFirst || !startsPreface(first)) return false;
@@ -331,7 +331,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   }
 
   /** Returns true if the request stands for a TCP connection, which has then taken over the socket. */
-  #handOverTcp(head: RequestHead, window: Window): boolean {
+  #switchToTcp(head: RequestHead, window: Window): boolean {
     const { address, peer } = this;
     if (this.#share.forwardTcp?.(this.#socket, { address, peer }, head, window) !== true)
       return false;

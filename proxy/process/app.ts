@@ -19,7 +19,7 @@ import type { LoadedTable } from "./table/table-client.ts";
 import { Components } from "./components.ts";
 import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./core/lifecycle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
-import { HealthHandover } from "./health-port-transfer.ts";
+import { HealthPortTransfer } from "./health-port-transfer.ts";
 import { type InheritedFds, reservePorts } from "./inherited-fds.ts";
 import type { ReplicaThreads } from "./replicas/replica-threads.ts";
 import { markRetired } from "./retired-processes.ts";
@@ -49,7 +49,7 @@ export class App {
   readonly #options: AppOptions;
   readonly #shared: SharedState;
   readonly #lifecycle: Lifecycle;
-  readonly #healthHandover: HealthHandover;
+  readonly #healthPortTransfer: HealthPortTransfer;
   /** Null until the first step, which starts the watchdog. */
   #components: Components | null = null;
 
@@ -75,7 +75,7 @@ export class App {
     const { mode, config, stateFolder } = options.effective;
     const address = metricsAddressOf(config);
     const { log } = options;
-    this.#healthHandover = new HealthHandover({ stateFolder, address, addon: sharedAddon, log });
+    this.#healthPortTransfer = new HealthPortTransfer({ stateFolder, address, addon: sharedAddon, log });
     this.#lifecycle = new Lifecycle(mode, {
       hasRelay: config.relay.mode !== "off",
       hasDns: config.dns !== undefined,
@@ -177,14 +177,14 @@ export class App {
       case "announceHealthPort":
         return this.#healthPort.then((port) => router.sendToTable(metricsAt(port)));
       case "expectHealthPort":
-        return this.#healthHandover.expect();
+        return this.#healthPortTransfer.expect();
       case "takeOverHealthPort":
         return this.#takeOverHealthPort(components);
       case "acceptHealthProbes":
         if (this.#receivedHealthSocket === null) return;
         return watchdog.serve({ fd: this.#receivedHealthSocket.fd, isTakeover: true });
       case "handOverHealthPort":
-        if (watchdog.healthSocket && this.#healthHandover.send(watchdog.healthSocket)) return;
+        if (watchdog.healthSocket && this.#healthPortTransfer.send(watchdog.healthSocket)) return;
         return watchdog.unserve();
       case "retireHealthPort":
         return void watchdog.retire().then(this.#healthRetired.resolve);
@@ -380,7 +380,7 @@ export class App {
 
   /** Binds the health port, unless the old process has passed its socket and keeps serving on it. */
   #takeOverHealthPort({ watchdog }: Components): void {
-    const socket = (this.#receivedHealthSocket = this.#healthHandover.receive());
+    const socket = (this.#receivedHealthSocket = this.#healthPortTransfer.receive());
     this.#healthPort = socket ? Promise.resolve(socket.port) : watchdog.serve({ isTakeover: true });
   }
 

@@ -18,7 +18,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import type { HealthSocket } from "../../watchdog/watchdog.ts";
 import type { Binding } from "../sockets/binding.ts";
 
-interface HealthHandoverOptions {
+interface HealthPortTransferOptions {
   readonly stateFolder: string;
   /** The configured address of the health port, as `host:port`. */
   readonly address: string;
@@ -27,11 +27,11 @@ interface HealthHandoverOptions {
   readonly log: Logger;
 }
 
-export class HealthHandover {
-  readonly #options: HealthHandoverOptions;
+export class HealthPortTransfer {
+  readonly #options: HealthPortTransferOptions;
   #mailbox: number | null = null;
 
-  constructor(options: HealthHandoverOptions) {
+  constructor(options: HealthPortTransferOptions) {
     this.#options = options;
   }
 

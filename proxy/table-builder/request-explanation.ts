@@ -108,7 +108,7 @@ export function planRequest(
     const kept = changes && (isNamed ? changes : createChanges(changes.removed, []));
     const changed = kept ? changeRequest(facts, kept) : parsed;
     const rules = new AppRules(settingsOf(app).routes ?? []);
-    const response = responseOf(rules.guard(changed, pathOf(target), "app"));
+    const response = responseOf(rules.applyBlocking(changed, pathOf(target), "app"));
     return response
       ? [{ app, name: "routing rules", effect: `respond with ${response.status}` }]
       : [];

@@ -36,7 +36,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   implements QueryListener, AsyncIterableIterator<Page>
 {
   readonly #options: RunningQueryOptions;
-  readonly #guard: NodeJS.Timeout;
+  readonly #deadline: NodeJS.Timeout;
   #columns: Waiter<readonly string[]> | null = null;
   #waiter: Waiter<IteratorResult<Page, undefined>> | null = null;
   #failure: PatinaError | null = null;
@@ -44,12 +44,12 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
 
   constructor(options: RunningQueryOptions) {
     this.#options = options;
-    this.#guard = setTimeout(() => {
+    this.#deadline = setTimeout(() => {
       // Handle pending messages before blaming the query thread, because this thread's own event
       // loop may have caused the delay.
       setImmediate(() => this.#onLate());
     }, options.timeoutMs + options.marginMs);
-    this.#guard.unref();
+    this.#deadline.unref();
   }
 
   /** Resolves with the columns, or rejects for an invalid statement. Call it once, right away. */
@@ -81,7 +81,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
       worker.close(id);
       // Keep the backup timer while SQLite is executing this query. Nothing else would detect a
       // hang.
-      this.#finish(null, { keepGuard: worker.steppingId === id });
+      this.#finish(null, { keepDeadline: worker.steppingId === id });
     }
     this.#settle((waiter) => waiter.resolve(DONE));
     return Promise.resolve(DONE);
@@ -97,7 +97,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   }
 
   page({ page, isLast }: Extract<QueryEvent, { kind: "page" }>): void {
-    if (isLast) this.#finish(null, { keepGuard: false });
+    if (isLast) this.#finish(null, { keepDeadline: false });
     const isEmptyEnd = isLast && page.length === 0;
     // The thread sends pages in the format that was requested.
     const value = page as Page;
@@ -106,7 +106,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
 
   failed(error: PatinaError): void {
     if (this.#isClosed) return;
-    this.#finish(error, { keepGuard: false });
+    this.#finish(error, { keepDeadline: false });
     const waiter = this.#columns ?? this.#waiter;
     this.#columns = null;
     this.#waiter = null;
@@ -130,9 +130,9 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
     if (waiter !== null) how(waiter);
   }
 
-  #finish(error: PatinaError | null, { keepGuard }: { keepGuard: boolean }): void {
+  #finish(error: PatinaError | null, { keepDeadline }: { keepDeadline: boolean }): void {
     this.#isClosed = true;
-    if (!keepGuard) clearTimeout(this.#guard);
+    if (!keepDeadline) clearTimeout(this.#deadline);
     this.#options.onEnd(error);
   }
 }

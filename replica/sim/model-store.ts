@@ -331,8 +331,8 @@ export class ModelStore {
       for (const { version } of change.partials) this.#buffers.delete(versionKey(actorId, version));
       return { kind: "applied", changeset, rowsChanged: 0 };
     }
-    const guard = this.#collector?.guard;
-    if (!isSynced && guard?.admits(changeset.changes) === false) {
+    const mergeFilter = this.#collector?.mergeFilter;
+    if (!isSynced && mergeFilter?.admits(changeset.changes) === false) {
       return { kind: "refused", changeset, reason: NEEDS_SYNC };
     }
     const { version } = changeset;
@@ -347,7 +347,7 @@ export class ModelStore {
       ? changeset.changes
       : [...buffered, ...newIn(changeset, buffered)].sort((one, other) => one.seq - other.seq);
     let rowsChanged = 0;
-    for (const change of guard?.prepare(changeset, changes) ?? changes) {
+    for (const change of mergeFilter?.prepare(changeset, changes) ?? changes) {
       if (this.rows.merge(change, { actorId, version })) rowsChanged += 1;
     }
     this.rows.endVersion({ actorId, version });

@@ -668,7 +668,7 @@ export class Store {
       database: this.#database,
       ledger: this.ledger,
       deferred: this.#deferred,
-      guard: this.collector.guard,
+      mergeFilter: this.collector.mergeFilter,
       definitions: this.#definitions,
       isDirect: this.#writesRowsDirectly,
       nowMs: this.#clocks.nowMs,

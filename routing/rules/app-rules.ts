@@ -97,14 +97,14 @@ export class AppRules {
     );
   }
 
-  /** If this is false, `guard` never changes a request. */
+  /** If this is false, `applyBlocking` never changes a request. */
   get hasBlockingRule(): boolean {
     return this.#index.hasBlockingRule;
   }
 
   /**
    * Starts to match a request against compiled expressions, with pauses. If work remains, returns a function
-   * that provides its task. After that task, `apply`, or `guard` with the same arguments, only looks up the outcome.
+   * that provides its task. After that task, `apply`, or `applyBlocking` with the same arguments, only looks up the outcome.
    * `waiting` is the number of tasks that will run before this one.
    */
   start(
@@ -137,7 +137,7 @@ export class AppRules {
    * Applies only the blocking rules to a request that has entered the app in another way. `path` is the one
    * that a machine would receive. A more specific rule that forwards requests is still an exception.
    */
-  guard(request: RuleRequest, path: string, entrance: "app" | "gateway"): RuleOutcome {
+  applyBlocking(request: RuleRequest, path: string, entrance: "app" | "gateway"): RuleOutcome {
     return this.#index.hasBlockingRule ? this.#outcomeOf(request, path, entrance) : UNCHANGED;
   }
 

@@ -45,14 +45,14 @@ export function* findOpenings(
   const suspects = forwarding.filter(
     (one) => !old.has(one) || moved.has(one) || old.mayToggle(one, changes),
   );
-  for (const guard of old.reaches.filter(({ targets }) => !targets.has(OWN_MACHINES))) {
-    const isKept = next.has(guard);
-    const { rule } = guard.entry;
-    for (const winner of isKept && !next.mayToggle(guard, changes) ? suspects : forwarding) {
-      budget.steps -= costOf(guard, winner);
+  for (const protector of old.reaches.filter(({ targets }) => !targets.has(OWN_MACHINES))) {
+    const isKept = next.has(protector);
+    const { rule } = protector.entry;
+    for (const winner of isKept && !next.mayToggle(protector, changes) ? suspects : forwarding) {
+      budget.steps -= costOf(protector, winner);
       if (budget.steps < 0) return yield { rule, exception: null, isIndirect: true };
-      if (winner.targets.isSubsetOf(guard.targets) || !overlaps(guard, winner)) continue;
-      if (next.isOverridden(winner, guard) || old.isOverridden(guard, winner)) continue;
+      if (winner.targets.isSubsetOf(protector.targets) || !overlaps(protector, winner)) continue;
+      if (next.isOverridden(winner, protector) || old.isOverridden(protector, winner)) continue;
       const exception = isKept ? winner.entry.rule : null;
       yield { rule, exception, isIndirect: isKept && old.has(winner) };
     }

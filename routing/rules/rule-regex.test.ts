@@ -238,7 +238,7 @@ test("a stored expression without a bound rejects only a request that takes mill
   const rules = compile([{ match: { headers_regex: { a: "a.{999}(bc)+d" } }, respond }]);
   const requestWith = (length: number) => requestOf("/", { a: [`${"a".repeat(length)}bcd`] });
   expect(rules.apply(requestWith(2_000)).kind).toBe("respond");
-  expect(rules.guard(requestWith(30_000), "/", "app")).toEqual({ kind: "too-costly" });
+  expect(rules.applyBlocking(requestWith(30_000), "/", "app")).toEqual({ kind: "too-costly" });
 });
 
 test("only the first few redirects of a long path to itself are skipped", () => {

@@ -67,7 +67,7 @@ export const routes = defineFilter({
       rules: rules.length === 0 ? null : compileRules(rules),
       split: split === undefined ? null : new Split(split),
       sessions: sessionsOf(settings, thread),
-      guardsChecks: users !== undefined,
+      blocksSubrequests: users !== undefined,
       addressHeader: thread.config.client_address_header ?? "",
     });
     if (rules.length > 0 || split !== undefined || sources !== undefined) return filter;
@@ -86,7 +86,7 @@ interface Routing {
    * Blocking rules apply to auth checks. An auth app without `auth_from` may have been set up with a rule
    * that hides its check from the public, and applying that rule would lock out every user.
    */
-  readonly guardsChecks: boolean;
+  readonly blocksSubrequests: boolean;
   /** The value of `proxy.client_address_header`, or "". */
   readonly addressHeader: string;
 }
@@ -106,7 +106,7 @@ class RouteFilter implements Filter {
     const isEdge = request.peer.isEdge === true;
     if (chosen === undefined && !request.isRerouted && !isEdge && !request.isSubrequest)
       return this.#decide(request);
-    const verdict = this.#guard(request, chosen);
+    const verdict = this.#applyBlocking(request, chosen);
     if (verdict !== CONTINUE) return verdict;
     if (chosen !== undefined) return this.#revisit(request, chosen);
     if (request.isRerouted) return CONTINUE;
@@ -152,9 +152,9 @@ class RouteFilter implements Filter {
   }
 
   /** Applies the blocking rules to a request that has entered the app in any other way. */
-  #guard(request: RequestView, chosen: ChosenRoute | undefined): RequestVerdict {
-    const { rules, guardsChecks } = this.#routing;
-    if (rules?.hasBlockingRule !== true || (request.isSubrequest && !guardsChecks)) return CONTINUE;
+  #applyBlocking(request: RequestView, chosen: ChosenRoute | undefined): RequestVerdict {
+    const { rules, blocksSubrequests } = this.#routing;
+    if (rules?.hasBlockingRule !== true || (request.isSubrequest && !blocksSubrequests)) return CONTINUE;
     const isEdge = request.peer.isEdge === true;
     const isAtHostApp = !request.isSubrequest && request.app === request.hostApp;
     if (isEdge) {
@@ -166,7 +166,7 @@ class RouteFilter implements Filter {
     const entrance = isEdge ? "gateway" : "app";
     const prepared = prepareRules(request, rules, parsed, path, entrance);
     if (prepared) return request.wait(prepared, PREPARE_MS_MAX, PROXY_ERRORS.PROXY_OVERLOAD);
-    const outcome = rules.guard(parsed, path, entrance);
+    const outcome = rules.applyBlocking(parsed, path, entrance);
     // A fixed response with a 2xx status must not count as a successful check.
     if (request.isSubrequest && outcome.kind === "respond")
       return request.fail(RULE_ERRORS.RULE_FORBIDDEN);

@@ -18,7 +18,7 @@ import type { ApiCertificate } from "./api-certificate.ts";
 import { INCOMPLETE_HEADER, type ApiBackend } from "../api-types.ts";
 import { BodyReader } from "../body/body-reader.ts";
 import { httpStatusOf } from "../errors.ts";
-import { HostGuard } from "./host-validator.ts";
+import { HostValidator } from "./host-validator.ts";
 import type { ApiMessage, ApiResponse } from "./http-exchange.ts";
 import { Http2Connections } from "./http2-connections.ts";
 import {
@@ -187,20 +187,20 @@ export class ApiServer {
   async #bind({ host, port, fd }: ApiAddress): Promise<AddressInfo> {
     const { bearerToken, allowedHosts = [], certificate = null, log } = this.#options;
     // With a token no host check is needed, because a malicious web page cannot know the token.
-    const guard =
+    const validator =
       bearerToken === null
-        ? new HostGuard({ host, allowedHosts, isEncrypted: certificate !== null, log })
+        ? new HostValidator({ host, allowedHosts, isEncrypted: certificate !== null, log })
         : null;
     const serve: RequestListener = (request, response) => {
       if (this.#isClosing) response.setHeader("connection", "close");
-      void this.#serve(request, response, guard);
+      void this.#serve(request, response, validator);
     };
     const server =
       certificate === null
         ? http.createServer({ noDelay: true }, serve)
         : createSecureServer({ noDelay: true, ALPNProtocols, ...certificate.pems }, serve);
     this.#http2.push(
-      new Http2Connections(server, (request, response) => this.#serve(request, response, guard)),
+      new Http2Connections(server, (request, response) => this.#serve(request, response, validator)),
     );
     this.#limitConnections(server);
     await new Promise<void>((resolve, reject) => {
@@ -238,19 +238,19 @@ export class ApiServer {
     });
   }
 
-  async #serve(message: ApiMessage, response: ApiResponse, guard: HostGuard | null): Promise<void> {
+  async #serve(message: ApiMessage, response: ApiResponse, validator: HostValidator | null): Promise<void> {
     this.stats.requests++;
     let pool: string | null = null;
     try {
       const page = this.#options.findPage?.(message);
       if (page) {
-        guard?.check(message);
+        validator?.check(message);
         return await page(response);
       }
       const token = this.#authenticate(message, response);
       this.#checkEndpointName(message.headers[ENDPOINT_NAME]);
       const { url, match } = this.#targetOf(message.url ?? "/");
-      guard?.check(message);
+      validator?.check(message);
       const method = message.method ?? "";
       const route = match?.routes.find((one) => one.method === method);
       if (token !== null) assertRouteAllowed(token.scope, route, { method, url });

@@ -11,7 +11,7 @@ import { HttpProblem } from "./http-problem.ts";
 import { API_ERRORS } from "../errors.ts";
 import { ownNames, readNameSources } from "./own-names.ts";
 
-interface HostGuardOptions {
+interface HostValidatorOptions {
   /** The configured listen address, without its port. */
   readonly host: string;
   readonly allowedHosts: readonly string[];
@@ -19,14 +19,14 @@ interface HostGuardOptions {
   readonly log: Logger;
 }
 
-export class HostGuard {
+export class HostValidator {
   readonly #rules: HostRules;
   readonly #log: Logger;
   readonly #repeats = new Repeats();
   /** The last accepted request. The next is usually identical, and parsing URLs is slow. */
   #taken: RequestSource | null = null;
 
-  constructor({ host, allowedHosts, isEncrypted, log }: HostGuardOptions) {
+  constructor({ host, allowedHosts, isEncrypted, log }: HostValidatorOptions) {
     const isLoopback = isLoopbackHost(host);
     const names = [host.toLowerCase(), ...ownNames(readNameSources(isLoopback))];
     this.#rules = { ownNames: new Set(names), allowedHosts, isLoopback, isEncrypted };

@@ -23,7 +23,7 @@ import {
 } from "./horizon.ts";
 import { extendLineage, type Lineage } from "./lineage.ts";
 import { LostVersions } from "./lost-versions.ts";
-import { MergeGuard } from "./merge-filter.ts";
+import { MergeFilter } from "./merge-filter.ts";
 import type { RowQuery, RowReport, VersionTime } from "./messages.ts";
 import { verdictOf, withoutUnsentOrigin, witnessesOf } from "./repair-rules.ts";
 import { reportRows } from "./row-reports.ts";
@@ -109,7 +109,7 @@ interface Repair {
 }
 
 export class Collector {
-  readonly guard: MergeGuard;
+  readonly mergeFilter: MergeFilter;
   readonly #storage: CollectionStorage;
   #horizons: HorizonState;
   #progress: ProgressState;
@@ -137,7 +137,7 @@ export class Collector {
     if (progress === null && mode === "new") this.recordUptime();
     this.#digest = digestOf(this.horizon);
     storage.setInsertFloor(insertFloor(this.horizon.epoch));
-    this.guard = new MergeGuard(storage, this);
+    this.mergeFilter = new MergeFilter(storage, this);
   }
 
   get horizon(): Horizon {
@@ -434,7 +434,7 @@ export class Collector {
       const { base } = this.offer();
       let marks = this.#horizons.marks.filter(({ epoch }) => epoch > horizon.floorEpoch);
       if (digest !== this.#digest) {
-        // The guard checked their buffered chunks against the former horizon.
+        // The merge filter checked their buffered chunks against the former horizon.
         this.#reopenPartials();
         this.#forgetWriters(horizon);
         this.#progress = { ...this.#progress, isPurgeDue: true };

@@ -8,7 +8,7 @@ import { epochOf, isLive } from "./causal-length.ts";
 import { hasVersion, isBelowFloor, isCollectible, type Horizon } from "./horizon.ts";
 import type { CollectionStorage, RowState, TimedVersion } from "./storage.ts";
 
-interface GuardState {
+interface FilterState {
   readonly horizon: Horizon;
   /** The horizon that a repair in progress leads to, or null. */
   readonly repairTarget: Horizon | null;
@@ -16,11 +16,11 @@ interface GuardState {
   readonly hasDroppedRows: boolean;
 }
 
-export class MergeGuard {
+export class MergeFilter {
   readonly #storage: CollectionStorage;
-  readonly #state: GuardState;
+  readonly #state: FilterState;
 
-  constructor(storage: CollectionStorage, state: GuardState) {
+  constructor(storage: CollectionStorage, state: FilterState) {
     this.#storage = storage;
     this.#state = state;
   }
@@ -96,5 +96,5 @@ function isSameRow(one: ColumnChange | null, other: ColumnChange): boolean {
   return one?.pk === other.pk && one.table === other.table && one.cl === other.cl;
 }
 
-/** The reason with which a store rejects a changeset that `MergeGuard.admits` does not admit. */
+/** The reason with which a store rejects a changeset that `MergeFilter.admits` does not admit. */
 export const NEEDS_SYNC = "the changeset writes to a row that may have been deleted long ago";

@@ -42,7 +42,7 @@ export interface OutcomeRecord {
 export interface ApplyJob {
   readonly changesets: readonly Changeset[];
   readonly outcomes: OutcomeRecord[];
-  /** True if sync fetched the changesets. Others must pass `MergeGuard.admits`. */
+  /** True if sync fetched the changesets. Others must pass `MergeFilter.admits`. */
   readonly isSynced?: boolean;
 }
 
@@ -390,7 +390,7 @@ export class Applier {
       if (reason !== null) return reason;
       previous = change;
     }
-    return this.#isSynced || this.#context.guard.admits(changeset.changes) ? null : NEEDS_SYNC;
+    return this.#isSynced || this.#context.mergeFilter.admits(changeset.changes) ? null : NEEDS_SYNC;
   }
 
   #merge(

@@ -13,7 +13,7 @@
  */
 import { bytesToText } from "#base/bytes/byte-text.ts";
 import { isLive } from "../../core/collection/causal-length.ts";
-import type { MergeGuard } from "../../core/collection/merge-filter.ts";
+import type { MergeFilter } from "../../core/collection/merge-filter.ts";
 import type { ColumnChange } from "../../types.ts";
 import { unfitKeyReason, unfitValueReason } from "../crsqlite/change-checks.ts";
 import { isKnownChange, type CrrTable } from "../crsqlite/crr-tables.ts";
@@ -24,7 +24,7 @@ import type { DeferredChanges, DeferredVersion } from "./deferred-changes.ts";
 
 export interface VersionMergerContext extends MergerContext {
   readonly deferred: DeferredChanges;
-  readonly guard: MergeGuard;
+  readonly mergeFilter: MergeFilter;
 }
 
 /** Merges inside the caller's transaction. Call `begin`, then `merge` for each version, then `finish`. */
@@ -64,14 +64,14 @@ export class VersionMerger {
 
   /** Merges or defers each change, none of which may be malformed. Returns the number of changed rows. */
   merge(version: DeferredVersion, changes: readonly ColumnChange[]): number {
-    const { guard, deferred, tables, hooks } = this.#context;
+    const { mergeFilter, deferred, tables, hooks } = this.#context;
     const unknown = changes.filter((change) => !isKnownChange(tables, change));
     const known =
       unknown.length === 0 ? changes : changes.filter((change) => isKnownChange(tables, change));
     for (const change of known) deferred.dropSuperseded(change);
     if (unknown.length > 0) deferred.defer(version, unknown);
     const { plain, whole } = this.#split(known, unknown);
-    let rowsChanged = this.#merger.merge(version, guard.prepare(version, plain));
+    let rowsChanged = this.#merger.merge(version, mergeFilter.prepare(version, plain));
     if (whole.length === 0) return rowsChanged;
     // Deletes come first, because a collated key may be inserted again in another spelling.
     const rows = [...Map.groupBy(whole, rowName).values()].toSorted(
@@ -140,7 +140,7 @@ export class VersionMerger {
 
   /** Merges a row's new and unfit changes, and defers what does not fit. Returns true if it changed. */
   #mergeRow(row: RowName, received: readonly RowChange[]): boolean {
-    const { guard, deferred, tables } = this.#context;
+    const { mergeFilter, deferred, tables } = this.#context;
     const table = tables.get(row.table);
     if (table === undefined) return false;
     const defer = (changes: readonly RowChange[], reason: string): void => {
@@ -160,7 +160,7 @@ export class VersionMerger {
       this.#merger.mergeRow(
         table,
         row.pk,
-        changes.filter(({ version, change }) => guard.prepare(version, [change]).length > 0),
+        changes.filter(({ version, change }) => mergeFilter.prepare(version, [change]).length > 0),
       );
     const isUnfit = deferred.unfit.has(row);
     const waiting = isUnfit ? deferred.readRow(row) : [];

@@ -32,8 +32,8 @@ export class CellAllocator {
   readonly #withdrawn = new Set<number>();
   readonly #released: number[] = [];
   /**
-   * The table from which services inherit their slots. Null if there is none or the handover has
-   * finished.
+   * The table from which services inherit their slots. Null if there is none, and after
+   * `freeUninherited`.
    */
   #previous: PreviousServiceCells | null;
   /**
@@ -57,17 +57,17 @@ export class CellAllocator {
    * if no slot is free.
    */
   allocate(service: () => ServiceRow): number {
-    const finishHandover = this.#previous?.serviceCell(service()) ?? 0;
-    const isFree = finishHandover === 0 || (this.#generation(finishHandover) & FREE) !== 0;
-    const cell = isFree || this.#taken?.[finishHandover] === 1 ? this.#takeFree() : finishHandover;
+    const inherited = this.#previous?.serviceCell(service()) ?? 0;
+    const isFree = inherited === 0 || (this.#generation(inherited) & FREE) !== 0;
+    const cell = isFree || this.#taken?.[inherited] === 1 ? this.#takeFree() : inherited;
     if (this.#taken !== null) this.#taken[cell] = 1;
     return cell;
   }
 
   /**
-   * Finishes the handover from the previous table by freeing the slots that no service inherited.
+   * Frees the slots of the previous table that no service inherited.
    */
-  finishHandover(): void {
+  freeUninherited(): void {
     const taken = this.#taken;
     if (taken === null) return;
     for (let cell = this.#last; cell > 0; cell -= 1) {

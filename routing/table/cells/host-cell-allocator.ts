@@ -38,15 +38,15 @@ export class HostCellAllocator {
    * no slot is free, in which case the host's RTT is never measured.
    */
   take(id: string): number {
-    const finishHandover = this.#previous?.hostCell(id) ?? 0;
+    const inherited = this.#previous?.hostCell(id) ?? 0;
     const host =
-      finishHandover === 0 || this.#taken.has(finishHandover) ? this.#takeFree() : finishHandover;
+      inherited === 0 || this.#taken.has(inherited) ? this.#takeFree() : inherited;
     if (this.#previous !== null) this.#taken.add(host);
     return host;
   }
 
-  /** Finishes the handover from the previous table by freeing the slots that no host inherited. */
-  finishHandover(): void {
+  /** Frees the slots of the previous table that no host inherited. */
+  freeUninherited(): void {
     this.#previous = null;
     this.adopt(this.#taken);
     this.#taken.clear();

@@ -75,7 +75,12 @@ export class App {
     const { mode, config, stateFolder } = options.effective;
     const address = metricsAddressOf(config);
     const { log } = options;
-    this.#healthPortTransfer = new HealthPortTransfer({ stateFolder, address, addon: sharedAddon, log });
+    this.#healthPortTransfer = new HealthPortTransfer({
+      stateFolder,
+      address,
+      addon: sharedAddon,
+      log,
+    });
     this.#lifecycle = new Lifecycle(mode, {
       hasRelay: config.relay.mode !== "off",
       hasDns: config.dns !== undefined,

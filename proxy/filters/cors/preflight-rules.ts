@@ -59,7 +59,8 @@ function responderOf(rules: readonly Rule[]): Responder | null {
   return (parsed, routedPath) => {
     // All rules take part, because a more specific rule overrides the one for preflights.
     const all = compileRules(rules);
-    const outcome = routedPath === null ? all.apply(parsed) : all.applyBlocking(parsed, routedPath, "app");
+    const outcome =
+      routedPath === null ? all.apply(parsed) : all.applyBlocking(parsed, routedPath, "app");
     if (outcome.kind !== "respond" || !isForPreflights(rules[outcome.rule] as Rule)) return null;
     return outcome;
   };

@@ -154,7 +154,8 @@ class RouteFilter implements Filter {
   /** Applies the blocking rules to a request that has entered the app in any other way. */
   #applyBlocking(request: RequestView, chosen: ChosenRoute | undefined): RequestVerdict {
     const { rules, blocksSubrequests } = this.#routing;
-    if (rules?.hasBlockingRule !== true || (request.isSubrequest && !blocksSubrequests)) return CONTINUE;
+    if (rules?.hasBlockingRule !== true || (request.isSubrequest && !blocksSubrequests))
+      return CONTINUE;
     const isEdge = request.peer.isEdge === true;
     const isAtHostApp = !request.isSubrequest && request.app === request.hostApp;
     if (isEdge) {

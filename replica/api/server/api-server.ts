@@ -200,7 +200,9 @@ export class ApiServer {
         ? http.createServer({ noDelay: true }, serve)
         : createSecureServer({ noDelay: true, ALPNProtocols, ...certificate.pems }, serve);
     this.#http2.push(
-      new Http2Connections(server, (request, response) => this.#serve(request, response, validator)),
+      new Http2Connections(server, (request, response) =>
+        this.#serve(request, response, validator),
+      ),
     );
     this.#limitConnections(server);
     await new Promise<void>((resolve, reject) => {
@@ -238,7 +240,11 @@ export class ApiServer {
     });
   }
 
-  async #serve(message: ApiMessage, response: ApiResponse, validator: HostValidator | null): Promise<void> {
+  async #serve(
+    message: ApiMessage,
+    response: ApiResponse,
+    validator: HostValidator | null,
+  ): Promise<void> {
     this.stats.requests++;
     let pool: string | null = null;
     try {

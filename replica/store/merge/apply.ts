@@ -390,7 +390,9 @@ export class Applier {
       if (reason !== null) return reason;
       previous = change;
     }
-    return this.#isSynced || this.#context.mergeFilter.admits(changeset.changes) ? null : NEEDS_SYNC;
+    return this.#isSynced || this.#context.mergeFilter.admits(changeset.changes)
+      ? null
+      : NEEDS_SYNC;
   }
 
   #merge(

@@ -39,8 +39,7 @@ export class HostCellAllocator {
    */
   take(id: string): number {
     const inherited = this.#previous?.hostCell(id) ?? 0;
-    const host =
-      inherited === 0 || this.#taken.has(inherited) ? this.#takeFree() : inherited;
+    const host = inherited === 0 || this.#taken.has(inherited) ? this.#takeFree() : inherited;
     if (this.#previous !== null) this.#taken.add(host);
     return host;
   }

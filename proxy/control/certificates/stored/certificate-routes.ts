@@ -12,6 +12,7 @@
  * | `GET /v1/certificates/-/root` | 200 `{"certificate", "zones"}`; or 404 |
  * | `POST /v1/certificates/-/reseal?after=&discard=` | 200 `{"resealed", "unreadable", "next"}` |
  */
+import { limitOf } from "../../list-pages.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../../apps/objects/documents/hostname.ts";
@@ -110,11 +111,7 @@ async function get(request: ServiceRequest, state: CertificateState): Promise<vo
 
 async function list(request: ServiceRequest, service: CertificateState): Promise<void> {
   const after = request.url.searchParams.get("after") ?? "";
-  const text = request.url.searchParams.get("limit") ?? String(LIST_MAX);
-  const limit = Number(text);
-  if (!/^\d+$/.test(text) || limit < 1 || limit > LIST_MAX) {
-    throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIST_MAX}`);
-  }
+  const limit = limitOf(request.url.searchParams, LIST_MAX, LIST_MAX);
   const app = request.url.searchParams.get("app") ?? undefined;
   const state = request.url.searchParams.get("state") ?? undefined;
   if (state !== undefined && !STATES.some((one) => one === state))

@@ -1,7 +1,7 @@
 /** Detects a joining host that has no IP version in common with its signer or its cluster. */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
-import { splitHostPort } from "#base/net/host-port.ts";
+import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
 import { chooseHost } from "../../../../replica/driver/advertised-host.ts";
 import { Rejection } from "./protocol.ts";
 
@@ -22,15 +22,13 @@ export function describeVersionMismatch(
   const { host } = splitHostPort(address);
   const own = localAddress
     ? [localAddress]
-    : ["0.0.0.0", "::"].map((any) => chooseHost(any, interfaces)).filter((ip) => !isLoopback(ip));
+    : ["0.0.0.0", "::"]
+        .map((any) => chooseHost(any, interfaces))
+        .filter((ip) => !isLoopbackHost(ip));
   const versions = own.map((ip) => isIP(ip));
   if (isIP(host) === 0 || versions.length === 0 || versions.includes(isIP(host))) return null;
-  if (isLoopback(host) && !localAddress) return null;
+  if (isLoopbackHost(host) && !localAddress) return null;
   return `it has an IPv${isIP(host)} address, but this host uses only IPv${versions[0]}; ${RULE}`;
-}
-
-function isLoopback(ip: string): boolean {
-  return ip === "::1" || ip.startsWith("127.");
 }
 
 const RULE = "all hosts of a cluster need an IP version in common";

@@ -6,6 +6,7 @@
 import { z } from "zod";
 import type { JsonOf } from "../../../../replica/api/api-description.ts";
 import { FleetProblem } from "../../../table-builder/views/view-schemas.ts";
+import { optionalNext } from "../../apps/openapi/shared-schemas.ts";
 
 export const Whoami = z.object({
   node: z.string(),
@@ -214,11 +215,7 @@ export type Stall = JsonOf<typeof Stall>;
 
 export const Stalls = z.object({
   stalls: z.array(Stall),
-  next: z
-    .string()
-    .nullable()
-    .optional()
-    .describe("The `after` of the next page, if the request was paged."),
+  next: optionalNext,
 });
 export type Stalls = JsonOf<typeof Stalls>;
 
@@ -245,10 +242,6 @@ export type QuarantineEntry = JsonOf<typeof QuarantineEntry>;
 
 export const QuarantineList = z.object({
   entries: z.array(QuarantineEntry),
-  next: z
-    .string()
-    .nullable()
-    .optional()
-    .describe("The `after` of the next page, if the request was paged."),
+  next: optionalNext,
 });
 export type QuarantineList = JsonOf<typeof QuarantineList>;

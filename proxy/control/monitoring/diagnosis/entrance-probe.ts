@@ -6,7 +6,7 @@ import { lookup } from "node:dns/promises";
 import { withinLimit } from "#base/time-limit.ts";
 import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
-import { splitHostPort } from "#base/net/host-port.ts";
+import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
 import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { addressTest } from "../../../sockets/address-list.ts";
 import { type DiagnosedEdge, failed, note, ok, type Step, suspected } from "./steps.ts";
@@ -20,12 +20,8 @@ export function probeEntrance(
   return Promise.all([dnsStep(edge, name), listenerStep(listener)]);
 }
 
-export function isLoopback(address: string): boolean {
-  return address.startsWith("127.") || address === "::1";
-}
-
 export function isOwnAddress(address: string): boolean {
-  return isLoopback(address) || isInterfaceAddress(address);
+  return isLoopbackHost(address) || isInterfaceAddress(address);
 }
 
 async function dnsStep(
@@ -72,7 +68,7 @@ async function listenerStep(listener: string): Promise<Step> {
       `${listener}: ${failure.text}`,
       `Allow TCP port ${port} in this host's firewall`,
     );
-  if (isLoopback(host))
+  if (isLoopbackHost(host))
     return note("listener", `${listener} accepts connections, but only from this host`);
   return ok("listener", `${listener} accepts connections from this host`);
 }

@@ -3,7 +3,7 @@
  * table's candidates, so the routing guards, the grants and the app's region settings apply.
  */
 import { errorText } from "#base/errors.ts";
-import { joinHostPort } from "#base/net/host-port.ts";
+import { isLoopbackHost, joinHostPort } from "#base/net/host-port.ts";
 import { restrictedHostOf } from "#model/rows/grants.ts";
 import { isSocketPlace, placeText } from "#model/rows/service-via.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../../../routing/regions/global-rows.ts";
@@ -15,7 +15,7 @@ import {
   upstreamTlsOfApp,
   withServerName,
 } from "../../../tls/upstream-tls.ts";
-import { isLoopback, isOwnAddress } from "./entrance-probe.ts";
+import { isOwnAddress } from "./entrance-probe.ts";
 import { findLoopbackListener } from "./local-listeners.ts";
 import { probeProtocol } from "./protocol-probe.ts";
 import {
@@ -114,7 +114,7 @@ async function probeMachine(
       `If that process is the app, make it listen on ${address.host}, or correct the published address`,
     );
   const isMisplaced =
-    failure.kind === "refused" && isLoopback(address.host) && node !== edge.config.replica.node;
+    failure.kind === "refused" && isLoopbackHost(address.host) && node !== edge.config.replica.node;
   const hint = isMisplaced ? `. A loopback address works only if ${node} is this computer` : "";
   return failed("machine", `${place}: ${failure.text}`, MACHINE_REMEDIES[failure.kind] + hint);
 }

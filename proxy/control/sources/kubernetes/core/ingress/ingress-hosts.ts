@@ -107,13 +107,13 @@ function locationsOf(ingress: Ingress, host: string, hasRegex: boolean): Locatio
 
 function comparePaths(all: readonly Location[], hasRegex: boolean): (one: Location) => PathFacts {
   const byPath = Map.groupBy(all, ({ path }) => path);
-  const guards = all.filter(({ protection, entry }) => protection > 0 && !isAcmePath(entry));
+  const protectors = all.filter(({ protection, entry }) => protection > 0 && !isAcmePath(entry));
   return (own) => {
     const { ingress, entry, path, head, protection } = own;
     const isAcme = isAcmePath(entry);
     const overlaps = (other: Location): boolean =>
       head.startsWith(other.head) || other.head.startsWith(head);
-    const rivals = guards.filter(
+    const rivals = protectors.filter(
       (one) => (isAcme || one.ingress !== ingress) && one.protection >= protection && overlaps(one),
     );
     // An expression ranks just above its literal start, which can tie with a path that is slightly longer.
@@ -128,7 +128,7 @@ function comparePaths(all: readonly Location[], hasRegex: boolean): (one: Locati
     return {
       hasRegex,
       protection,
-      isGuarded: outer.length > 0,
+      isInProtectedPath: outer.length > 0,
       isException: outer.some((one) => one.protection > protection),
       overlapsProtection: rivals.length > 0,
       types: [...new Set(equal.map((one) => one.entry.pathType))],

@@ -96,8 +96,8 @@ export class IngressRules {
       const isPattern = facts.protection > 0 && facts.hasRegex && /[^\w/-]/.test(entry.path ?? "");
       const isStrict =
         (entry.path || "/") !== "/"
-          ? facts.isGuarded || isPattern
-          : facts.isGuarded && entry.pathType === "Exact";
+          ? facts.isInProtectedPath || isPattern
+          : facts.isInProtectedPath && entry.pathType === "Exact";
       return rules.map((rule) => {
         if (!rule.backendRefs?.length)
           return { rules: [withResponseHeaders(rule, fields)], label, kind, location };

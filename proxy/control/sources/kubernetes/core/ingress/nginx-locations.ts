@@ -23,10 +23,10 @@ export interface PathFacts {
    * Another Ingress with at least the same protection may receive the requests that the path does
    * not match.
    */
-  readonly isGuarded: boolean;
-  /** Like `isGuarded`, but that Ingress has more protection. */
+  readonly isInProtectedPath: boolean;
+  /** Like `isInProtectedPath`, but that Ingress has more protection. */
   readonly isException: boolean;
-  /** Like `isGuarded`, but also true if that Ingress has a longer path. */
+  /** Like `isInProtectedPath`, but also true if that Ingress has a longer path. */
   readonly overlapsProtection: boolean;
   /** The types with which the host has this path. */
   readonly types: readonly string[];
@@ -61,19 +61,19 @@ interface Options extends PathFacts {
 }
 
 export function locate(entry: IngressPath, options: Options): Locations {
-  const { isEnabled, hasRegex, protection, isGuarded, overlapsProtection } = options;
+  const { isEnabled, hasRegex, protection, isInProtectedPath, overlapsProtection } = options;
   const [path, isExact] = [entry.path || "/", entry.pathType === "Exact"];
   if (path === "/" && options.isRewritten)
     return { matches: [regexMatch("(?i)^/", Number(isExact))] };
   if (path === "/" && !isExact) return { matches: [{ path: { value: path } }] };
   if (isAcmePath(entry) && (isExact || !hasRegex))
     return { matches: [literalMatch(path, isExact)] };
-  if (hasRegex && (isEnabled || protection > 0 || isGuarded))
+  if (hasRegex && (isEnabled || protection > 0 || isInProtectedPath))
     return locateExpression(entry, options);
   const isGlob = entry.pathType === "ImplementationSpecific" && path.endsWith("/*");
   if (!isGlob && !looksLikeRegex(entry)) return locateLiteral(entry, options);
   // Without the setting, an expression responds with an error, and must keep its requests.
-  if (isGuarded && (isEnabled || !looksLikeRegex(entry))) {
+  if (isInProtectedPath && (isEnabled || !looksLikeRegex(entry))) {
     const note =
       "is literal text, as in nginx, because it overlaps with a protected path; set use-regex, or use a prefix";
     return { matches: [characterPrefix(path)], note };
@@ -124,18 +124,18 @@ function locateExpression(entry: IngressPath, options: Options): Locations {
 }
 
 function locateLiteral({ path: written, pathType }: IngressPath, options: Options): Locations {
-  const { isEnabled, isGuarded, hasBarePath, types } = options;
+  const { isEnabled, isInProtectedPath, hasBarePath, types } = options;
   const [path, isExact] = [written || "/", pathType === "Exact"];
   // Patina would normalize such a path to a wider one.
   if (options.isException && /[%;]|\/\//.test(path))
     return { matches: [regexMatch(strictSource(path, pathType), path.length)] };
   if (path !== "/" && path.endsWith("/")) {
     // A client would lose its body in the redirect, so other methods match the prefix where that is safe.
-    const isLenient = !isExact && !isGuarded && !hasBarePath;
+    const isLenient = !isExact && !isInProtectedPath && !hasBarePath;
     const bare = { ...literalMatch(path.slice(0, -1), true), ...(isLenient && { method: "GET" }) };
     return {
       matches: [isExact || isLenient ? literalMatch(path, isExact) : characterPrefix(path)],
-      redirected: !hasBarePath && (isEnabled || (isGuarded && !isExact)) ? bare : undefined,
+      redirected: !hasBarePath && (isEnabled || (isInProtectedPath && !isExact)) ? bare : undefined,
     };
   }
   if (isExact || !isEnabled || !types.includes("ImplementationSpecific"))

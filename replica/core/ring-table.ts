@@ -2,8 +2,8 @@
  * Assigns each peer to an RTT ring, a distance band with hysteresis to prevent flapping.
  *
  * A peer's RTT is the minimum of its last 20 samples. The first sample assigns a ring directly.
- * After that, the peer moves one ring at a time, and only when its RTT is 2 ms past the boundary
- * (see docs/internals/wire-protocol.md).
+ * After that, the peer moves one ring at a time, and only when its RTT is 2 ms past the boundary.
+ * Rings guide the choice of broadcast and sync peers, and are never transmitted.
  *
  * Rings 0 to 5 start at 0, 6, 15, 50, 100 and 200 ms.
  */

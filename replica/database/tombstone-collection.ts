@@ -1,6 +1,7 @@
 /**
  * Purges the tombstones of long-deleted rows when a replica moves to the next generation of its
- * cluster (docs/internals/decisions/0030-collect-tombstones-by-generation.md).
+ * cluster (docs/operations/tombstones.md#collect-tombstones-manually). A database stores its cluster ID,
+ * so an old copy cannot join the new generation through a config change alone.
  *
  * A collection file, called a horizon in the code, lists the tombstones that one replica had when
  * the file was created. Each replica that moves applies those deletes and then removes all records

@@ -1,5 +1,10 @@
 /**
- * Tunes V8 for a process that runs for a long time.
+ * Tunes V8 for a process that runs for a long time. A major garbage collection of the replica thread takes
+ * about 100 ms of CPU time, and V8 limits inlining to keep compilation short, which matters little here. With
+ * these flags, a code path's first seconds of full load cost up to a third more CPU time.
+ *
+ * V8's flags are not a stable interface, and their effects were measured only on AMD EPYC processors. Measure
+ * them again when you change the pinned version of Node. bench/README.md lists the rejected optimizations.
  *
  * These flags are part of the key of Node's compile cache, so `bin/setup/warm.js` fills the cache for each
  * combination of them.

@@ -4,7 +4,6 @@ import { readdirSync, rmSync } from "node:fs";
 import { expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
 import { decodeToken } from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { encodeHostList, joinResponse } from "../../proxy/control/hosts/enrollment/protocol.ts";
 import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
 import { renewCertificates } from "../../proxy/control/hosts/enrollment/host/renewal.ts";
 import { HOST_POLICIES, verifyHost } from "../../proxy/tls/host-verifier.ts";
@@ -70,19 +69,6 @@ test("an outbound-only host is certified without an address, also after a repeat
   );
   const ordinary = await platform.token(RESTRICTED, "--name=home");
   expect((await platform.run("r", "join", ordinary)).stderr).toContain("to convert the host");
-});
-
-test("a signer rejects an outbound-only token from a host of 0.5, and names the version", async () => {
-  await using platform = await Platform.create();
-  const token = {
-    ...decodeToken(await platform.token("--outbound-only", "--name=home"))!,
-    terms: "",
-  };
-  const key = { signingRequest: (await createSigningRequest()).requestPem, gossipPort: 8787 };
-  const request = { token, name: "home", cluster: key, global: key, canBeRestricted: true };
-  expect(await platform.signer("first").join(request, "127.0.0.1")).toMatchObject({
-    message: expect.stringContaining("needs Patina 0.6"),
-  });
 });
 
 test("join-token create leaves no token behind if its flags conflict or the grant cannot be written", async () => {
@@ -191,24 +177,6 @@ test("with a cluster per region, only members of a restricted host's region acce
   expect(isAcceptedBy("far", "tls/ca.pem")).toBe(true);
   expect(isAcceptedBy("far", "tls/global/ca.pem")).toBe(false);
   expect(isAcceptedBy("first", "tls/ca.pem")).toBe(false);
-});
-
-test("a signer hides restricted hosts from signers of 0.2, and does not spend their tokens on hosts of 0.2", async () => {
-  await using platform = await Platform.create();
-  const text = await platform.token(RESTRICTED, "--name=r");
-  const token = decodeToken(text)!;
-  const key = { signingRequest: (await createSigningRequest()).requestPem, gossipPort: 1 };
-  const connection = {
-    address: token.signer,
-    authority: platform.certificate("first", "ca/ca.pem"),
-  };
-  const body = { token, name: "r", cluster: key, global: key };
-  await expect(
-    callSigner(connection, { path: "/v1/join", body, response: joinResponse }),
-  ).rejects.toThrow("needs Patina 0.3");
-  expect(await platform.join("r", text)).toMatchObject({ code: 0 });
-  const { hosts } = encodeHostList(await new HostRegistry(platform.path("first", "ca")).list());
-  expect(hosts.map(({ name }) => name)).toEqual(["first"]);
 });
 
 function verifyRestrictedCertificate(

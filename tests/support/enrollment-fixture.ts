@@ -208,7 +208,7 @@ export class Platform implements AsyncDisposable {
       });
     };
     const client: CensusOptions["client"] = {
-      survey: (_cluster, targets) => Promise.resolve(targets.map(() => "failed")),
+      survey: (_cluster, targets) => Promise.resolve(targets.map(() => null)),
       deliver: () => Promise.resolve(false),
     };
     const seeds = () => Promise.resolve([]);

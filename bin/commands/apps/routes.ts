@@ -24,7 +24,6 @@ import type { Step } from "../../../proxy/control/monitoring/diagnosis/steps.ts"
 interface Route {
   readonly hostname: string;
   readonly app: string | null;
-  /** Omitted by older edges, which do not route by service. */
   readonly service?: string | null;
   readonly tcp?: string;
   readonly candidates: number;
@@ -39,7 +38,7 @@ interface Route {
 interface RoutePage {
   readonly total: number;
   readonly routes: readonly Route[];
-  /** Cursor of the next page. Omitted by older edges, which return only the first page. */
+  /** Cursor of the next page. */
   readonly next?: string | null;
 }
 
@@ -56,7 +55,7 @@ interface Explained {
     readonly service: string;
     readonly address: { readonly host: string; readonly port: number };
     readonly region: string;
-    /** True if the candidate represents all machines in another region. Omitted by older edges. */
+    /** True if the candidate represents all machines in another region. */
     readonly isRegion?: boolean;
     readonly rttMs: number;
     readonly isMeasured: boolean;
@@ -67,18 +66,16 @@ interface Explained {
     readonly band: string;
     readonly avoidedFor: string;
     readonly isPreferred?: boolean;
-    /** Null without recent requests. Older edges omit this field and `reason`. */
+    /** Null without recent requests. */
     readonly share?: number | null;
     readonly reason?: string;
   }[];
-  /** Omitted by older edges, which do not support app settings. */
   readonly settings?: readonly ExplainedSetting[];
   readonly ignoredSettings?: readonly SettingProblem[];
-  /** Omitted by older edges, which do not support routing rules. */
   readonly plan?: RequestPlan;
   readonly brokenRules?: readonly string[];
   readonly appWithoutSettings?: string;
-  /** Omitted by 0.4 and earlier releases. */
+  /** Omitted until the edge has started its diagnosis service. */
   readonly steps?: readonly Step[];
   readonly problems?: readonly FleetProblem[];
   readonly excluded: readonly {
@@ -150,7 +147,7 @@ export async function explain(
   const steps = value.steps?.map((step) =>
     withUnderlyingCause(step, { ...value, replacedAt }, unapplied),
   );
-  // An older edge reports no steps, which must not pass for a success.
+  // Missing steps must not pass for a success.
   if (options.strict === true && (steps?.some(({ result }) => result === "failed") ?? true))
     process.exitCode = EXIT.checkFailed;
   if (options.json === true) return printJson({ ...value, steps });
@@ -158,7 +155,7 @@ export async function explain(
   const problems = problemLines(value.problems);
   if (problems.length > 0) print(["problems that may affect this route:", ...problems]);
   if (steps !== undefined) print(stepLines(steps, probe));
-  else if (probe) remark("the running edge is too old for --probe; run patina upgrade");
+  else if (probe) remark("the edge cannot run --probe yet; try again once it has started");
 }
 
 function printRoute(value: Explained, request: ExplainedRequest): void {

@@ -182,11 +182,7 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   const isTemporary = (error: unknown): boolean => !canStart(error) && waiting.isTemporary(error);
   try {
     const { signer, host, arrival } = await boot.retry(renew, { ...waiting, isTemporary });
-    if (host === null && needsSigner) {
-      const text = `the signer at ${signer} is too old to change this host's address; upgrade it`;
-      throw new PatinaError("SIGNER_REFUSED", text);
-    }
-    const certified = host === null ? before.certified : ipOfHost(host);
+    const certified = ipOfHost(host);
     const local = isMoved ? (localAddress ?? (await boot.sourceIpFor(signer))) : before.local;
     await boot.readdressConfig(paths.configFile, before, { local, certified });
     boot.addSigners(paths.configFile, config, added);

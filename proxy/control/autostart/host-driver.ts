@@ -99,8 +99,7 @@ export class HostDriver {
     if (kind === "wake" && (isLoading || this.#unread.has(machineId))) {
       this.#link.send(sender, { kind: "starting", machineId });
     } else if (kind === "wake" && this.#machineById.get(machineId)?.cordonedAtMs !== undefined) {
-      // Edges of earlier versions see a cordoned (out of service) machine only as failing a check,
-      // so they still try to start it.
+      // The edge may not have received the cordon yet.
       this.#link.send(sender, { kind: "refused", machineId });
     } else this.#run({ kind: "received", sender, message });
   }

@@ -184,9 +184,9 @@ export class Subrequest implements ExchangeClient, ConnectionOfEngine {
     });
     if (errorCode !== "") return { failure: errorCode, errorResponse: { status, headers } };
     if (upstream?.isGateway === true) {
-      // An edge that predates subrequests routes by the host, so its response comes from another app.
+      // Without this header, the gateway has not routed to the named app, so another app may have responded.
       if (!headers.some(([name]) => name === SUBREQUEST_HEADER))
-        return { failure: "the edge of the other region is too old" };
+        return { failure: "the edge of the other region has not accepted the subrequest" };
       const [, failure] = headers.find(([name]) => name === "patina-error") ?? [];
       if (failure !== undefined) return { failure, errorResponse: { status, headers } };
     }

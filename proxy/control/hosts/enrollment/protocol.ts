@@ -82,6 +82,7 @@ export const removalStatement = z.object({
 export const hostList = z
   .object({
     hosts: z.array(hostRecord).max(HOSTS_MAX),
+    /** Signers of 0.7 and earlier list restricted hosts separately. */
     restricted: z.array(hostRecord).max(HOSTS_MAX).default([]),
     removed: z.array(hostId).max(HOSTS_MAX),
     statements: z.array(removalStatement).max(HOSTS_MAX).default([]),
@@ -89,13 +90,12 @@ export const hostList = z
   .transform(({ hosts, restricted, ...rest }) => ({ hosts: [...hosts, ...restricted], ...rest }));
 export type HostList = z.infer<typeof hostList>;
 
-/** Returns a list as it is sent. Signers of 0.2 would reject a restricted host among `hosts`. */
+/** Returns a list as it is sent. */
 export function encodeHostList(list: HostList): z.input<typeof hostList> {
   const hosts = list.hosts.slice(-HOSTS_MAX);
   const [sent, removed] = [new Set(hosts.map(({ id }) => id)), new Set(list.removed)];
   return {
-    hosts: hosts.filter((host) => !isRestricted(host)),
-    restricted: hosts.filter(isRestricted),
+    hosts,
     removed: [...removed.difference(sent), ...removed.intersection(sent)].slice(-HOSTS_MAX),
     statements: list.statements.slice(-HOSTS_MAX),
   };
@@ -119,16 +119,14 @@ export const joinRequest = z.object({
   name,
   cluster: keyRequest,
   global: keyRequest,
-  /** Unset if the host runs 0.2 or earlier. */
+  /** Only signers of 0.7 and earlier read these two, and they require them for a restricted host. */
   canBeRestricted: z.boolean().optional(),
-  /** Unset if the host runs 0.5 or earlier. */
   canBeOutboundOnly: z.boolean().optional(),
 });
 export type JoinRequest = z.infer<typeof joinRequest>;
 
 const sentServer = z.object({ pem: z.string().max(3_072), gossipPort: port });
 
-/** Hosts of 0.3 and earlier send an empty object. */
 export const renewRequest = z.object({
   /** Set by `patina join`. `isMoved` is true if the host no longer has the address in its config. */
   boot: z.object({ isMoved: z.boolean() }).optional(),
@@ -156,9 +154,9 @@ export const renewal = z.object({
   cluster: credentials,
   global: credentials.nullable(),
   signers: signerList,
-  /** The removals that the host must enforce. A signer of 0.1 sends none. */
+  /** The removals that the host must enforce. */
   removals: removalList.default([]),
-  /** Some members of the host's clusters, starting with live ones. A signer of 0.3 sends none. */
+  /** Some members of the host's clusters, starting with live ones. */
   members: memberList.default([]),
   globalMembers: memberList.default([]),
   /** Set if the host has to announce its address to a member itself. */
@@ -183,10 +181,10 @@ export const secretName = name;
 export const secureDefaults = z.object({ acme: z.record(z.string(), z.unknown()) });
 export type SecureDefaults = z.infer<typeof secureDefaults>;
 
-/** The signer's `relay.mode`, which a new host inherits. Signers up to 0.4 send none. */
+/** The signer's `relay.mode`, which a new host inherits. */
 const relayMode = z.enum(["off", "listen", "on"]).optional();
 
-/** Config values by their dotted keys. See `new-cluster-keys.ts`. Signers up to 0.5 send none. */
+/** Config values by their dotted keys. See `new-cluster-keys.ts`. */
 export const inheritedKeys = z.record(z.string(), z.unknown());
 
 export const joinGrant = renewal.extend({

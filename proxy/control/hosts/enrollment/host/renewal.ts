@@ -55,8 +55,7 @@ interface RenewalOutcome {
   readonly signer: string;
   /** The certificate and CA files that were replaced. */
   readonly replaced: readonly string[];
-  /** The host's record, or null if the signer runs 0.3 or earlier. */
-  readonly host: HostRecord | null;
+  readonly host: HostRecord;
   readonly arrival: Arrival | undefined;
 }
 
@@ -98,7 +97,7 @@ async function renewMember(
 ): Promise<RenewalOutcome> {
   const { signer, response } = await requestRenewal(config, renewal, options);
   const replaced = await installRenewal(config, response, options);
-  const host = ownRecordOf(new X509Certificate(response.cluster.client));
+  const host = recordIn(response.cluster.client);
   return { signer, replaced, host, arrival: response.arrival };
 }
 
@@ -165,8 +164,14 @@ async function renewRestricted(
   const { signer, response } = await requestRenewal(config, restrictedRenewal, options);
   const replaced = await installRestricted(uplink, response, options);
   await replaceIfChanged(signersFileOf(clientFilesOf(config)), JSON.stringify(response.signers));
-  const host = ownRecordOf(new X509Certificate(response.client));
+  const host = recordIn(response.client);
   return { signer, replaced, host, arrival: response.arrival };
+}
+
+function recordIn(certificatePem: string): HostRecord {
+  const record = ownRecordOf(new X509Certificate(certificatePem));
+  assert(record !== null, "every certificate from a signer has an identity");
+  return record;
 }
 
 function clientFilesOf({ uplink, gossip }: RenewalSource): Omit<MemberFiles, "server"> {
@@ -241,14 +246,6 @@ async function install(
     if (issuer === undefined || !next.publicKey.equals(current.publicKey)) {
       const text = `the signer's certificate does not match the key of ${files[side]}`;
       throw new PatinaError("SIGNER_REFUSED", `${text}; join the host again`);
-    }
-    if (
-      ownRecordOf(next) === null &&
-      ownRecordOf(current) &&
-      next.subjectAltName !== current.subjectAltName
-    ) {
-      const text = `the signer has certified an earlier address for ${files[side]}`;
-      throw new PatinaError("SIGNER_REFUSED", `${text}; upgrade it`);
     }
     const isWanted = force || (await isDue(current, clock, next)) || hasNewIdentity(current, next);
     if (isWanted || !current.verify(issuer.publicKey)) parts.push(side);

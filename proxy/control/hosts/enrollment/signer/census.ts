@@ -174,7 +174,7 @@ export class Census {
       const targets = due.map(({ address }) => address);
       const survey = { detail: "none" as const, signers: [...signers], names: [] };
       for (const [at, report] of (await client.survey(cluster, targets, survey)).entries())
-        if (report === "failed") announced.delete(`${due[at]?.name} ${targets[at]}`);
+        if (report === null) announced.delete(`${due[at]?.name} ${targets[at]}`);
       this.#announced.set(cluster, announced);
     };
     await Promise.all([...this.#clusters.keys()].filter((one) => one !== GLOBAL).map(notify));
@@ -248,7 +248,7 @@ export class Census {
     const reports = [...own];
     for (const report of own) await this.#adopt(cluster, report, false);
     for (const [at, report] of (await client.survey(cluster, targets, survey)).entries()) {
-      if (typeof report === "string") continue;
+      if (report === null) continue;
       // A host that was offline during its own removal responds too, but it has no live peers.
       const isWitness = seeds.includes(targets[at] ?? "") || countUp(report.hosts) > 1;
       if (await this.#adopt(cluster, report, isFull && isWitness)) reports.push(report);

@@ -26,13 +26,12 @@ export async function certifiedRecordOf(
 /**
  * Returns the record of a host whose certificate is from a signer of 0.3 or earlier, or null if it is not.
  * The client certificate has the role, region and name. The address and the global key are in the server
- * certificates, which hosts of those releases do not send. `observedAddressOf` then supplies the address.
+ * certificates, which the host sends with its request.
  */
 export async function legacyRecordOf(
   certificate: X509Certificate,
   { servers }: RenewRequest,
   directory: CaDirectory,
-  observedAddressOf: (name: string) => string | null,
 ): Promise<HostRecord | Rejection | null> {
   const restricted = claimedIdentityOf(certificate);
   const host = claimedHostOf(certificate);
@@ -45,11 +44,11 @@ export async function legacyRecordOf(
     ? joinHostPort(restricted.ip, 8787)
     : sent?.publicKey === publicKey
       ? sent.address
-      : observedAddressOf(name);
+      : null;
   const globalAuthorities = role === "edge" ? await directory.global() : null;
   const global = globalAuthorities && membershipOf(servers?.global, host, globalAuthorities);
   if (address === null || (globalAuthorities !== null && global === null))
-    return new Rejection(403, `the signer has no record of ${name}; upgrade that host to renew it`);
+    return new Rejection(403, `the signer has no record of ${name}; join that host again`);
   return hostRecord.parse({
     id: pinOf(certificate.publicKey),
     name,

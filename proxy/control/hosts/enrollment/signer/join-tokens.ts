@@ -62,7 +62,7 @@ type TokenTerms = z.infer<typeof tokenTerms>;
 
 /**
  * The tokens in a signer's `tokens` directory, as `ID.json`. Those for restricted hosts are in
- * `ID.restricted`, because a signer of 0.2 would consider them damaged.
+ * `ID.restricted`.
  */
 export class TokenStore {
   readonly #directory: string;
@@ -94,8 +94,7 @@ export class TokenStore {
   ): Promise<TokenRecord | null> {
     const { id, terms: text } = token;
     const hash = hashOf(token.secret);
-    // A host of 0.5 sends the empty line that precedes `OUTBOUND_ONLY`.
-    if (text === undefined || text === "") {
+    if (text === undefined) {
       const record = await this.find(id);
       const expected = record === null ? Buffer.alloc(32) : Buffer.from(record.secretHash, "hex");
       return timingSafeEqual(hash, expected) ? record : null;

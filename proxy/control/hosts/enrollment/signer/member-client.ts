@@ -19,7 +19,7 @@ export interface MemberClient {
     cluster: string,
     targets: readonly string[],
     survey: Survey,
-  ): Promise<(MemberReport | "unsupported" | "failed")[]>;
+  ): Promise<(MemberReport | null)[]>;
   /** Returns whether any target has confirmed the removals. */
   deliver(cluster: string, targets: readonly string[], all: readonly Removal[]): Promise<boolean>;
 }
@@ -41,12 +41,10 @@ export function createMemberClient(directory: CaDirectory, quic: BackendOptions)
   return {
     async survey(cluster, targets, survey) {
       const certificates = targets.length === 0 ? null : await certificatesOf(cluster);
-      if (certificates === null) return targets.map(() => "failed");
+      if (certificates === null) return targets.map(() => null);
       const outcomes = await queryMembers(targets, frameOf({ survey }), certificates, quic);
       return outcomes.map((outcome) =>
-        outcome.kind === "responded"
-          ? (parseJson(outcome.text, memberReport) ?? "unsupported")
-          : outcome.kind,
+        outcome.kind === "responded" ? parseJson(outcome.text, memberReport) : null,
       );
     },
     async deliver(cluster, targets, all) {

@@ -119,14 +119,6 @@ export class Signer {
   async join(request: JoinRequest, sourceIp: string): Promise<JoinResponse | Rejection> {
     const token = await this.#authorize(request.token);
     if (token instanceof Rejection) return token;
-    if (isRestricted(token) && request.canBeRestricted !== true) {
-      return new Rejection(
-        400,
-        "the token is for a restricted host, which needs Patina 0.3 or later",
-      );
-    }
-    if (isOutboundOnly(token) && request.canBeOutboundOnly !== true)
-      return new Rejection(400, "an outbound-only host needs Patina 0.6 or later");
     const { role, region, pool, id: tokenId, expireAfterMs } = token;
     const address = token.ip === null ? { ip: sourceIp } : { ip: token.ip, isAssigned: true };
     const name = nameOf(token, request, (await this.directory.root()).current.keyPem);
@@ -149,7 +141,7 @@ export class Signer {
     request: RenewRequest,
     sourceIp: string,
   ): Promise<Renewal | RestrictedRenewal | Rejection> {
-    const claimed = certificate && (await this.#recordOf(certificate, request, sourceIp));
+    const claimed = certificate && (await this.#recordOf(certificate, request));
     if (claimed instanceof Rejection) return claimed;
     const host = claimed && (await this.#identify(claimed, certificate));
     if (!claimed || !host) {
@@ -381,20 +373,11 @@ export class Signer {
   async #recordOf(
     certificate: X509Certificate,
     request: RenewRequest,
-    sourceIp: string,
   ): Promise<HostRecord | Rejection | null> {
     const certified = await certifiedRecordOf(certificate, this.directory);
     const stored = await this.hosts.find(pinOf(certificate.publicKey));
     if (stored === null) await this.census?.ready();
-    const observedAddressOf = (name: string): string | null => {
-      const address = this.census?.find(name)?.address ?? null;
-      return address !== null && splitHostPort(address).host === sourceIp ? address : null;
-    };
-    return (
-      certified ??
-      stored ??
-      (await legacyRecordOf(certificate, request, this.directory, observedAddressOf))
-    );
+    return certified ?? stored ?? (await legacyRecordOf(certificate, request, this.directory));
   }
 
   /** Returns a host's current record, after storing it if necessary, unless its name has passed on. */

@@ -20,7 +20,7 @@ import {
   socketsAddonPath,
   sqlDeadlinePath,
 } from "../../bin/setup/paths.js";
-import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-certificate.ts";
+import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
 import { readEffectiveConfig, writeEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import {
   createCertificateAuthority,

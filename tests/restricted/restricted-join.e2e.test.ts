@@ -3,18 +3,14 @@ import { X509Certificate } from "node:crypto";
 import { readdirSync, rmSync } from "node:fs";
 import { expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
-import { decodeToken } from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
 import { renewCertificates } from "../../proxy/control/hosts/enrollment/host/renewal.ts";
 import { HOST_POLICIES, verifyHost } from "../../proxy/tls/host-verifier.ts";
 import { claimedIdentityOf } from "../../proxy/tls/restricted-claim.ts";
 import { knownMembers } from "../../proxy/control/hosts/enrollment/host/restricted-renewal.ts";
-import { callSigner } from "../../proxy/control/hosts/enrollment/signer-client.ts";
 import { certificatesIn } from "../../proxy/tls/pem-files.ts";
 import {
   certifyKey,
   createCertificateAuthority,
-  createSigningRequest,
 } from "../../replica/driver/certificates/certificates.ts";
 import { freePortFlags, Platform } from "../support/enrollment-fixture.ts";
 

@@ -1,6 +1,9 @@
 /** Runs the transport conformance suite, which QUIC also passes, against the simulated network. */
 import { createPrng } from "#base/prng.ts";
-import { describeTransport, type TransportNetwork } from "../../replica/driver/quic/conformance.ts";
+import {
+  describeTransport,
+  type TransportNetwork,
+} from "../../replica/driver/quic/conformance-fixture.ts";
 import { EventQueue } from "../../replica/sim/event-queue.ts";
 import { calmNetwork } from "../../replica/sim/setup.ts";
 import { type ByteNetwork, SimTransport } from "../../replica/sim/sim-transport.ts";

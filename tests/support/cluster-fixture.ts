@@ -15,7 +15,7 @@ import { stringify } from "smol-toml";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-certificate.ts";
+import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
 import { sendAdminRequest } from "../../replica/admin/admin-client.ts";
 import { createCertificateAuthority } from "../../replica/driver/certificates/certificates.ts";
 import {

@@ -122,8 +122,6 @@ interface StallDetectorConfig {
   readonly loops: readonly LoopRules[];
   /** Time between polls. The default is 50. */
   readonly pollPeriodMs?: number;
-  /** Tolerance for late polls and for wall clock changes in one interval. The default is 250. */
-  readonly lateLimitMs?: number;
   /** Timeout for capturing a stall report. The default is 400. */
   readonly captureLimitMs?: number;
   /** Returns the random delay between suspecting and declaring a stall. */
@@ -172,7 +170,6 @@ export class StallDetector implements StateMachine<StallInput, StallOutput> {
   readonly #silences: readonly LoopTracker[];
   readonly #livelocks: readonly LoopTracker[];
   readonly #pollPeriodMs: number;
-  readonly #lateLimitMs: number;
   readonly #captureLimitMs: number;
   readonly #nextJitterMs: () => number;
   readonly #outbox: StallOutput[] = [];
@@ -189,7 +186,6 @@ export class StallDetector implements StateMachine<StallInput, StallOutput> {
     this.#silences = casesOf(false);
     this.#livelocks = casesOf(true);
     this.#loopScales = config.loops.map(() => new StartupScale());
-    this.#lateLimitMs = config.lateLimitMs ?? 250;
     this.#captureLimitMs = config.captureLimitMs ?? 400;
     this.#nextJitterMs = config.nextJitterMs;
   }
@@ -275,8 +271,8 @@ export class StallDetector implements StateMachine<StallInput, StallOutput> {
     this.#startup = { scale: poll.startupScale ?? 1, isStarting: poll.isStarting ?? false };
     const monotonicMs = time.nowMs - last.nowMs;
     const wallMs = time.wallMs - last.wallMs;
-    const latest = this.#pollPeriodMs + this.#lateLimitMs;
-    const isOverslept = monotonicMs > latest || wallMs > latest || wallMs < -this.#lateLimitMs;
+    const latest = this.#pollPeriodMs + LATE_LIMIT_MS;
+    const isOverslept = monotonicMs > latest || wallMs > latest || wallMs < -LATE_LIMIT_MS;
     if (isOverslept) this.#outbox.push({ kind: "overslept", monotonicMs, wallMs });
     for (const [loop, silence] of this.#silences.entries()) {
       const reading = readings[loop];
@@ -327,7 +323,7 @@ export class StallDetector implements StateMachine<StallInput, StallOutput> {
   #onOverslept(one: LoopTracker, reading: LoopReading): void {
     // The stall report is already being captured, or the action has been taken.
     if (isStallDeclared(one)) return;
-    one.clock.addLate(reading.thread, this.#pollPeriodMs + this.#lateLimitMs);
+    one.clock.addLate(reading.thread, this.#pollPeriodMs + LATE_LIMIT_MS);
     one.misses += 1;
     if (!this.#isOverBudget(one, 0)) one.stage = "calm";
   }
@@ -446,3 +442,5 @@ const OVERSLEPT_BUDGETS = 3;
  * blocked rather than livelocked.
  */
 const TURNING_MS = 250;
+/** Tolerance for late polls and for wall clock changes in one interval. */
+const LATE_LIMIT_MS = 250;

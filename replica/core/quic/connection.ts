@@ -69,11 +69,6 @@ export class Connection {
     return rtt.hasSample ? { smoothedMs: rtt.smoothedMs, minMs: rtt.minMs } : null;
   }
 
-  /** The congestion window in bytes. */
-  get windowBytes(): number {
-    return this.#state.congestion.windowBytes;
-  }
-
   /** Processes a received UDP payload. The connection may keep views of it, so do not modify it. */
   receive(datagram: Uint8Array, nowMs: number): void {
     this.#receiver.receive(datagram, nowMs);

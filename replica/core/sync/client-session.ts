@@ -31,8 +31,6 @@ export class ClientSession {
   lastActivityMs: number;
   serverState: SyncState | null = null;
   hasClock = false;
-  /** Number of requested versions that have been received. */
-  receivedVersions = 0;
   readonly #requested = new Map<ActorId, RangeSet>();
   readonly #open = new Map<ActorId, RangeSet>();
   #openVersions = 0;
@@ -121,7 +119,6 @@ export class ClientSession {
       open.remove(range);
     }
     this.#openVersions -= closed;
-    this.receivedVersions += closed;
     return closed;
   }
 }

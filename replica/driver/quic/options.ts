@@ -87,11 +87,6 @@ export interface BackendOptions {
 export interface QuicTransportOptions extends BackendOptions {
   /** Address to listen on. Port 0 picks a free port. `[::]:0` serves both IPv4 and IPv6. */
   readonly local: Address;
-  /**
-   * Address of a separate socket for outgoing connections. By default, they use the listening
-   * socket.
-   */
-  readonly clientLocal?: Address;
   /** Certificates for TLS, or the settings for Corrosion's plaintext mode. */
   readonly certificates: TransportCertificates | PlaintextMode;
   /**

@@ -1,7 +1,7 @@
 import { createSocket, type Socket } from "node:dgram";
 import { http3AddonPath } from "../../../bin/setup/paths.js";
 import { IS_FULL } from "../../../tests/support/rounds.ts";
-import { describeTransport, type TransportNetwork } from "./conformance.ts";
+import { describeTransport, type TransportNetwork } from "./conformance-fixture.ts";
 import type { Transport } from "../../types.ts";
 import { QuicTransport } from "./quic-transport.ts";
 import { allModes, createTestCertificates, TLS_BACKENDS, type Mode } from "./transport-fixture.ts";

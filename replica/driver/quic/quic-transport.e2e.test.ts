@@ -78,14 +78,6 @@ test.each(MODES)("a datagram sent just before close is still delivered, %s", asy
   expect(Buffer.from(right.events.datagrams[0]?.bytes ?? []).toString()).toBe("leaving");
 });
 
-test("with clientLocal, outgoing connections use a separate socket", async () => {
-  await using left = await openEndpoint({ certificates, clientLocal: "127.0.0.1:0" });
-  await using right = await openEndpoint({ certificates });
-  await left.transport.sendUni(right.transport.local, [Buffer.from("x")]);
-  await right.events.until(() => right.events.unis.length === 1);
-  expect(right.events.unis[0]?.remote).not.toBe(left.transport.local);
-});
-
 test.each(tlsModes(certificates))(
   "an urgent send takes priority over bulk sends that were queued earlier, %s",
   async (_, mode) => {

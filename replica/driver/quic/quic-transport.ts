@@ -63,7 +63,6 @@ export class QuicTransport implements Transport {
   readonly #tls: TlsBackend | null;
   #engine: Engine;
   #serverSocket: UdpSocket | null = null;
-  #clientSocket: UdpSocket | null = null;
   #inbound = 0;
   #inboundHandshakes = 0;
   /** Connections that read, write and send (`pump`) in the next event-loop iteration. */
@@ -116,26 +115,16 @@ export class QuicTransport implements Transport {
     const settings = resolveSettings(options);
     const backend = await createBackend(options, settings);
     const transport = new QuicTransport({ settings, ...backend }, events, stats);
-    const bind = (local: Address): Promise<UdpSocket> =>
-      UdpSocket.bind(
-        {
-          local,
-          stats,
-          faults: options.faults ?? null,
-          awaitsAddress: true,
-          random: transport.#settings.random,
-        },
-        (packet, host, port) => transport.#onPacket(packet, host, port),
-      );
-    const server = await bind(options.local);
-    transport.#serverSocket = server;
-    try {
-      const { clientLocal } = options;
-      transport.#clientSocket = clientLocal === undefined ? server : await bind(clientLocal);
-    } catch (thrown) {
-      await server.close();
-      throw thrown;
-    }
+    transport.#serverSocket = await UdpSocket.bind(
+      {
+        local: options.local,
+        stats,
+        faults: options.faults ?? null,
+        awaitsAddress: true,
+        random: transport.#settings.random,
+      },
+      (packet, host, port) => transport.#onPacket(packet, host, port),
+    );
     transport.#arm(transport.#tickMs);
     return transport;
   }
@@ -255,7 +244,6 @@ export class QuicTransport implements Transport {
     this.#connections.clear();
     this.#byId.clear();
     await this.#server.close();
-    if (this.#clientSocket !== this.#serverSocket) await this.#clientSocket?.close();
   }
 
   #createOwner(): ConnectionOwner {
@@ -295,7 +283,7 @@ export class QuicTransport implements Transport {
 
   #dial(peer: HostPort, offersAlpn: boolean): QuicConnection {
     const engine = (offersAlpn ? null : this.#engine.withoutAlpn()) ?? this.#engine;
-    const socket = this.#clientSocket ?? this.#server;
+    const socket = this.#server;
     const isIpv6 = peer.host.includes(":");
     if (isIpv6 && !socket.isDualStack)
       throw new Error("cannot dial an IPv6 address from an IPv4 socket");

@@ -53,13 +53,9 @@ export function listCondition(
 }
 
 /** Joins the first few of `total` items, and counts the rest. */
-export function firstItems(
-  items: readonly string[],
-  total = items.length,
-  separator = ", ",
-): string {
+export function firstItems(items: readonly string[], total = items.length): string {
   const shown = items.slice(0, ITEMS_MAX);
-  return shown.join(separator) + (total > shown.length ? ` and ${total - shown.length} more` : "");
+  return shown.join(", ") + (total > shown.length ? ` and ${total - shown.length} more` : "");
 }
 
 function instanceOf(code: ConditionCode, message: string, fields: LogFields): ConditionInstance {

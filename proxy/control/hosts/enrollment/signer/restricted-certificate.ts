@@ -10,7 +10,7 @@
  * That signature covers the identity, the key and the expiry. Members thus need no second CA,
  * and a rotation of the cluster's CA covers restricted hosts too.
  */
-import { generateKeyPairSync, sign, type KeyObject } from "node:crypto";
+import { sign, type KeyObject } from "node:crypto";
 import type { RestrictedIdentity } from "#model/rows/grants.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import {
@@ -40,15 +40,4 @@ export async function issueRestrictedCertificate(
   const names = [{ type: "url", value }] as const;
   const request = { nowMs, validityDays, usage: "client", names, comment } as const;
   return await certifyKey(issuer, publicKey, request);
-}
-
-/** Creates a key and its certificate without a signer, for the demo, tests and benchmarks. */
-export async function createRestrictedCredentials(
-  authority: CertificatePems,
-  identity: RestrictedIdentity,
-): Promise<CertificatePems> {
-  const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
-  const validity = { nowMs: Date.now(), validityDays: 90 };
-  const certificatePem = await issueRestrictedCertificate(authority, publicKey, identity, validity);
-  return { certificatePem, keyPem: privateKey.export({ type: "pkcs8", format: "pem" }) };
 }

@@ -10,7 +10,7 @@ import {
   createCertificateAuthority,
   issueServerCertificate,
 } from "../../../../../replica/driver/certificates/certificates.ts";
-import { createRestrictedCredentials } from "../../enrollment/signer/restricted-certificate.ts";
+import { createRestrictedCredentials } from "../../enrollment/signer/restricted-credentials-fixture.ts";
 import { LeaseBook } from "../core/leases.ts";
 import { SimulatedHost } from "../host-fixture.ts";
 import { Carrier, type CarrierOptions } from "./carrier.ts";

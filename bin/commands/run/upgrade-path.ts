@@ -1,6 +1,6 @@
 /**
- * Rejects an upgrade that would put this version in one cluster with hosts of 0.5 or earlier. Only the
- * previous release can run next to this one.
+ * Rejects an upgrade that would put this version in one cluster with hosts of 0.5 or earlier.
+ * It checks only the version of this host.
  */
 import { PatinaError } from "#base/errors.ts";
 import { adminPathOf, type EffectiveConfig } from "../../../proxy/process/effective-config.ts";

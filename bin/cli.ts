@@ -8,6 +8,7 @@ import { Command, CommanderError } from "commander";
 import { PatinaError } from "#base/errors.ts";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { RUNNING_BUILD } from "#base/running-build.ts";
+import { usageError } from "./errors.ts";
 import { addCertificateCommands } from "./commands/definitions/certificate-commands.ts";
 import { addCheckpointCommands } from "./commands/definitions/checkpoint-commands.ts";
 import { addCorrosionCommands } from "./commands/definitions/corrosion-commands.ts";
@@ -156,10 +157,7 @@ export function program({ listsAll = false } = {}): Command {
     .showHelpAfterError("(run patina --help for a list of commands and flags)")
     .hook("preAction", async (root, command) => {
       if (root.opts()["global"] === true && WITHOUT_GLOBAL_FLAG.has(topLevelName(command))) {
-        throw new PatinaError(
-          "USAGE",
-          `--global does not apply to patina ${topLevelName(command)}`,
-        );
+        throw usageError(`--global does not apply to patina ${topLevelName(command)}`);
       }
       // With paths, `patina check` only reads the caller's files.
       if (topLevelName(command) === "check" && command.args.length > 0) return;

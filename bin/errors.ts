@@ -3,7 +3,7 @@
  * whether a retry can help. They are never sent to HTTP clients. `proxy/process/exit-code-of.ts`
  * maps them to exit codes.
  */
-import type { ErrorKind } from "#base/errors.ts";
+import { type ErrorKind, PatinaError } from "#base/errors.ts";
 
 /** Error codes of commands, other than those declared by another module. */
 export const COMMAND_ERRORS = {
@@ -76,3 +76,8 @@ export const COMMAND_ERRORS = {
     retryable: true,
   },
 } as const satisfies Record<string, ErrorKind>;
+
+/** Returns the error for an invalid flag, argument or file on the command line. */
+export function usageError(message: string, options?: { readonly cause: unknown }): PatinaError {
+  return new PatinaError("USAGE", message, options);
+}

@@ -1,6 +1,6 @@
 /** Parses config overrides from `--set key=value` flags and environment variables. */
-import { PatinaError } from "#base/errors.ts";
 import { tryParseJson } from "#base/text/json.ts";
+import { usageError } from "../errors.ts";
 import type { ConfigOverride } from "../../proxy/process/effective-config.ts";
 import { canonicalKey } from "./corrosion-config.ts";
 
@@ -16,7 +16,7 @@ export function overridesFromFlags(flags: readonly string[]): Override[] {
     const equals = flag.indexOf("=");
     if (equals < 1) {
       // Do not echo the flag, because it may be a token.
-      throw new PatinaError("USAGE", "--set: expected key=value, as in log.level=debug");
+      throw usageError("--set: expected key=value, as in log.level=debug");
     }
     const key = flag.slice(0, equals);
     return { key, value: jsonOrText(flag.slice(equals + 1)), source: `--set ${key}` };

@@ -5,11 +5,12 @@ import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync }
 import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
+import { usageError } from "../errors.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../proxy/config/enrollment-sections.ts";
 import { recordMove } from "../../proxy/control/hosts/addresses/former-addresses.ts";
@@ -90,7 +91,7 @@ export function rejectLostKeys({ configFile }: HostPaths, config: PatinaConfig):
   if (existsSync(directory)) return;
   const fix =
     "to rebuild this host, move the config away, run the command again, and copy your own settings into the new config";
-  throw new PatinaError("USAGE", `${configFile} exists, but ${directory} is missing; ${fix}`);
+  throw usageError(`${configFile} exists, but ${directory} is missing; ${fix}`);
 }
 
 /** Throws `USAGE` if the files belong to another host than `name`, as in a copy of a disk image. */
@@ -104,8 +105,7 @@ export function rejectCopy(paths: HostPaths, config: PatinaConfig, name: string 
   )
     return;
   const fixes = `if it is a copy, delete ${paths.configFile} and the contents of ${paths.dataDirectory}, and run the command again; otherwise, keep the name ${node}`;
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     `this host has the keys and data of ${node}, so it cannot join as ${name}; ${fixes}`,
   );
 }
@@ -134,10 +134,7 @@ export async function readdressConfig(
     const { config } = loadConfig({ file: text === before ? file : draft, mode: "agent" });
     if (config.uplink === undefined && ipsOf(config).certified !== to.certified) {
       const fix = `set gossip.external_addr in ${file} to that address, or pass --addr`;
-      throw new PatinaError(
-        "USAGE",
-        `the signer has certified the address ${to.certified}; ${fix}`,
-      );
+      throw usageError(`the signer has certified the address ${to.certified}; ${fix}`);
     }
     await recordMove(stateFolderOf(config), from.certified, to.certified);
     if (text !== before) renameSync(draft, file);
@@ -193,7 +190,7 @@ export function addressFlags(
       isIP(bare) !== 0 || !text.includes(":") ? joinHostPort(bare, defaultPort) : text;
     if (hostPort.safeParse(address).success && !address.endsWith(":0")) return address;
     const expected = "expected an IP address or a DNS name, with an optional port";
-    throw new PatinaError("USAGE", `${flag} ${text}: ${expected}`);
+    throw usageError(`${flag} ${text}: ${expected}`);
   });
 }
 
@@ -202,7 +199,7 @@ export function durationFlag(flag: string, text: string, minMs: number): number 
   const ms = text === "0" ? 0 : readDuration(text);
   if (ms !== null && ms >= minMs && Number.isSafeInteger(ms)) return ms;
   const expected = `expected a duration of at least ${printDuration(minMs)}, such as 30s or 10m`;
-  throw new PatinaError("USAGE", `${flag} ${text}: ${expected}`);
+  throw usageError(`${flag} ${text}: ${expected}`);
 }
 
 /** Default time for which a boot command waits for a signer, and for its name to become free. */

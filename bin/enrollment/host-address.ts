@@ -1,9 +1,9 @@
 /** Chooses and checks the IP address of a new host. */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
-import { PatinaError } from "#base/errors.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
+import { usageError } from "../errors.ts";
 import { chooseHost } from "../../replica/driver/advertised-host.ts";
 import { remark } from "../terminal/output.ts";
 import { ipFlag } from "./host-files.ts";
@@ -41,7 +41,7 @@ export async function withUsableAddress<Flags extends AddressFlags>(
   if (ip === configuredIp || !(await lacksAddress(ip))) return flags;
   if (isPrivate(ip) || flags.externalAddr !== undefined) {
     const fix = "if a NAT forwards it to this host, pass it with --external-addr instead";
-    throw new PatinaError("USAGE", `--addr ${ip}: this host has no such address; ${fix}`);
+    throw usageError(`--addr ${ip}: this host has no such address; ${fix}`);
   }
   remark(`No interface has the address ${ip}, so it is used as --external-addr, for a NAT.`);
   return { ...flags, addr: undefined, externalAddr: ip };
@@ -51,7 +51,7 @@ export async function withUsableAddress<Flags extends AddressFlags>(
 export function requireSameVersion(local: string, external: string): void {
   if (isIP(local) === isIP(external)) return;
   const text = `the external address ${external} needs a local IPv${isIP(external)} address`;
-  throw new PatinaError("USAGE", `${text}, but this host would listen on ${local}`);
+  throw usageError(`${text}, but this host would listen on ${local}`);
 }
 
 /** Matches the bridges of containers and virtual machines, which other hosts cannot reach. */

@@ -1,10 +1,10 @@
 /** Builds the commented config file that `patina init` and `patina join` write. */
 import { join } from "node:path";
 import { stringify } from "smol-toml";
-import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
+import { usageError } from "../errors.ts";
 import { ipOfHost } from "../../proxy/control/hosts/enrollment/signer/certified-record.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";
@@ -179,10 +179,7 @@ function isAddress({ key }: Override): boolean {
 function addressIn({ value, source }: Override): string {
   const address = ipPort.safeParse(value).data;
   if (address !== undefined && splitHostPort(address).port !== 0) return address;
-  throw new PatinaError(
-    "USAGE",
-    `${source}: expected an IP address and a port, as in 192.0.2.1:8787`,
-  );
+  throw usageError(`${source}: expected an IP address and a port, as in 192.0.2.1:8787`);
 }
 
 /** Where a host's certificates for each cluster are stored, relative to its data directory. */

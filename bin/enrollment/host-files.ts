@@ -14,9 +14,9 @@
 import { existsSync, renameSync, rmSync } from "node:fs";
 import { isIP } from "node:net";
 import { dirname, join, relative, resolve } from "node:path";
-import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
+import { usageError } from "../errors.ts";
 import { EDGE_SECRETS } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import type {
   JoinGrant,
@@ -77,8 +77,7 @@ export function hostPathsOf(options: HostOptions): HostPaths {
 export function rejectExisting(paths: readonly string[]): void {
   const found = paths.find((path) => existsSync(path));
   if (found === undefined) return;
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     `${found} already exists; move it away, or choose other paths with --config and --data-dir`,
   );
 }
@@ -220,18 +219,12 @@ export function configFlagOf({ config }: GlobalOptions): string {
 export function nameFlag(flag: string, text: string): string {
   if (name.safeParse(text).success) return text;
   const allowed = "1 to 63 letters, digits, dots, dashes and underscores";
-  throw new PatinaError(
-    "USAGE",
-    `${flag} ${text}: expected ${allowed}, starting with a letter or digit`,
-  );
+  throw usageError(`${flag} ${text}: expected ${allowed}, starting with a letter or digit`);
 }
 
 /** Validates the IP address of a host and returns its canonical form. Throws `USAGE`. */
 export function ipFlag(flag: string, text: string): string {
   const ip = clientAddress(text.replace(/^\[(.*)\]$/, "$1"));
   if (isIP(ip) !== 0 && ip !== "0.0.0.0" && ip !== "::") return ip;
-  throw new PatinaError(
-    "USAGE",
-    `${flag} ${text}: expected one of the host's IP addresses, without a port`,
-  );
+  throw usageError(`${flag} ${text}: expected one of the host's IP addresses, without a port`);
 }

@@ -1,6 +1,8 @@
 /** Opens the signer's files for the commands that manage join tokens and hosts. */
 import { statSync } from "node:fs";
-import { PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
+import { usageError } from "../errors.ts";
+import { exchangeHosts } from "../../proxy/control/hosts/enrollment/signer/signer-peers.ts";
 import type { SignerConfig } from "../../proxy/config/enrollment-sections.ts";
 import { CaDirectory } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
@@ -31,7 +33,7 @@ export async function openSigningHost(options: GlobalOptions): Promise<SigningHo
   const { signer, replica } = config;
   if (signer === undefined) {
     const fix = "run the command on the host where you ran patina init";
-    throw new PatinaError("USAGE", `${file} has no [signer] section; ${fix}`);
+    throw usageError(`${file} has no [signer] section; ${fix}`);
   }
   const { ca_dir } = signer;
   const directory = new CaDirectory(ca_dir);
@@ -48,8 +50,13 @@ export async function openSigningHost(options: GlobalOptions): Promise<SigningHo
 export function requireOwner(path: string): void {
   const { uid } = statSync(path);
   if (uid === process.geteuid?.()) return;
-  throw new PatinaError(
-    "USAGE",
-    `${path} belongs to another user; run the command with sudo -u '#${uid}'`,
+  throw usageError(`${path} belongs to another user; run the command with sudo -u '#${uid}'`);
+}
+
+/** Exchanges the records of hosts with the other signers. Returns the reason for each one that could not be reached. */
+export async function exchangeWithSigners(host: SigningHost): Promise<string[]> {
+  const results = await Promise.allSettled(
+    host.signer.peers.map((peer) => exchangeHosts(peer, host)),
   );
+  return results.flatMap((one) => (one.status === "rejected" ? [errorText(one.reason)] : []));
 }

@@ -4,6 +4,7 @@ import * as fs from "node:fs";
 import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { usageError } from "../errors.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
@@ -70,6 +71,6 @@ function createDraft(directory: string): string {
     return fs.mkdtempSync(`${directory}-`);
   } catch (error) {
     const fix = "set XDG_DATA_HOME to a writable directory";
-    throw new PatinaError("USAGE", `cannot create the local CA: ${errorText(error)}; ${fix}`);
+    throw usageError(`cannot create the local CA: ${errorText(error)}; ${fix}`);
   }
 }

@@ -2,9 +2,9 @@
 import { isIP } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
 import { domainToASCII } from "node:url";
-import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
+import { usageError } from "../errors.ts";
 import { hostPort } from "../../replica/config-fields.ts";
 import { isWildcard } from "../../replica/driver/advertised-host.ts";
 import { isAcmeName } from "./public-names.ts";
@@ -59,8 +59,7 @@ function acmeHostsOf({ host = [], https, localCa, acme }: ProxyFlags): string[] 
   const names = https === true && localCa !== true ? [...new Set(host.map(hostnameOf))] : [];
   const found = names.filter((name) => isAcmeName(name, { isPublicCa: acme === undefined }));
   if (acme === undefined || found.length > 0) return found;
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     "--acme needs --https and a DNS name in --host, and cannot be used with --local-ca",
   );
 }
@@ -75,16 +74,13 @@ function upstreamOf(text: string): string {
   const expected = "host:port or http://host:port, without a path";
   const other =
     url?.protocol === "https:" ? "; an HTTPS app needs a config file and patina run" : "";
-  throw new PatinaError("USAGE", `--to ${text}: expected ${expected}${other}`);
+  throw usageError(`--to ${text}: expected ${expected}${other}`);
 }
 
 function listenAddress(flag: string, text: string): string {
   const address = withHost(text, wildcardHost()).replace(/^localhost:/, "127.0.0.1:");
   if (hostPort.safeParse(address).success) return address;
-  throw new PatinaError(
-    "USAGE",
-    `${flag} ${text}: expected a port, or an address such as 127.0.0.1:8080`,
-  );
+  throw usageError(`${flag} ${text}: expected a port, or an address such as 127.0.0.1:8080`);
 }
 
 function withHost(text: string, host: string): string {
@@ -96,10 +92,7 @@ function hostnameOf(text: string): string {
   if (isIP(bare) !== 0) return bare;
   const name = /[\s:/?#@\\]/.test(text) ? "" : domainToASCII(text.replace(/\.$/, ""));
   if (HOSTNAME.test(name)) return name;
-  throw new PatinaError(
-    "USAGE",
-    `--host ${text}: expected a hostname, without a scheme, port or path`,
-  );
+  throw usageError(`--host ${text}: expected a hostname, without a scheme, port or path`);
 }
 
 /** Returns the names under which clients can reach a listen address. */

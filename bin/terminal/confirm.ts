@@ -1,6 +1,6 @@
 /** Asks the user to confirm a destructive command. */
 import { createInterface } from "node:readline/promises";
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../errors.ts";
 import { remark } from "./output.ts";
 
 /**
@@ -11,12 +11,11 @@ export async function confirm(plan: string, options: { readonly yes?: boolean })
   remark(plan.split("\n"));
   if (options.yes === true) return;
   if (!process.stdin.isTTY) {
-    throw new PatinaError(
-      "USAGE",
+    throw usageError(
       "nothing was changed; run the command again with --yes, or from a terminal to confirm it",
     );
   }
-  if (!(await ask("continue?"))) throw new PatinaError("USAGE", "cancelled; nothing was changed");
+  if (!(await ask("continue?"))) throw usageError("cancelled; nothing was changed");
 }
 
 /** Returns whether the user answers a question at the terminal with yes. */

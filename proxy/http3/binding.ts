@@ -2,6 +2,7 @@
  * Types and loader for the addon in `native/`. The addon never calls JavaScript from within one of these
  * functions. It queues events instead, and calls for a connection or stream that has closed do nothing.
  */
+import { loadAddon } from "../sockets/binding.ts";
 import type { TlsContext, TlsCredential } from "../sockets/types.ts";
 
 export interface Http3Binding {
@@ -171,14 +172,7 @@ export const CONNECTION_ID_MARKER = 0x70_74_6e_61;
 
 /** Loads the addon. Throws `ERR_DLOPEN_FAILED` in the same cases as the loader of the sockets addon. */
 export function loadHttp3Binding(path: string): Http3Binding {
-  const module = { exports: { version: 0 } };
-  process.dlopen(module, path);
-  if (module.exports.version === BINDING_VERSION) return module.exports as unknown as Http3Binding;
-  const error = new Error(
-    `${path} was built for a different version of Patina; run \`patina upgrade\` to load` +
-      " the matching addon",
-  );
-  throw Object.assign(error, { code: "ERR_DLOPEN_FAILED" });
+  return loadAddon(path, BINDING_VERSION) as Http3Binding;
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */

@@ -214,9 +214,14 @@ export const TLS_FLAG = {
  * version, or belongs to another Patina version, as happens after the code was replaced in place.
  */
 export function loadBinding(path: string): Binding {
+  return loadAddon(path, BINDING_VERSION) as Binding;
+}
+
+/** Like `loadBinding`, for any of Patina's addons. */
+export function loadAddon(path: string, version: number): object {
   const module = { exports: { version: 0 } };
   process.dlopen(module, path);
-  if (module.exports.version === BINDING_VERSION) return module.exports as unknown as Binding;
+  if (module.exports.version === version) return module.exports;
   const error = new Error(
     `${path} was built for a different version of Patina; run \`patina upgrade\` to load` +
       " the matching addon",

@@ -8,6 +8,7 @@
  * Any data-plane thread can accept the new connection, so each thread has a copy of all sessions.
  */
 import { randomUUID } from "node:crypto";
+import { evictOldest } from "#base/bounded-map.ts";
 import { eventTopic } from "../threads/thread-bus.ts";
 import type { TcpTarget } from "./tunnel-request.ts";
 
@@ -53,7 +54,7 @@ export class PostgresSessions {
     if (target === null) sessions.delete(id);
     else sessions.set(id, target);
     if (sessions.size === 0) this.#byKey.delete(key);
-    if (this.#byKey.size > KEYS_MAX) this.#byKey.delete(this.#byKey.keys().next().value as string);
+    evictOldest(this.#byKey, KEYS_MAX);
   }
 
   /** Returns the target of a cancel request, or null if it is unknown or ambiguous. */

@@ -7,6 +7,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { serialQueue } from "#base/serial-task.ts";
+import { firstIds } from "#base/text/first-ids.ts";
 import type { DeletedApps } from "./deleted-apps.ts";
 import { SavedTotals } from "./saved-totals.ts";
 import type { UsagePage, UsageQuery } from "./usage-types.ts";
@@ -37,7 +38,7 @@ export class UsageLedger {
     const { totalsByApp, since } = traffic;
     const current = await reader.loadApps();
     const known = apps?.filter((app) => current.has(app) || totalsByApp.has(app));
-    const ids = firstAfter(known ?? unionOf(current, totalsByApp), after, limit + 1);
+    const ids = firstIds(known ?? unionOf(current, totalsByApp), after, limit + 1).ids;
     const viewOf = (app: string): Totals => {
       const counters = reader.read(app);
       const totals = {} as Totals;
@@ -94,17 +95,4 @@ export class UsageLedger {
 function* unionOf(first: ReadonlyMap<string, unknown>, second: ReadonlyMap<string, unknown>) {
   yield* first.keys();
   for (const key of second.keys()) if (!first.has(key)) yield key;
-}
-
-/** Returns the first `count` IDs that sort after `after`, without sorting all of them. */
-function firstAfter(ids: Iterable<string>, after: string, count: number): string[] {
-  let first: string[] = [];
-  let last: string | undefined;
-  for (const id of ids) {
-    if (id <= after || (last !== undefined && id > last)) continue;
-    if (first.push(id) < count * 2) continue;
-    first = first.toSorted().slice(0, count);
-    last = first.at(-1);
-  }
-  return first.toSorted().slice(0, count);
 }

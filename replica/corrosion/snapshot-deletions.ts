@@ -11,6 +11,7 @@
  *
  * This applies only to snapshots. A row deleted by a change event is removed immediately.
  */
+import { tryParseJson } from "#base/text/json.ts";
 
 /** Sync state that a Corrosion node reports. `unknown` means that its response was not usable. */
 export type SourceHealth = "current" | "behind" | "unknown";
@@ -43,13 +44,7 @@ export class MissingRowsTracker {
 
 /** Parses the body of a `/v1/health` response, regardless of its status. */
 export function sourceHealthOf(text: string): SourceHealth {
-  let answer: unknown;
-  try {
-    answer = JSON.parse(text);
-  } catch (error) {
-    if (error instanceof SyntaxError) return "unknown";
-    throw error;
-  }
+  const answer = tryParseJson(text);
   const { response } = (answer ?? {}) as { readonly response?: { readonly gaps?: unknown } | null };
   const gaps = response?.gaps;
   if (typeof gaps !== "number") return "unknown";

@@ -19,6 +19,8 @@ import { fsyncPath } from "#base/atomic-file.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import type { Progress } from "#base/progress.ts";
+import { hasTable } from "../store/sql/catalog.ts";
+import { writeState } from "../store/sql/state-table.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
 import { adminError } from "../admin/errors.ts";
 import { DROP_EARLY_TABLES, saveCompleteness } from "../store/history/history-state.ts";
@@ -37,7 +39,7 @@ import { actorBytes } from "../store/merge/ledger.ts";
 import { markUpToDate } from "../store/merge/run-marks.ts";
 import { quoteName } from "../store/sql/sql-text.ts";
 import type { ActorId } from "../types.ts";
-import { hasTable, readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
+import { readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
 import { initActor, lockStore, type DatabaseOptions } from "../store/database.ts";
 import { fromCorrosion } from "./from-corrosion.ts";
 import {
@@ -439,9 +441,7 @@ export function assignIdentity(
   else {
     database.prepare("INSERT INTO crsql_site_id (site_id, ordinal) VALUES (?, 0)").run(bytes);
   }
-  database
-    .prepare("INSERT INTO __patina_state (key, value) VALUES ('database_id', ?)")
-    .run(randomUUID());
+  writeState(database, "database_id", randomUUID());
   // The caller has already accepted the backup's cluster ID, so startup must not check it again.
   forgetClusterId(database);
   if (clusterId !== null) saveClusterId(database, clusterId);

@@ -15,6 +15,7 @@
  */
 import type Database from "better-sqlite3";
 import { RangeSet } from "#base/range-set.ts";
+import { hasTable } from "../store/sql/catalog.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
 import { clockTables } from "../store/maintenance/empty-versions.ts";
 import { actorBytes } from "../store/merge/ledger.ts";
@@ -32,13 +33,6 @@ export function readCorrosionClusterId(database: Database.Database): number | nu
   const statement = database.prepare("SELECT value FROM __corro_state WHERE key = 'cluster_id'");
   const value = statement.pluck().get();
   return value === undefined ? null : Number(value);
-}
-
-export function hasTable(database: Database.Database, name: string): boolean {
-  const statement = database.prepare(
-    "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = ?",
-  );
-  return statement.get(name) !== undefined;
 }
 
 /**

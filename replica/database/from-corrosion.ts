@@ -8,6 +8,7 @@
  */
 import type Database from "better-sqlite3";
 import type { RangeSet } from "#base/range-set.ts";
+import { hasTable } from "../store/sql/catalog.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
 import { adminError } from "../admin/errors.ts";
 import { saveClusterId } from "../store/cluster-id.ts";
@@ -17,7 +18,6 @@ import { quoteName } from "../store/sql/sql-text.ts";
 import type { ActorId } from "../types.ts";
 import {
   readCorrosionClusterId,
-  hasTable,
   listedVersions,
   rewriteClocks,
   writeGaps,

@@ -8,6 +8,7 @@
  * on disk is slower.
  */
 import Database from "better-sqlite3";
+import { hasTable } from "../store/sql/catalog.ts";
 import { estimateChangeBytes } from "../core/wire/chunker.ts";
 import { renewTriggers } from "../store/crsqlite/crr-triggers.ts";
 import { makeCrr } from "../store/crsqlite/make-crr.ts";
@@ -285,10 +286,7 @@ function keptChanges(
   table: string,
   columns: readonly string[] | null,
 ): number {
-  const kept = database
-    .prepare("SELECT 1 FROM sqlite_master WHERE name = '__patina_kept_changes'")
-    .get();
-  if (kept === undefined) return 0;
+  if (!hasTable(database, "__patina_kept_changes")) return 0;
   const counts = database
     .prepare<[string], { cid: string; changes: bigint | number }>(
       'SELECT cid, count(*) AS changes FROM __patina_kept_changes WHERE "table" = ? GROUP BY cid',

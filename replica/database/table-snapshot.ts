@@ -4,6 +4,8 @@
  */
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
+import { hasTable } from "../store/sql/catalog.ts";
+import { readState } from "../store/sql/state-table.ts";
 import { readCrrTables, type CrrTable } from "../store/crsqlite/crr-tables.ts";
 import { sqliteCode, toFileError } from "../store/errors.ts";
 import { RowOwners } from "../store/change-stream/row-owners.ts";
@@ -84,12 +86,8 @@ export function* readTableBatches(
  * initializing.
  */
 function readWatermark(database: Database.Database): Watermark | null {
-  const state = database.prepare("SELECT 1 FROM sqlite_master WHERE name = '__patina_state'").get();
-  if (state === undefined) return null;
-  const databaseId = database
-    .prepare("SELECT value FROM __patina_state WHERE key = 'database_id'")
-    .pluck()
-    .get();
+  if (!hasTable(database, "__patina_state")) return null;
+  const databaseId = readState(database, "database_id");
   if (typeof databaseId !== "string") return null;
   const last = database.prepare("SELECT max(local) FROM __patina_versions").pluck().get();
   return { databaseId, dbVersion: Number(last ?? 0) };

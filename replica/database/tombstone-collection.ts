@@ -17,6 +17,8 @@ import { copyFileSync, existsSync, renameSync, rmSync } from "node:fs";
 import Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
+import { deleteState } from "../store/sql/state-table.ts";
+import { hasTable } from "../store/sql/catalog.ts";
 import { packKey, unpackKey } from "../core/wire/packed-key.ts";
 import { lastClusterId, saveClusterId } from "../store/cluster-id.ts";
 import type { CrrTable } from "../store/crsqlite/crr-tables.ts";
@@ -187,7 +189,7 @@ function collect(
   setSyncBit.get(0n);
   clearEmptyVersions(database, { from: 0, end: Number.MAX_SAFE_INTEGER });
   // Reset change stream readers, which may not have seen the purged deletes.
-  database.prepare("DELETE FROM __patina_state WHERE key = 'database_id'").run();
+  deleteState(database, "database_id");
   saveClusterId(database, generation);
   return count;
 }
@@ -197,9 +199,8 @@ function purgeUnmergedChanges(database: Database.Database, horizon: Database.Dat
   const isEnded = horizon.prepare(
     'SELECT 1 FROM tombstones WHERE "table" = ? AND pk = ? AND cl >= ?',
   );
-  const exists = database.prepare("SELECT 1 FROM sqlite_master WHERE name = ?");
   for (const [name, version] of WAITING) {
-    if (exists.get(name) === undefined) continue;
+    if (!hasTable(database, name)) continue;
     const place = `site_id, ${version}, seq, "table", pk, cid`;
     const changes = database.prepare<[], SqlValue[]>(`SELECT cl, ${place} FROM ${name}`).raw();
     const remove = database.prepare(`DELETE FROM ${name} WHERE (${place}) = (?, ?, ?, ?, ?, ?)`);

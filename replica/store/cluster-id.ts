@@ -8,6 +8,7 @@
  * that the rest of the cluster has since purged.
  */
 import type Database from "better-sqlite3";
+import { deleteState, readState, writeState } from "./sql/state-table.ts";
 import { storeError } from "./errors.ts";
 
 /**
@@ -19,7 +20,7 @@ export function readClusterId(database: Database.Database): number | null {
 }
 
 export function saveClusterId(database: Database.Database, clusterId: number): void {
-  write(database, MOVED, clusterId);
+  writeState(database, MOVED, BigInt(clusterId));
 }
 
 /**
@@ -31,14 +32,14 @@ export function lastClusterId(database: Database.Database): number | null {
 }
 
 export function rememberClusterId(database: Database.Database, clusterId: number): void {
-  write(database, LAST, clusterId);
+  writeState(database, LAST, BigInt(clusterId));
 }
 
 /**
  * Clears the last-used cluster ID, so that the database adopts the ID that it is next opened with.
  */
 export function forgetClusterId(database: Database.Database): void {
-  database.prepare("DELETE FROM __patina_state WHERE key = ?").run(LAST);
+  deleteState(database, LAST);
 }
 
 /**
@@ -59,15 +60,8 @@ export function checkClusterId(database: Database.Database, configured: number):
 }
 
 function read(database: Database.Database, key: string): number | null {
-  const statement = database.prepare("SELECT value FROM __patina_state WHERE key = ?").pluck();
-  const value = statement.get(key);
+  const value = readState(database, key);
   return value === undefined ? null : Number(value);
-}
-
-function write(database: Database.Database, key: string, clusterId: number): void {
-  database
-    .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, ?)")
-    .run(key, BigInt(clusterId));
 }
 
 /** Keys in `__patina_state`. */

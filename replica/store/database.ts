@@ -13,6 +13,8 @@ import { realpathSync, statSync } from "node:fs";
 import Database from "better-sqlite3";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { readBootId } from "#base/system-facts.ts";
+import { hasTable } from "./sql/catalog.ts";
+import { readState, writeState } from "./sql/state-table.ts";
 import { unixMsToNtp64 } from "../core/hlc.ts";
 import { actorIdFromBytes, actorIdToBytes } from "../core/wire/actor-id.ts";
 import { checkClusterId } from "./cluster-id.ts";
@@ -276,8 +278,7 @@ function ensureActorId(database: Database.Database, configured: ActorId | undefi
  * Returns the stored actor ID (replica identity), or null if the database does not have one yet.
  */
 export function readActorId(database: Database.Database): ActorId | null {
-  const table = database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'crsql_site_id'").get();
-  if (table === undefined) return null;
+  if (!hasTable(database, "crsql_site_id")) return null;
   const statement = database.prepare("SELECT site_id FROM crsql_site_id WHERE ordinal = 0").pluck();
   const bytes = statement.get();
   return bytes instanceof Uint8Array && bytes.length === 16 ? actorIdFromBytes(bytes) : null;
@@ -332,16 +333,9 @@ export function createInternalTables(database: Database.Database): void {
  * reuse the lost `db_version` numbers, so every change stream reader has to start over.
  */
 function ensureDatabaseId(database: Database.Database, needsVersionRecovery: boolean): string {
-  const insert = database.prepare(
-    `INSERT OR ${needsVersionRecovery ? "REPLACE" : "IGNORE"} INTO __patina_state (key, value)` +
-      " VALUES ('database_id', ?)",
-  );
-  insert.run(randomUUID());
-  const row = database
-    .prepare("SELECT value FROM __patina_state WHERE key = 'database_id'")
-    .pluck()
-    .get();
-  return String(row);
+  if (needsVersionRecovery || readState(database, "database_id") === undefined)
+    writeState(database, "database_id", randomUUID());
+  return String(readState(database, "database_id"));
 }
 
 function hasOwnVersions(database: Database.Database, actorId: ActorId): boolean {

@@ -541,6 +541,7 @@ const PUBLIC_FILES = [
   "replica/store/database.ts",
   "replica/store/errors.ts",
   "replica/store/schema/own-tables.ts",
+  "replica/store/sql/catalog.ts",
   "replica/store/store-fault.ts",
   "replica/store/thread/store-client.ts",
   "replica/store/thread/store-thread.ts",

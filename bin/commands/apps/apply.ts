@@ -1,6 +1,7 @@
 /** `patina apply`: publishes the objects in a file or directory, or shows what would change. */
 import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
+import { usageError } from "../../errors.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import {
   type SiteDefaults,
@@ -277,7 +278,7 @@ async function loadObjects(
   // A site's machines must get the same IDs as from the host's watched directory.
   const node = await nodeOf(api);
   const named = loadFiles([path], node);
-  if (named.errors.length > 0) throw new PatinaError("USAGE", named.errors.join("\n"));
+  if (named.errors.length > 0) throw usageError(named.errors.join("\n"));
   const defaults = readSiteDefaults();
   const all = named.objects.map((object) => withSiteDefaults(object, defaults));
   return await matchBackends(all, api, node);

@@ -4,7 +4,7 @@ import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { findRepeatedKey } from "#base/text/key-positions.ts";
 import { formatPem } from "#base/net/pem.ts";
 import { isPkcs7 } from "#base/net/pkcs7.ts";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import {
   describeUnknownKey,
@@ -12,7 +12,7 @@ import {
   readSettingPath,
   type SettingPath,
 } from "#model/settings/settings-patch.ts";
-import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import { callApi, requireSuccess, getIfExists } from "../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
 import { fitColumns } from "../../terminal/fitted-table.ts";
@@ -94,7 +94,7 @@ export async function set(
     const [typed = "", ...rest] = word.split("=");
     const path = typed === "default_service" ? null : requirePath(typed);
     const text = rest.length > 0 ? rest.join("=") : left.shift();
-    if (text === undefined) throw usage(`${typed} has no value; use ${typed}=VALUE`);
+    if (text === undefined) throw usageError(`${typed} has no value; use ${typed}=VALUE`);
     if (path === null) {
       service = text;
       continue;
@@ -126,7 +126,7 @@ async function putRow(
   const app = await readApp(id, options);
   if (app !== null && (service === undefined || service === app.default_service)) return null;
   if (app?.unreadable_settings !== undefined) {
-    throw usage(
+    throw usageError(
       `changing default_service would remove settings of ${id} that this host cannot read` +
         ` (${app.unreadable_settings.join(", ")}); correct them, or upgrade the host first`,
     );
@@ -194,7 +194,7 @@ function requirePath(typed: string): SettingPath {
   if (path !== null) return path;
   const fix =
     describeUnknownKey(APP_SETTINGS, typed) ?? `allowed: ${APP_SETTINGS.names.join(", ")}`;
-  throw usage(`unknown setting "${typed}"; ${fix}`);
+  throw usageError(`unknown setting "${typed}"; ${fix}`);
 }
 
 /** The API validates the value, because that can depend on the setting's other fields. */
@@ -221,10 +221,10 @@ function readValue({ name, key: header }: SettingPath, typed: string): unknown {
       0,
       80,
     );
-    throw usage(`${[name, ...part.path].join(".")}: found ${found}; allowed: ${allowed}`);
+    throw usageError(`${[name, ...part.path].join(".")}: found ${found}; allowed: ${allowed}`);
   }
   const hint = isMap === true ? `; write ${name}.NAME=VALUE` : "";
-  throw usage(
+  throw usageError(
     `${name}: found "${header === null ? "" : `${header}: `}${isFile ? typed : String(quotableValue(typed, [name]))}"; allowed: ${allowed}${header === null ? hint : ""}`,
   );
 }
@@ -235,7 +235,7 @@ function readValueFile(path: string): string {
     // A .p7b file is usually binary, and settings are text.
     return isPkcs7(bytes) ? formatPem("PKCS7", bytes) : bytes.toString().replace(/^\uFEFF/, "");
   } catch (error) {
-    throw usage(`cannot read the value from ${path}: ${errorText(error)}`);
+    throw usageError(`cannot read the value from ${path}: ${errorText(error)}`);
   }
 }
 
@@ -250,10 +250,8 @@ function textOrJson(name: string, text: string): unknown {
       );
     return value;
   } catch (error) {
-    throw usage(`${name}: ${errorText(error)}; put JSON in single quotes, or write a list as a,b`);
+    throw usageError(
+      `${name}: ${errorText(error)}; put JSON in single quotes, or write a list as a,b`,
+    );
   }
-}
-
-function usage(message: string): PatinaError {
-  return new PatinaError("USAGE", visibleText(message));
 }

@@ -1,10 +1,11 @@
 /** `patina blocklist`: shows and changes the IP ranges that every edge rejects. */
 import { readFileSync } from "node:fs";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { addressValue, NetworkSet, readNetwork } from "#base/net/network-set.ts";
 import { network, syntaxHint } from "#model/settings/foreign-syntax.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import {
   callJson,
@@ -18,7 +19,7 @@ import { printFirst } from "../../terminal/long-output.ts";
 /** With `address`, lists only the ranges that contain it. */
 export async function list(address: string | undefined, options: ObjectOptions): Promise<void> {
   if (address !== undefined && addressValue(address) === null) {
-    throw new PatinaError("USAGE", visibleText(`"${address}" is not an IP address`));
+    throw usageError(visibleText(`"${address}" is not an IP address`));
   }
   const stored = await readList(options);
   const ranges = stored.ranges
@@ -39,7 +40,7 @@ export async function remove(written: readonly string[], options: ObjectOptions)
   const missing = ranges.find((range) => !listed.has(range));
   if (missing !== undefined) {
     const hint = '"patina blocklist list ADDRESS" shows the entries that contain an address';
-    throw new PatinaError("USAGE", `${missing} is not an entry of the block list; ${hint}`);
+    throw usageError(`${missing} is not an entry of the block list; ${hint}`);
   }
   await write("PATCH", { remove: ranges }, options);
 }
@@ -54,7 +55,7 @@ export function importFile(file: string, options: ObjectOptions): Promise<void> 
   // A download that has failed must not unblock everything.
   if (ranges.length === 0) {
     const hint = 'to empty the block list, run "patina blocklist clear"';
-    throw new PatinaError("USAGE", `${file} has no ranges; ${hint}`);
+    throw usageError(`${file} has no ranges; ${hint}`);
   }
   return write("PUT", { ranges: [...new Set(ranges)] }, options);
 }
@@ -84,14 +85,14 @@ function rangeOf(written: string, place: string): string {
   const range = readNetwork(written);
   if (range !== null) return range;
   const text = `${place}"${written.slice(0, 64)}" is not an IP address or a CIDR range`;
-  throw new PatinaError("USAGE", visibleText(text + syntaxHint(network, [], written)));
+  throw usageError(visibleText(text + syntaxHint(network, [], written)));
 }
 
 function readText(file: string): string {
   try {
     return decodeUserText(readFileSync(file === "-" ? 0 : file), COMMENTS);
   } catch (cause) {
-    throw new PatinaError("USAGE", `cannot read ${file}: ${errorText(cause)}`, { cause });
+    throw usageError(`cannot read ${file}: ${errorText(cause)}`, { cause });
   }
 }
 

@@ -2,6 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import type { EdgeConfirmation } from "../../../proxy/filters/cache/purge-messages.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -36,7 +37,7 @@ export async function purge(app: string, options: PurgeOptions): Promise<void> {
     timeout,
   } = options;
   if ((all === true) === ((urls ?? prefixes ?? tags) !== undefined)) {
-    throw new PatinaError("USAGE", "specify either --all, or any of --url, --prefix and --tag");
+    throw usageError("specify either --all, or any of --url, --prefix and --tag");
   }
   const query = new URLSearchParams({
     wait: String(wait === true || requireAll || timeout !== undefined),

@@ -1,8 +1,8 @@
 /** `patina certs`: adds, lists, renews and removes the stored certificates of hostnames. */
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { PatinaError } from "#base/errors.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
+import { usageError } from "../../errors.ts";
 import { assemble } from "../../../proxy/certificates/certificate-input.ts";
 import type { ResealResult } from "../../../proxy/certificates/certificate-store.ts";
 import { edgeKeyError } from "../../../proxy/certificates/errors.ts";
@@ -37,7 +37,7 @@ export async function add(paths: readonly string[], options: AddOptions): Promis
     password: passwordFile && decodeUserText(readFileSync(passwordFile)).replace(/\r?\n$/, ""),
   });
   const hostnames = options.hostname ?? names;
-  if (hostnames.length === 0) throw new PatinaError("USAGE", "the certificate names no hostname");
+  if (hostnames.length === 0) throw usageError("the certificate names no hostname");
   for (const warning of warnings) remark(`warning: ${warning}`);
   await writeEach(hostnames, options, async (api, hostname) => {
     const body = { certificate: chain, key };

@@ -2,8 +2,9 @@
 import { readFile } from "node:fs/promises";
 import { buffer } from "node:stream/consumers";
 import { stringify } from "yaml";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
+import { usageError } from "../../errors.ts";
 import {
   type ClusterObjects,
   parseObjects,
@@ -28,7 +29,7 @@ export async function printIngressCheck(file: string, options: IngressCheckOptio
   const all = objects.ingresses;
   const ingresses = all.filter((one) => [undefined, classOf(one)].includes(options.class));
   const wanted = options.class === undefined ? "" : ` of the class ${options.class}`;
-  if (ingresses.length === 0) throw usage(`the input has no Ingress${wanted}; ${HINT}`);
+  if (ingresses.length === 0) throw usageError(`the input has no Ingress${wanted}; ${HINT}`);
   const {
     findings,
     values,
@@ -87,11 +88,11 @@ function classOf({ metadata, spec }: Ingress): string | undefined {
 }
 
 async function readInput(file: string): Promise<string> {
-  if (file === "-" && process.stdin.isTTY) throw usage(HINT);
+  if (file === "-" && process.stdin.isTTY) throw usageError(HINT);
   try {
     return decodeOutput(await (file === "-" ? buffer(process.stdin) : readFile(file)));
   } catch (error) {
-    throw usage(`cannot read ${file === "-" ? "stdin" : file}: ${errorText(error)}`);
+    throw usageError(`cannot read ${file === "-" ? "stdin" : file}: ${errorText(error)}`);
   }
 }
 
@@ -99,10 +100,6 @@ async function readInput(file: string): Promise<string> {
 export function decodeOutput(bytes: Buffer): string {
   const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
   return isUtf16 ? bytes.toString("utf16le", 2) : decodeUserText(bytes);
-}
-
-function usage(message: string): PatinaError {
-  return new PatinaError("USAGE", message);
 }
 
 const HINT =

@@ -5,10 +5,11 @@
 import { createServer, type Server } from "node:http";
 import { once } from "node:events";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { createLogger, type LogLevel } from "#base/logger.ts";
 import { pause } from "#base/time-limit.ts";
+import { usageError } from "../../errors.ts";
 import {
   ConsulResponseError,
   ConsulStatusError,
@@ -102,10 +103,7 @@ async function serveMetrics(addr: string | undefined, registry: Registry): Promi
   try {
     await once(server, "listening");
   } catch (error) {
-    throw new PatinaError(
-      "USAGE",
-      `consul.metrics_addr: cannot listen on ${addr}: ${errorText(error)}`,
-    );
+    throw usageError(`consul.metrics_addr: cannot listen on ${addr}: ${errorText(error)}`);
   }
   return server;
 }

@@ -3,6 +3,7 @@ import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import type {
   DeployEvent,
   DeployRequest,
@@ -26,7 +27,7 @@ export async function deploy(
   const { to, check, service, json } = options;
   try {
     if (to === undefined && (check ?? service) !== undefined)
-      throw new PatinaError("USAGE", "--check and --service need --to; a site has its own check");
+      throw usageError("--check and --service need --to; a site has its own check");
     const response = await requestDeploy(apiTarget(options), app, { to, check, service }, options);
     const result = await followDeploy(response, json === true ? remark : print);
     if (json === true) printJson({ ...result, may_stop_old: true });

@@ -1,5 +1,5 @@
 /** `patina certs key`: creates and rotates the edge key. These commands change only local files. */
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import {
   createEdgeKeyFile,
   generateEdgeKey,
@@ -15,15 +15,14 @@ import { print } from "../../terminal/output.ts";
 type Step = (file: string, options: { readonly yes?: boolean }) => Promise<void> | void;
 
 export const create: Step = (file) => {
-  if (existsSync(file)) throw new PatinaError("USAGE", `${file} already exists`);
+  if (existsSync(file)) throw usageError(`${file} already exists`);
   const { id } = createEdgeKeyFile(file);
   print([`Created the edge key ${id}. Keep a backup of it.`, copyAdvice(file)]);
 };
 
 export const add: Step = (file) => {
   const [active, ...others] = readEdgeKeys(file);
-  if (others.length > 0)
-    throw new PatinaError("USAGE", `a rotation of ${file} is already in progress`);
+  if (others.length > 0) throw usageError(`a rotation of ${file} is already in progress`);
   write(file, [active, generateEdgeKey()], `patina certs key activate ${file}`);
 };
 
@@ -42,7 +41,7 @@ export const retire: Step = async (file, options) => {
 function pairIn(file: string): [EdgeKey, EdgeKey] {
   const [active, other, ...rest] = readEdgeKeys(file);
   if (other !== undefined && rest.length === 0) return [active, other];
-  throw new PatinaError("USAGE", `${file} must contain two keys; start with patina certs key add`);
+  throw usageError(`${file} must contain two keys; start with patina certs key add`);
 }
 
 function write(file: string, keys: EdgeKeys, nextCommand: string | null): void {

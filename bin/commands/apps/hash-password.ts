@@ -5,8 +5,8 @@
 import { createInterface } from "node:readline";
 import { isUtf8 } from "node:buffer";
 import { hash, truncates } from "bcryptjs";
-import { PatinaError } from "#base/errors.ts";
 import { COST_MAX, COST_MIN, isUserName } from "#model/settings/password-lines.ts";
+import { usageError } from "../../errors.ts";
 import { print, remark } from "../../terminal/output.ts";
 
 export async function hashPassword(
@@ -15,20 +15,23 @@ export async function hashPassword(
 ): Promise<void> {
   const cost = Number(options.cost);
   if (!Number.isInteger(cost) || cost < COST_MIN || cost > COST_MAX)
-    throw usage(`--cost must be a whole number from ${COST_MIN} to ${COST_MAX}`);
+    throw usageError(`--cost must be a whole number from ${COST_MIN} to ${COST_MAX}`);
   if (!isUserName(user))
-    throw usage('a user name has 1 to 128 characters, has no colon, and does not begin with "#"');
+    throw usageError(
+      'a user name has 1 to 128 characters, has no colon, and does not begin with "#"',
+    );
   const password = process.stdin.isTTY ? await promptTwice() : await readPiped();
-  if (password === "") throw usage("the password is empty; type one, or pipe it to the command");
-  if (truncates(password)) throw usage(TOO_LONG);
+  if (password === "")
+    throw usageError("the password is empty; type one, or pipe it to the command");
+  if (truncates(password)) throw usageError(TOO_LONG);
   if (/\p{Cc}/u.test(password))
-    throw usage("the password must be one line without control characters");
+    throw usageError("the password must be one line without control characters");
   print(`${user}:${await hash(password, cost)}`);
 }
 
 async function promptTwice(): Promise<string> {
   const [password = "", repeated] = await promptHidden(["enter the password:", "enter it again:"]);
-  if (password !== repeated) throw usage("the passwords differ; run the command again");
+  if (password !== repeated) throw usageError("the passwords differ; run the command again");
   return password;
 }
 
@@ -36,14 +39,10 @@ async function readPiped(): Promise<string> {
   let bytes = Buffer.alloc(0);
   for await (const chunk of process.stdin) {
     bytes = Buffer.concat([bytes, chunk as Buffer]);
-    if (bytes.length > INPUT_BYTES_MAX) throw usage(TOO_LONG);
+    if (bytes.length > INPUT_BYTES_MAX) throw usageError(TOO_LONG);
   }
-  if (!isUtf8(bytes)) throw usage("the password must be encoded in UTF-8");
+  if (!isUtf8(bytes)) throw usageError("the password must be encoded in UTF-8");
   return bytes.toString().replace(/^\uFEFF|\r?\n$/g, "");
-}
-
-function usage(message: string): PatinaError {
-  return new PatinaError("USAGE", message);
 }
 
 /** Returns one line for each prompt. Throws `USAGE` if the user presses Ctrl-C or Ctrl-D. */
@@ -56,7 +55,7 @@ async function promptHidden(prompts: readonly string[]): Promise<string[]> {
     for (const prompt of prompts) {
       remark(prompt);
       const line = await lines.next();
-      if (line.done === true) throw new PatinaError("USAGE", "cancelled");
+      if (line.done === true) throw usageError("cancelled");
       answers.push(line.value);
     }
     return answers;

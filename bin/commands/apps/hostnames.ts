@@ -1,7 +1,7 @@
 /** `patina hostnames`: lists, adds and removes the hostnames of apps. */
-import { PatinaError } from "#base/errors.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import { fitColumns } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
@@ -88,5 +88,5 @@ async function fieldsToKeep(api: ApiOptions, path: string, app: string): Promise
   const { id, node: _node, updated_at: _updatedAt, ...document } = stored;
   if (document.app === app) return document;
   const text = `${id} already routes to the app ${document.app}; ${isPortClaim(id) ? "remove it first" : "use --replace"} to change that`;
-  throw new PatinaError("USAGE", visibleText(text));
+  throw usageError(visibleText(text));
 }

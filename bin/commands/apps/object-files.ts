@@ -1,8 +1,9 @@
 /** Loads and validates a set of files without a running host, for `patina apply` and `patina check`. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
+import { usageError } from "../../errors.ts";
 import {
   listDocumentFiles,
   loadDocumentFile,
@@ -45,12 +46,9 @@ export function requireObjects(
 ): readonly Found[] {
   const { objects, errors, warnings, isBlank } = loadFiles(paths, undefined, environment);
   remark(warnings);
-  if (errors.length > 0) throw new PatinaError("USAGE", errors.join("\n"));
+  if (errors.length > 0) throw usageError(errors.join("\n"));
   if (!isBlank) return objects;
-  throw new PatinaError(
-    "USAGE",
-    `${paths.join(", ")} has no apps, hostnames or machines in TOML, YAML or JSON`,
-  );
+  throw usageError(`${paths.join(", ")} has no apps, hostnames or machines in TOML, YAML or JSON`);
 }
 
 /** Loads files and directories. `node` is the host that would publish them. Never throws. */

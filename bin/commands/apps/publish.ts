@@ -14,6 +14,7 @@ import {
 import { isObject } from "#model/settings/setting-values.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import { unquoteValues } from "../../../proxy/control/sources/files/quoted-values.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
 import { print, remark } from "../../terminal/output.ts";
@@ -73,7 +74,7 @@ function readDocuments(file: string, isStrict: boolean): Published[] {
     text = decodeUserText(readFileSync(file === "-" ? 0 : file));
     parsed = JSON.parse(text);
   } catch (error) {
-    throw new PatinaError("USAGE", `${file}: ${errorText(error)}`, { cause: error });
+    throw usageError(`${file}: ${errorText(error)}`, { cause: error });
   }
   let locator: KeyLocator | undefined;
   const placeOf = (path: readonly PropertyKey[]): string =>
@@ -88,7 +89,7 @@ function readDocuments(file: string, isStrict: boolean): Published[] {
     remark(`${placeOf([kind])}: ${kind}: not an array, ignored`);
   for (const key of Object.keys(lists ?? {}).filter((one) => !KINDS.some((kind) => kind === one))) {
     const problem = `${key}: unknown field${isStrict ? "" : ", ignored"}${didYouMean(key, KINDS)}`;
-    if (isStrict) throw new PatinaError("USAGE", `${placeOf([key])}: ${problem}`);
+    if (isStrict) throw usageError(`${placeOf([key])}: ${problem}`);
     remark(`${placeOf([key])}: ${problem}`);
   }
   return KINDS.flatMap((kind) => {
@@ -100,7 +101,7 @@ function readDocuments(file: string, isStrict: boolean): Published[] {
         `${line} (${placeOf([...path, ...fieldPathOf(line)])})`;
       if (typeof id === "string" && id !== "") return { kind, id, document, locate };
       const which = kind === "machines" ? "" : ` of ${kind}`;
-      throw new PatinaError("USAGE", `${file}: document ${index + 1}${which} has no id`);
+      throw usageError(`${file}: document ${index + 1}${which} has no id`);
     });
   });
 }

@@ -5,6 +5,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { guardToId } from "#model/rows/route-guards.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import type { SqlValue } from "../../../replica/types.ts";
 import { ownerOf } from "../../../routing/regions/global-rows.ts";
 import { deleteNode, disposeOfObjects } from "../../enrollment/removed-objects.ts";
@@ -86,7 +87,7 @@ export async function remove(
   const edges = await query([EDGES, [name]], options);
   const membership = (await adminRequest("Status", { ...options, global: true })) as Membership;
   const obstacle = removalObstacle(name, edges, membership);
-  if (obstacle !== null) throw new PatinaError("USAGE", obstacle);
+  if (obstacle !== null) throw usageError(obstacle);
   for (const [id] of edges) await deleteNode(String(id), api);
   const guards = guardToId({ appId: "*", kind: "regions", id: name.toLowerCase() }, "");
   await deleteAll([DELETE_CAPACITY, [name]], api);
@@ -111,7 +112,7 @@ function findRegion(region: string, known: readonly string[]): string {
   const name = known.find((one) => one.toLowerCase() === region.toLowerCase());
   if (name !== undefined) return name;
   const text = `unknown region ${visibleText(region)}; known regions: ${known.map(visibleText).join(", ")}`;
-  throw new PatinaError("USAGE", text);
+  throw usageError(text);
 }
 
 /** Returns why a region cannot be removed yet, or null. A running edge would publish it again. */

@@ -3,7 +3,7 @@
  * Between them are earlier canary versions with a weight of 0, because a destination without a version would
  * otherwise send traffic to their machines.
  */
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { DESTINATIONS_MAX, type SplitSetting } from "../../../routing/rules/rule-settings.ts";
 
 export type Destination = SplitSetting["to"][number];
@@ -13,7 +13,7 @@ export function canaryOf(id: string, to: readonly Destination[]): Destination {
   const [canary] = to;
   const isRollout = to.length > 1 && to.slice(1, -1).every(({ weight }) => weight === 0);
   if (canary !== undefined && isRollout && !isSame(id, canary, stableOf(to))) return canary;
-  throw usage(
+  throw usageError(
     `${id} has no rollout in progress; start one with` +
       ` "patina rollout set ${id} --to-version VERSION --percent 10"`,
   );
@@ -26,7 +26,7 @@ export function withCanary(
   percent: number,
 ): Destination[] {
   if (isSame(id, canary, stableOf(to)))
-    throw usage(
+    throw usageError(
       `${nameOf(id, canary)} already is the stable destination of the app's traffic; choose` +
         " a different version, service or app as the canary",
     );
@@ -46,10 +46,6 @@ export function nameOf(id: string, { app = id, service, version }: Destination):
   return `app ${app}${service ? `, service ${service}` : ""}${version ? `, version ${version}` : ""}`;
 }
 
-export function usage(message: string): PatinaError {
-  return new PatinaError("USAGE", message);
-}
-
 /** Puts the earlier versions that must stay excluded between a canary and a stable destination. */
 function around(
   id: string,
@@ -63,7 +59,7 @@ function around(
     return old.version !== undefined && wouldServe && !isSame(id, old, canary);
   });
   if (excluded.length + 2 > DESTINATIONS_MAX)
-    throw usage(
+    throw usageError(
       `the split of ${id} cannot exclude more than ${DESTINATIONS_MAX - 2} earlier versions; remove` +
         ` their machines, and then run "patina rollout clear ${id}"`,
     );

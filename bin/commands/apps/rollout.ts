@@ -1,9 +1,10 @@
 /** `patina rollout`: moves an app's traffic to a new version, service or app, by changing its `split`. */
+import { usageError } from "../../errors.ts";
 import type { SplitSetting } from "../../../routing/rules/rule-settings.ts";
 import { print, printJson } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import { type AppsOptions, patchApp, readApp } from "./apps.ts";
-import { canaryOf, nameOf, promoted, usage, withCanary } from "./rollout-split.ts";
+import { canaryOf, nameOf, promoted, withCanary } from "./rollout-split.ts";
 
 interface SetOptions extends AppsOptions {
   readonly toVersion?: string;
@@ -20,7 +21,8 @@ export async function set(id: string, options: SetOptions): Promise<void> {
   const to = before?.to ?? [];
   const canary = Object.keys(named).length > 0 ? named : canaryOf(id, to);
   const percent = Number(/^(\d+(?:\.\d{1,2})?)%?$/.exec(options.percent)?.[1]);
-  if (!(percent <= 100)) throw usage(`--percent must be from 0 to 100, not "${options.percent}"`);
+  if (!(percent <= 100))
+    throw usageError(`--percent must be from 0 to 100, not "${options.percent}"`);
   const sticky = options.sticky ?? before?.sticky;
   await write(id, { to: withCanary(id, to, canary, percent), ...(sticky && { sticky }) }, options);
 }

@@ -1,5 +1,5 @@
 /** `patina apps take-over` and `patina hostnames take-over`: make this host the owner of objects. */
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { remark } from "../../terminal/output.ts";
 import { actOnObjects, listObjects, type ObjectOptions } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
@@ -11,10 +11,7 @@ export async function takeOver(
 ): Promise<void> {
   const { from } = options;
   if ((from === undefined) === (named.length === 0)) {
-    throw new PatinaError(
-      "USAGE",
-      `name the ${kind} to take over, or use --from NODE, but not both`,
-    );
+    throw usageError(`name the ${kind} to take over, or use --from NODE, but not both`);
   }
   let ids = named;
   if (from !== undefined) {

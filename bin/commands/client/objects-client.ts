@@ -1,6 +1,7 @@
 /** Calls the API's object routes on behalf of the commands that list and change objects. */
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiCall, callApi, requireSuccess, type ApiOptions } from "./api-client.ts";
 import { apiTarget, type GlobalOptions } from "./targets.ts";
@@ -64,7 +65,7 @@ export function objectPath(kind: string, id: string): string {
   // URL normalization would remove these IDs from the path, and the request would reach another
   // route.
   if (/^\.{0,2}$/.test(id)) {
-    throw new PatinaError("USAGE", visibleText(`"${id}" is not a valid ${kind.slice(0, -1)} ID`));
+    throw usageError(visibleText(`"${id}" is not a valid ${kind.slice(0, -1)} ID`));
   }
   return `/v1/${kind}/${encodeURIComponent(id)}`;
 }

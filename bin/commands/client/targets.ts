@@ -4,8 +4,9 @@
  */
 import { dirname, join, resolve } from "node:path";
 import { readStrictPem } from "#base/net/pem.ts";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { usageError } from "../../errors.ts";
 import { adminPathOf } from "../../../proxy/process/effective-config.ts";
 import { globalReplicaConfig } from "../../../proxy/process/replicas/global-replica-config.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
@@ -62,7 +63,7 @@ export function apiTarget(options: GlobalOptions & { readonly token?: string }):
   if (apiAddr !== undefined || !hasConfig(options)) {
     const [, scheme, address = DEFAULT_API] = /^(https?:\/\/)?(.+?)\/?$/.exec(apiAddr ?? "") ?? [];
     if (!openApiSection.shape.addr.safeParse(address).success) {
-      throw new PatinaError("USAGE", `--api-addr ${apiAddr}: expected host:port`);
+      throw usageError(`--api-addr ${apiAddr}: expected host:port`);
     }
     return { apiAddr: address, ...given, ...caOptionOf(options, scheme === "https://") };
   }
@@ -105,13 +106,9 @@ function caOptionOf(
   try {
     return { caPem: readStrictPem(apiCa) };
   } catch (thrown) {
-    throw new PatinaError(
-      "USAGE",
-      `cannot read the API's CA certificate ${apiCa}: ${errorText(thrown)}`,
-      {
-        cause: thrown,
-      },
-    );
+    throw usageError(`cannot read the API's CA certificate ${apiCa}: ${errorText(thrown)}`, {
+      cause: thrown,
+    });
   }
 }
 
@@ -195,8 +192,7 @@ export function checkpointsTarget(
   const place = text ?? config.target;
   if (place !== undefined) return { place, config };
   const key = options.global === true ? "global.checkpoints.target" : "checkpoints.target";
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     "no checkpoint location given; specify a file, a directory or s3://bucket/prefix, or" +
       ` set ${key}`,
   );
@@ -215,8 +211,7 @@ export function configOf(options: GlobalOptions): PatinaConfig {
   const { config } = loadConfig({ file, environment: process.env, mode: "agent" });
   if (options.global !== true) return config;
   if (config.global !== undefined) return globalReplicaConfig(config, stateFolderOf(config));
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     `${file} has no [global] section; only edges that run one cluster per region have a` +
       " global replica",
   );

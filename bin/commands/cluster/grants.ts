@@ -3,6 +3,7 @@ import { PatinaError } from "#base/errors.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { Grant, GrantKey } from "#model/rows/grants.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import { getIfExists } from "../client/api-client.ts";
@@ -187,7 +188,7 @@ async function write(
 function keysOf({ host, pool }: GrantOptions): GrantKey[] {
   const names = [...new Set(itemsOf(host ?? pool ?? []))];
   if ((host === undefined) === (pool === undefined) || names.includes(""))
-    throw new PatinaError("USAGE", "pass either --host NAME or --pool NAME");
+    throw usageError("pass either --host NAME or --pool NAME");
   return names.map((name) => ({ kind: host === undefined ? "pool" : "host", name }));
 }
 

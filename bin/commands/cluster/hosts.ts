@@ -1,10 +1,10 @@
 /** `patina hosts`: lists the hosts that have joined, and removes hosts. */
-import { errorText, PatinaError } from "#base/errors.ts";
+import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
+import { usageError } from "../../errors.ts";
 import { isRestricted, type HostRecord } from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/signer/removal-issuer.ts";
-import { exchangeHosts } from "../../../proxy/control/hosts/enrollment/signer/signer-peers.ts";
 import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { describeOutcomes, sendRemovals } from "../../enrollment/removal-report.ts";
 import {
@@ -12,7 +12,11 @@ import {
   disposeOfObjects,
   type ObjectDisposal,
 } from "../../enrollment/removed-objects.ts";
-import { openSigningHost, type SigningHost } from "../../enrollment/signing-host.ts";
+import {
+  exchangeWithSigners,
+  openSigningHost,
+  type SigningHost,
+} from "../../enrollment/signing-host.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import { apiTarget, type GlobalOptions } from "../client/targets.ts";
@@ -60,8 +64,7 @@ export async function remove(
   const records = hosts.filter((record) => record.name === name);
   const latest = records.at(-1);
   if (latest === undefined) {
-    throw new PatinaError(
-      "USAGE",
+    throw usageError(
       `this signer has no record of a host named ${name}; see patina hosts list.` +
         " If that host joined at another signer, copy that signer's hosts directory into signer.ca_dir." +
         " If it never joined through a signer, delete its row with DELETE /v1/nodes/ID?take_over=true",
@@ -71,7 +74,7 @@ export async function remove(
   const isElsewhere = latest.region !== region && (await host.directory.global()) !== null;
   if (options.objects !== undefined && isElsewhere && options.apiAddr === undefined) {
     const fix = `pass --api-addr with the API of a host in ${latest.region}`;
-    throw new PatinaError("USAGE", `the objects of ${name} are in another cluster; ${fix}`);
+    throw usageError(`the objects of ${name} are in another cluster; ${fix}`);
   }
   for (const { id } of records) await host.hosts.remove(id);
   const issuer = new RemovalIssuer(host);
@@ -103,14 +106,6 @@ export async function remove(
   if (failures.length === 0) return;
   const effect = `these signers can renew ${name} until they reach this one, which they try every minute`;
   throw new PatinaError("SIGNER_UNREACHABLE", [...failures, effect].join("\n"));
-}
-
-/** Returns the reason for each signer that could not be reached. */
-async function exchangeWithSigners(host: SigningHost): Promise<string[]> {
-  const results = await Promise.allSettled(
-    host.signer.peers.map((peer) => exchangeHosts(peer, host)),
-  );
-  return results.flatMap((one) => (one.status === "rejected" ? [errorText(one.reason)] : []));
 }
 
 /** Returns a warning for each secret that the removed host may have and that a removal does not revoke. */

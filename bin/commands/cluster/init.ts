@@ -1,9 +1,10 @@
 /** `patina init`: creates a cluster's CA, and the certificates and config of its first host. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { assert, PatinaError } from "#base/errors.ts";
+import { assert } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
+import { usageError } from "../../errors.ts";
 import { signerSection } from "../../../proxy/config/enrollment-sections.ts";
 import { NEW_CLUSTER_KEYS } from "../../../proxy/config/new-cluster-keys.ts";
 import { EDGE_SECRETS } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
@@ -49,7 +50,7 @@ export interface InitOptions extends HostOptions {
 /** Never overwrites a file, and removes what it has created if it fails. */
 export async function init(options: InitOptions): Promise<void> {
   if (options.member !== undefined)
-    throw new PatinaError("USAGE", "--member is for an existing cluster, so it needs --ca");
+    throw usageError("--member is for an existing cluster, so it needs --ca");
   const paths = hostPathsOf(options);
   const created = ["ca", TLS_DIRECTORY.cluster, EDGE_SECRETS].map((name) =>
     join(paths.dataDirectory, name),

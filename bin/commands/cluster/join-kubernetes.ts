@@ -8,6 +8,7 @@ import { existsSync, readFileSync, renameSync, rmSync } from "node:fs";
 import { join as joinPath } from "node:path";
 import { parse, stringify } from "smol-toml";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { signerSection } from "../../../proxy/config/enrollment-sections.ts";
 import { kubernetesSection } from "../../../proxy/config/kubernetes-section.ts";
 import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
@@ -47,10 +48,7 @@ interface Node extends ReturnType<typeof describeSigner> {
 export async function joinKubernetes(flags: Options): Promise<void> {
   const { ca_secret_name: key, ...config } = settingsFromEnvironment();
   if (key === undefined)
-    throw new PatinaError(
-      "USAGE",
-      "set PATINA__SOURCES__KUBERNETES__CA_SECRET_NAME to NAMESPACE/NAME",
-    );
+    throw usageError("set PATINA__SOURCES__KUBERNETES__CA_SECRET_NAME to NAMESPACE/NAME");
   const options = { ...flags, role: "edge", join: true, ephemeral: EXPIRY } as const;
   const paths = files.hostPathsOf(options);
   const directory = new CaDirectory(joinPath(paths.dataDirectory, "ca"));
@@ -99,7 +97,7 @@ function settingsFromEnvironment() {
   const lines = error.issues.map(
     (one) => `sources.kubernetes.${one.path.join(".")}: ${one.message}`,
   );
-  throw new PatinaError("USAGE", lines.join("\n"));
+  throw usageError(lines.join("\n"));
 }
 
 /** Copies the CA to a new node, unless it joins with a token. */
@@ -130,7 +128,7 @@ async function becomeSigner(node: Node): Promise<void> {
   if ((await directory.ofRegion(admission.region)) === null) {
     const known = (await directory.regions()).join(", ");
     const text = `the Secret ${key} has no CA for the region ${admission.region}, only for ${known}`;
-    throw new PatinaError("USAGE", `${text}; correct the value region`);
+    throw usageError(`${text}; correct the value region`);
   }
   const pin = decodeToken(node.token)?.pin;
   if (pin !== undefined && !(await directory.all()).some((one) => one.pin === pin))
@@ -192,8 +190,7 @@ function whileApiFails<T>(attempt: () => Promise<T>): Promise<T> {
 function requireRegion({ paths, admission }: Node): void {
   const { node, region } = loadConfig({ file: paths.configFile, mode: "agent" }).config.replica;
   if (region.toLowerCase() === admission.region) return;
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     `this node has joined the region ${region}; correct the value region, or empty the node's data directory,` +
       ` run patina hosts remove ${node} on a signer, and use a join token for ${admission.region}`,
   );

@@ -1,7 +1,8 @@
 /** `patina join-token`: creates, lists and revokes the tokens with which hosts join. */
 import { ambiguousUnitWarning, readDuration } from "#base/text/duration.ts";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { PatinaError } from "#base/errors.ts";
 import { NO_ADDRESS } from "#model/rows/grants.ts";
+import { usageError } from "../../errors.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
 import type { ClusterAuthorities } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import {
@@ -10,7 +11,6 @@ import {
 } from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import { isRestricted, type Role } from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/signer/removal-issuer.ts";
-import { exchangeHosts } from "../../../proxy/control/hosts/enrollment/signer/signer-peers.ts";
 import { advertisedAddressOf } from "../../../proxy/control/hosts/enrollment/signer/signer.ts";
 import {
   isRevoked,
@@ -22,7 +22,11 @@ import {
 import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { addressFlags, durationFlag } from "../../enrollment/boot.ts";
 import { ipFlag, nameFlag } from "../../enrollment/host-files.ts";
-import { openSigningHost, type SigningHost } from "../../enrollment/signing-host.ts";
+import {
+  exchangeWithSigners,
+  openSigningHost,
+  type SigningHost,
+} from "../../enrollment/signing-host.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import type { GlobalOptions } from "../client/targets.ts";
@@ -202,10 +206,7 @@ export async function confirm(options: GlobalOptions): Promise<void> {
 async function spread(host: SigningHost): Promise<string[]> {
   const removals = await new RemovalIssuer(host).issue(host.region.toLowerCase(), Date.now());
   await storeRemovals(host.stateFolder, removals);
-  const results = await Promise.allSettled(
-    host.signer.peers.map((peer) => exchangeHosts(peer, host)),
-  );
-  return results.flatMap((one) => (one.status === "rejected" ? [errorText(one.reason)] : []));
+  return await exchangeWithSigners(host);
 }
 
 /** Grants refer to a restricted host by its name or pool, so its token must have one of them. */
@@ -244,10 +245,6 @@ async function authoritiesOf(
   if (authorities !== null) return authorities;
   const known = (await directory.regions()).join(", ");
   throw usageError(`the region ${region} has no cluster; use one of ${known}, or add --new-region`);
-}
-
-function usageError(message: string): PatinaError {
-  return new PatinaError("USAGE", message);
 }
 
 const TTL_MAX_MS = 30 * 86_400_000;

@@ -4,6 +4,7 @@ import { createLogger } from "#base/logger.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { joinVia, placeText, type ServiceTarget } from "#model/rows/service-via.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { usageError } from "../../errors.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../proxy/relay/failures.ts";
 import { probeHost } from "../../../proxy/relay/outbound/hub-client.ts";
@@ -25,7 +26,7 @@ type Host = Readonly<Record<"id" | "kind" | "address", string>>;
 export async function check(options: ObjectOptions): Promise<void> {
   const config = configOf(options);
   if (config.renewal === undefined)
-    throw new PatinaError("USAGE", "the relay needs a cluster from patina init and patina join");
+    throw usageError("the relay needs a cluster from patina init and patina join");
   const results = await testRelays(config, options);
   const rows = results.map(({ host, address, error }) =>
     [host, address, error === null ? "ready" : (FAILURES[error]?.[0] ?? error)].map((text) =>

@@ -1,5 +1,5 @@
 /** `patina tls renew`: renews a joined host's certificates without waiting until they are due. */
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { renewCertificates } from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { requireOwner } from "../../enrollment/signing-host.ts";
@@ -12,7 +12,7 @@ export async function renew(options: GlobalOptions): Promise<void> {
   const files = config.uplink ?? config.gossip.tls;
   if (config.renewal === undefined || files === undefined) {
     const reason = "only hosts that were set up by patina init or patina join can renew";
-    throw new PatinaError("USAGE", `${file} has no [renewal] section; ${reason}`);
+    throw usageError(`${file} has no [renewal] section; ${reason}`);
   }
   requireOwner(files.cert_file);
   const source = { ...config, stateFolder: stateFolderOf(config) };

@@ -5,6 +5,7 @@ import { PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
+import { usageError } from "../../errors.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { signerSection, type SignerConfig } from "../../../proxy/config/enrollment-sections.ts";
 import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
@@ -63,8 +64,7 @@ async function restore(source: string, context: Context): Promise<void> {
   const { admission, addresses, section } = describeSigner(paths, options);
   const caDirectory = await copyKeys(source, paths, admission.region);
   if (options.secure === true && (await new CaDirectory(caDirectory).secureDefaults()) === null)
-    throw new PatinaError(
-      "USAGE",
+    throw usageError(
       `--secure is for a new cluster, and the one in ${source} was created without it`,
     );
   const config = signerSection.parse({ ...section, ...graceOf(options), ca_dir: caDirectory });
@@ -74,7 +74,7 @@ async function restore(source: string, context: Context): Promise<void> {
   const keys = await files.generateHostKeys();
   const request = files.keyRequestsOf(keys, addresses);
   const grant = await untilAccepted(() => signer.admitSigner(admission, request), waitMs);
-  if (!("gossip" in grant)) throw new PatinaError("USAGE", "a restricted host cannot be a signer");
+  if (!("gossip" in grant)) throw usageError("a restricted host cannot be a signer");
   // Addresses at which nothing responds would keep the new database waiting for their data.
   const bootstrap = hasMembers ? [...new Set([...grant.gossip.bootstrap, ...members])] : [];
   const gossip = { ...grant.gossip, bootstrap };
@@ -162,14 +162,11 @@ async function copyKeys(source: string, paths: files.HostPaths, region: string):
   const directory = new CaDirectory(source);
   const { current } = await directory.root().catch((cause: unknown) => {
     const text = `--ca ${source}: expected a copy of a signer's CA directory, with ca.pem and ca.key`;
-    throw new PatinaError("USAGE", `${text} in it or in global/`, { cause });
+    throw usageError(`${text} in it or in global/`, { cause });
   });
   if ((await directory.ofRegion(region)) === null) {
     const known = (await directory.regions()).join(", ");
-    throw new PatinaError(
-      "USAGE",
-      `the region ${region} has no CA; pass --region with one of ${known}`,
-    );
+    throw usageError(`the region ${region} has no CA; pass --region with one of ${known}`);
   }
   if (existsSync(target)) {
     if ((await new CaDirectory(target).root()).current.pin !== current.pin)

@@ -15,7 +15,7 @@ import { X509Certificate } from "node:crypto";
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { certificatesAmong, readPemFile, readStrictPem } from "#base/net/pem.ts";
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { isFromSigner } from "../../../proxy/control/hosts/enrollment/protocol.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
@@ -270,10 +270,6 @@ function replace(files: readonly (readonly [file: string, text: string])[]): voi
   } finally {
     for (const [file] of files) rmSync(nextOf(file), { force: true });
   }
-}
-
-function usageError(message: string): PatinaError {
-  return new PatinaError("USAGE", message);
 }
 
 const TRUST_STEP = "next, run on each host: patina tls rotate trust";

@@ -6,6 +6,7 @@ import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { readStrictPem } from "#base/net/pem.ts";
+import { usageError } from "../../errors.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,
@@ -75,10 +76,7 @@ export function save(folder: string, stem: string, pems: CertificatePems): void 
   const [certificate, key] = [join(folder, `${stem}.pem`), join(folder, `${stem}.key`)];
   for (const file of [certificate, key]) {
     if (existsSync(file)) {
-      throw new PatinaError(
-        "USAGE",
-        `${file} already exists; remove it, or choose another directory with --out`,
-      );
+      throw usageError(`${file} already exists; remove it, or choose another directory with --out`);
     }
   }
   mkdirSync(folder, { recursive: true });

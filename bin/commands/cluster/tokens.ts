@@ -1,6 +1,6 @@
 /** `patina tokens`: creates, lists and revokes the scoped tokens of a host's API. */
 import { ambiguousUnitWarning } from "#base/text/duration.ts";
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { fitColumns, minuteText } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callJson, type ObjectOptions, objectPath, writeEach } from "../client/objects-client.ts";
@@ -37,16 +37,15 @@ interface CreateOptions extends ObjectOptions {
 export async function create(name: string, options: CreateOptions): Promise<void> {
   const { admin, readOnly, app, hostname: hostnames, network: networks, machinePrefix } = options;
   if ([admin, readOnly, app].filter((flag) => flag !== undefined).length !== 1) {
-    throw new PatinaError("USAGE", "choose exactly one of --read-only, --app APP and --admin");
+    throw usageError("choose exactly one of --read-only, --app APP and --admin");
   }
   if (app === undefined && (hostnames ?? networks ?? machinePrefix) !== undefined) {
-    throw new PatinaError("USAGE", "--hostname, --network and --machine-prefix need --app");
+    throw usageError("--hostname, --network and --machine-prefix need --app");
   }
   if (app === undefined && options.customDomains !== undefined)
-    throw new PatinaError("USAGE", "--custom-domains needs --app");
+    throw usageError("--custom-domains needs --app");
   if (networks === undefined && options.loopbackPort !== undefined)
-    throw new PatinaError(
-      "USAGE",
+    throw usageError(
       "--loopback-port needs --app, and --network with 127.0.0.1 or an address of the host",
     );
   const quotas = {
@@ -115,10 +114,10 @@ export function revoke(names: readonly string[], options: ObjectOptions): Promis
 /** Converts a quota flag to its API field. Undefined selects the default, and null means no limit. */
 function quotaOf(flag: string, typed?: string, app?: string): number | null | undefined {
   if (typed === undefined) return undefined;
-  if (app === undefined) throw new PatinaError("USAGE", `${flag} needs --app`);
+  if (app === undefined) throw usageError(`${flag} needs --app`);
   if (/^\d{1,10}$/.test(typed)) return Number(typed);
   if (typed === "none") return null;
-  throw new PatinaError("USAGE", `${flag}: found "${typed}"; allowed: a whole number, or "none"`);
+  throw usageError(`${flag}: found "${typed}"; allowed: a whole number, or "none"`);
 }
 
 function expiryText(expiresAt: number | null): string {

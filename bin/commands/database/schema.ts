@@ -4,6 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import {
   GLOBAL_SCHEMA,
   readSchemaFiles,
@@ -59,7 +60,7 @@ export async function applyFiles(paths: readonly string[], options: SchemaOption
 function readFiles(paths: readonly string[]): SchemaFile[] {
   const files = readSchemaPaths(paths, "schema files");
   if (files.length > 0) return files;
-  throw new PatinaError("USAGE", `${paths.join(", ")}: no .sql files found`);
+  throw usageError(`${paths.join(", ")}: no .sql files found`);
 }
 
 function planOf(files: readonly SchemaFile[], options: SchemaOptions): SchemaPlan {

@@ -1,6 +1,6 @@
 /** `patina debug decode`: prints a captured replication message as JSON. */
 import { readFileSync } from "node:fs";
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { messageToJson, type MessageKind } from "../../../replica/message-json.ts";
 import { printJson } from "../../terminal/output.ts";
 
@@ -10,15 +10,12 @@ import { printJson } from "../../terminal/output.ts";
  */
 export function decode(kind: string, text: string): void {
   if (kind !== "swim" && kind !== "broadcast" && kind !== "sync") {
-    throw new PatinaError(
-      "USAGE",
-      `unknown message kind "${kind}"; expected swim, broadcast or sync`,
-    );
+    throw usageError(`unknown message kind "${kind}"; expected swim, broadcast or sync`);
   }
   const given = bytesFrom(text === "-" ? readFileSync(0, "utf8") : text);
   const bytes = kind === "swim" ? given : withoutLength(given);
   const message = messageToJson(kind satisfies MessageKind, bytes);
-  if (!message.ok) throw new PatinaError("USAGE", `not a valid ${kind} message: ${message.error}`);
+  if (!message.ok) throw usageError(`not a valid ${kind} message: ${message.error}`);
   printJson(message.value);
 }
 
@@ -33,7 +30,7 @@ function withoutLength(bytes: Uint8Array): Uint8Array {
 function bytesFrom(text: string): Uint8Array {
   const digits = text.replaceAll(/\s/g, "");
   if (digits === "" || digits.length % 2 === 1 || /[^0-9a-fA-F]/.test(digits)) {
-    throw new PatinaError("USAGE", "expected an even number of hexadecimal digits");
+    throw usageError("expected an even number of hexadecimal digits");
   }
   return new Uint8Array(Buffer.from(digits, "hex"));
 }

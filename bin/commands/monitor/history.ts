@@ -1,6 +1,6 @@
 /** `patina history`: lists the routing changes that an edge has applied. */
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import type { History, HistoryEntry } from "../../../proxy/table-builder/views/view-schemas.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -22,7 +22,7 @@ export async function history(app: string | undefined, options: HistoryOptions):
     const timeMs = readTime(typed, Date.now());
     if (timeMs === null) {
       const forms = "an age such as 30m, a time in UTC such as 14:03, or 2026-03-14T14:03+01:00";
-      throw new PatinaError("USAGE", `--${name} ${typed} is not a time; write ${forms}`);
+      throw usageError(`--${name} ${typed} is not a time; write ${forms}`);
     }
     query.set(name, String(timeMs));
   }

@@ -3,6 +3,7 @@
  * changesets that a replica excludes from its database.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { readQuarantine } from "../../../proxy/table-builder/quarantine/quarantine-file.ts";
 import { listing } from "../../../proxy/table-builder/quarantine/quarantine-store.ts";
 import { isNotRunning } from "../../../replica/admin/admin-client.ts";
@@ -107,7 +108,7 @@ function fromFile(error: unknown, options: Options): unknown {
   const { config } = loadConfig({ file, environment: process.env, mode: "agent" });
   remark("the edge is not running; showing the entries that it will load at the next startup");
   const state = readQuarantine(stateFolderOf(config), (path, thrown) => {
-    throw new PatinaError("USAGE", `${path}: cannot be read: ${errorText(thrown)}`);
+    throw usageError(`${path}: cannot be read: ${errorText(thrown)}`);
   });
   return listing(state);
 }

@@ -1,5 +1,5 @@
 /** `patina stalls`: shows the stall reports written by the watchdog. */
-import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { listStalls, readStall } from "../../../watchdog/stall-files.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -23,10 +23,10 @@ export function stalls(id: string | undefined, options: { config: string; json?:
   }
   if (!listStalls(folder).includes(id)) {
     const text = `no stall report ${id} in ${folder}; run patina stalls to list the reports`;
-    throw new PatinaError("USAGE", text);
+    throw usageError(text);
   }
   const report = readStall(folder, id);
-  if (!report.ok) throw new PatinaError("USAGE", `${id}: ${report.error}`);
+  if (!report.ok) throw usageError(`${id}: ${report.error}`);
   printJson(report.value);
 }
 

@@ -4,7 +4,8 @@
  */
 import { closeSync, existsSync, openSync, readSync, rmSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
 import {
   backupDatabase,
@@ -74,9 +75,8 @@ export async function backup(
   }
   if (options.plain === true || isDatabaseName(place)) {
     if (text === undefined && !isDatabaseName(place))
-      throw new PatinaError("USAGE", "--plain needs the name of a new file");
-    if (isStoreUrl(place))
-      throw new PatinaError("USAGE", "--plain cannot write to S3; specify a file");
+      throw usageError("--plain needs the name of a new file");
+    if (isStoreUrl(place)) throw usageError("--plain cannot write to S3; specify a file");
     const target = resolve(place);
     if (existsSync(dirname(target))) await sweepScratch(target);
     const serviceTables = SERVICE_TABLES.map(({ name }) => name);
@@ -263,13 +263,13 @@ function identityFrom(options: { selfActorId?: boolean; actorId?: string }): Res
   const { selfActorId, actorId } = options;
   if (actorId === undefined) return { kind: selfActorId === true ? "self" : "new" };
   if (selfActorId === true) {
-    throw new PatinaError("USAGE", "--self-actor-id and --actor-id cannot be used together");
+    throw usageError("--self-actor-id and --actor-id cannot be used together");
   }
   const text = actorId.toLowerCase();
   if (/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(text)) {
     return { kind: "given", actorId: text };
   }
-  throw new PatinaError("USAGE", `--actor-id ${actorId}: not a UUID`);
+  throw usageError(`--actor-id ${actorId}: not a UUID`);
 }
 
 const SQLITE_START = "SQLite format 3\0";

@@ -8,6 +8,7 @@
 import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { setTimeout as wait } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { rebuildMarkerOf } from "../../../proxy/table-builder/stream/rebuild-hold.ts";
 import { createInCluster, storedClusterId } from "../../../replica/database/backup.ts";
 import {
@@ -46,8 +47,7 @@ type RebuildOptions = GlobalOptions & {
  */
 export async function rebuild(generation: number, options: RebuildOptions): Promise<void> {
   if (options.global === true && options.from !== undefined) {
-    throw new PatinaError(
-      "USAGE",
+    throw usageError(
       "--from does not apply with --global: each edge refills the global cluster with its" +
         " region's data automatically",
     );

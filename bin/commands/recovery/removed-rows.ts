@@ -1,6 +1,7 @@
 /** `patina collect removed`: lists, publishes, clears and imports the rows that collection removed. */
 import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { usageError } from "../../errors.ts";
 import { REQUEST_BYTES_MAX } from "../../../replica/admin/admin-messages.ts";
 import { isRemovedRow, savedValueText } from "../../../replica/store/collection/removed-row.ts";
 import type {
@@ -31,7 +32,7 @@ export async function removed(keys: readonly string[], options: Options): Promis
       (keys.length === 0 || keys.includes(subject)) && (options.table ?? table) === table,
   );
   const unknown = keys.find((key) => !rows.some(({ subject }) => subject === key));
-  if (unknown !== undefined) throw new PatinaError("USAGE", `no saved row has the key ${unknown}`);
+  if (unknown !== undefined) throw usageError(`no saved row has the key ${unknown}`);
   if (options.json === true) return printJson(rows);
   if (rows.length === 0) return print("no removed rows are saved");
   if (options.publish === true) return publish(rows, options);
@@ -83,12 +84,12 @@ function batchesOf(rows: readonly SavedRow[]): number[][] {
 }
 
 async function importRows(file: string, keys: readonly string[], options: Options): Promise<void> {
-  if (keys.length > 0) throw new PatinaError("USAGE", "--import takes no keys");
+  if (keys.length > 0) throw usageError("--import takes no keys");
   const rows = readRows(file);
   const large = rows.find((row) => Buffer.byteLength(JSON.stringify(row)) > ROW_BYTES_MAX);
   if (large !== undefined) {
     const text = `${large.table} ${keyText(large)} is too large to import; remove it from ${file}, and publish it through the API`;
-    throw new PatinaError("USAGE", text);
+    throw usageError(text);
   }
   for (const row of rows) await adminRequest({ Removed: { Import: row } }, options);
   print(`imported ${countOf(rows.length)}; publish them with patina collect removed --publish`);
@@ -99,10 +100,10 @@ function readRows(file: string): RemovedRow[] {
   try {
     rows = JSON.parse(readFileSync(file, "utf8"));
   } catch (cause) {
-    throw new PatinaError("USAGE", `${file}: ${errorText(cause)}`, { cause });
+    throw usageError(`${file}: ${errorText(cause)}`, { cause });
   }
   if (Array.isArray(rows) && rows.every(isRemovedRow)) return rows;
-  throw new PatinaError("USAGE", `${file} is not the output of patina collect removed --json`);
+  throw usageError(`${file} is not the output of patina collect removed --json`);
 }
 
 function listing(rows: readonly SavedRow[]): string[] {

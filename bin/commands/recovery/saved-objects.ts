@@ -10,6 +10,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#model/rows/grants.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
+import { usageError } from "../../errors.ts";
 import { CERTIFICATES_TABLE, parseRecord } from "../../../proxy/certificates/records.ts";
 import { printCheck } from "../../../proxy/control/apps/objects/documents/print-object.ts";
 import {
@@ -18,7 +19,7 @@ import {
   parseApproval,
 } from "../../../proxy/control/hosts/grants/approval-documents.ts";
 import { openSource } from "../../../replica/database/backup.ts";
-import { hasTable } from "../../../replica/database/corrosion-format.ts";
+import { hasTable } from "../../../replica/store/sql/catalog.ts";
 import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";
 import { withNamesInFile } from "../../../replica/store/schema/own-tables.ts";
 import type { CheckDefinition } from "../../../replica/store/write/check-definition.ts";
@@ -81,7 +82,7 @@ export function readSavedObjects(file: string): SavedObjects {
     return savedObjects.parse(JSON.parse(decodeUserText(readFileSync(file))));
   } catch (error) {
     const reason = error instanceof z.ZodError ? z.prettifyError(error) : errorText(error);
-    throw new PatinaError("USAGE", `${file}: ${reason}`, { cause: error });
+    throw usageError(`${file}: ${reason}`, { cause: error });
   }
 }
 

@@ -11,6 +11,7 @@ import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { usageError } from "../../errors.ts";
 import { configText, nameOf, withLoopback, writeConfigText } from "../../library/library-config.ts";
 import {
   issueLocalCertificate,
@@ -27,7 +28,7 @@ import { executeInstead, prepareHost } from "./run.ts";
 /** Serves until it receives a signal, then drains the edge and removes its files. */
 export async function proxy(options: GlobalOptions & ProxyFlags): Promise<void> {
   if (options.config !== undefined) {
-    throw new PatinaError("USAGE", "patina proxy reads no config file; use patina run --config");
+    throw usageError("patina proxy reads no config file; use patina run --config");
   }
   const plan = planProxy(options);
   const addresses = (await Promise.all(plan.upstreams.map(resolve))).flat();
@@ -79,11 +80,7 @@ async function prepareJob(
 async function resolve(upstream: string): Promise<string[]> {
   const { host, port } = splitHostPort(upstream);
   const found = await lookup(host, { all: true }).catch((cause: unknown) => {
-    throw new PatinaError(
-      "USAGE",
-      `--to ${upstream}: cannot resolve the name: ${errorText(cause)}`,
-      { cause },
-    );
+    throw usageError(`--to ${upstream}: cannot resolve the name: ${errorText(cause)}`, { cause });
   });
   return found.map(({ address }) => joinHostPort(address, port));
 }

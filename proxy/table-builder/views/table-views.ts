@@ -1,4 +1,5 @@
 /** Responds to the dashboard's queries about the routing table. The results are plain data. */
+import { firstIds } from "#base/text/first-ids.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { MachinesQuery } from "./view-queries.ts";
@@ -200,21 +201,6 @@ function destinationsOf(
     if (distinct.size === DESTINATIONS_MAX) break;
   }
   return [...distinct.values()];
-}
-
-/** Returns the first `count` IDs that sort after `after`, without sorting all of them. */
-function firstIds(all: Iterable<string>, after: string, count: number) {
-  let ids: string[] = [];
-  let total = 0;
-  let last: string | undefined;
-  for (const id of all) {
-    total += 1;
-    if (id <= after || (last !== undefined && id > last)) continue;
-    if (ids.push(id) < 2 * count) continue;
-    ids = ids.toSorted().slice(0, count);
-    last = ids.at(-1);
-  }
-  return { ids: ids.toSorted().slice(0, count), total };
 }
 
 /** Ranks a mismatch with one route last, because it says nothing about the machine's own route. */

@@ -2,6 +2,7 @@
  * Remembers which gateways recently could not serve an app, so that its next requests use another gateway of
  * the region first. That matters most for requests with a large body, which cannot be retried.
  */
+import { setNewest } from "#base/bounded-map.ts";
 
 /**
  * Records, by app, the gateways that recently could not serve it (misses). There is one instance
@@ -13,8 +14,8 @@ export class GatewayMisses {
 
   add(appId: string, gatewayKey: string, nowMs: number): void {
     const expiries = this.#expiriesByApp.get(appId) ?? new Map<string, number>();
-    setNewest(expiries, [gatewayKey, nowMs + MISS_MS], GATEWAYS_MAX);
-    setNewest(this.#expiriesByApp, [appId, expiries], APPS_MAX);
+    setNewest(expiries, gatewayKey, nowMs + MISS_MS, GATEWAYS_MAX);
+    setNewest(this.#expiriesByApp, appId, expiries, APPS_MAX);
   }
 
   /** Returns the keys of the gateways to avoid. Allocates nothing for an app without misses. */
@@ -28,13 +29,6 @@ export class GatewayMisses {
     this.#expiriesByApp.delete(appId);
     return NONE;
   }
-}
-
-function setNewest<Value>(map: Map<string, Value>, entry: [string, Value], sizeMax: number): void {
-  map.delete(entry[0]);
-  const [oldest] = map.keys();
-  if (map.size >= sizeMax && oldest !== undefined) map.delete(oldest);
-  map.set(...entry);
 }
 
 const NONE: readonly string[] = [];

@@ -11,6 +11,7 @@
  * An old copy restarts with a new actor ID, which takes over the versions after the fork. See
  * docs/internals/decisions/0014-never-reuse-a-version.md.
  */
+import { setNewest } from "#base/bounded-map.ts";
 import type { ActorId, Address, Changeset } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { BroadcastInput } from "../broadcast/types.ts";
@@ -192,10 +193,7 @@ export class OwnHistory {
   /** Accepts a peer's versions of this actor without comparing their timestamps. */
   #trust({ actorId, ownHead }: KnowingPeer): void {
     this.#confirmedHead = Math.max(this.#confirmedHead, ownHead);
-    this.#checked.delete(actorId);
-    this.#checked.set(actorId, ownHead);
-    const [oldest] = this.#checked.keys();
-    if (oldest !== undefined && this.#checked.size > PEERS_MAX) this.#checked.delete(oldest);
+    setNewest(this.#checked, actorId, ownHead, PEERS_MAX);
   }
 
   #compare(state: SyncState, nowMs: number): void {

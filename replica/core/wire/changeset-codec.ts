@@ -23,6 +23,7 @@
  *
  * Decoded keys and blobs are views of the input. The store validates keys, tables and columns.
  */
+import { areBytesEqual } from "#base/bytes/equal-bytes.ts";
 import { assert } from "#base/errors.ts";
 import { failure, success } from "#base/result.ts";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
@@ -311,15 +312,6 @@ function groupByTable(changes: readonly ColumnChange[]): Map<string, Map<string,
     last = change;
   }
   return groups;
-}
-
-function areBytesEqual(left: Uint8Array, right: Uint8Array): boolean {
-  if (left === right) return true;
-  if (left.length !== right.length) return false;
-  for (let index = 0; index < left.length; index += 1) {
-    if (left[index] !== right[index]) return false;
-  }
-  return true;
 }
 
 function writeColumn(writer: ByteWriter, change: ColumnChange): void {

@@ -8,6 +8,7 @@
  * change. The chunks' seq ranges (positions within the version) cover the requested range without
  * gaps, even where changes have since been overwritten.
  */
+import { areBytesEqual } from "#base/bytes/equal-bytes.ts";
 import type {
   ActorId,
   Changeset,
@@ -76,7 +77,7 @@ export function estimateChangeBytes(change: ColumnChange, previous: ColumnChange
   if (previous === null || previous.table !== change.table) {
     return column + change.table.length + change.pk.length;
   }
-  return isSameKey(previous.pk, change.pk) ? column : column + change.pk.length;
+  return areBytesEqual(previous.pk, change.pk) ? column : column + change.pk.length;
 }
 
 /**
@@ -97,12 +98,6 @@ function estimateValueBytes(value: SqlValue): number {
   if (value === null) return 0;
   if (typeof value === "string" || value instanceof Uint8Array) return 4 + value.length;
   return 8;
-}
-
-function isSameKey(left: Uint8Array, right: Uint8Array): boolean {
-  if (left === right) return true;
-  if (left.length !== right.length) return false;
-  return left.every((byte, index) => byte === right[index]);
 }
 
 /** Default chunk size in bytes, the same as Corrosion's. */

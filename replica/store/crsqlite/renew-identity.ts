@@ -21,6 +21,8 @@
  */
 import { randomUUID } from "node:crypto";
 import type Database from "better-sqlite3";
+import { hasTable } from "../sql/catalog.ts";
+import { readState, writeState } from "../sql/state-table.ts";
 import type { ReusedVersions } from "../../core/recovery/completeness.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import type { ActorId } from "../../types.ts";
@@ -48,15 +50,11 @@ export function requestRenewal(
   reused?: ReusedVersions | null,
 ): void {
   if (reused) writeHistory(database, "reused_versions", JSON.stringify(reused));
-  database
-    .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, ?)")
-    .run(REQUESTED, lastCommon === undefined ? "yes" : BigInt(lastCommon));
+  writeState(database, REQUESTED, lastCommon === undefined ? "yes" : BigInt(lastCommon));
 }
 
 export function isRenewalRequested(database: Database.Database): boolean {
-  return (
-    database.prepare("SELECT 1 FROM __patina_state WHERE key = ?").get(REQUESTED) !== undefined
-  );
+  return readState(database, REQUESTED) !== undefined;
 }
 
 /**
@@ -65,14 +63,8 @@ export function isRenewalRequested(database: Database.Database): boolean {
  * versions.
  */
 export function renewIfRequested(database: Database.Database, ts: bigint): ActorId | null {
-  const hasState = database
-    .prepare("SELECT 1 FROM sqlite_master WHERE name = '__patina_state'")
-    .get();
-  if (hasState === undefined) return null;
-  const requested = database
-    .prepare("SELECT value FROM __patina_state WHERE key = ?")
-    .pluck()
-    .get(REQUESTED);
+  if (!hasTable(database, "__patina_state")) return null;
+  const requested = readState(database, REQUESTED);
   if (requested === undefined) return null;
   const lastCommon = typeof requested === "bigint" ? requested : null;
   return database.transaction(() => renew(database, ts, lastCommon)).immediate();

@@ -12,6 +12,7 @@
  * Based on cr-sqlite 0.16.3: `changes_vtab_write.rs` (`merge_insert`) and `tableinfo.rs`.
  */
 import type Database from "better-sqlite3";
+import { areBytesEqual } from "#base/bytes/equal-bytes.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { assert } from "#base/errors.ts";
@@ -123,7 +124,7 @@ export function rowEnd(changes: readonly ColumnChange[], at: number): number {
   if (first.cl !== 1 && (first.cl < EPOCH_SIZE || first.cl % 2 === 0)) return at;
   let end = at;
   for (let change = changes[at]; change !== undefined; change = changes[++end]) {
-    if (change.table !== first.table || !isSameKey(change.pk, first.pk)) break;
+    if (change.table !== first.table || !areBytesEqual(change.pk, first.pk)) break;
     if (change.cl !== first.cl || (change.cid === SENTINEL && (end > at || change.cl === 1)))
       return at;
   }
@@ -270,11 +271,6 @@ class ColumnsWriter {
     this.#insertRow.run(...values);
     this.#insertClocks.run(...clocks);
   }
-}
-
-function isSameKey(left: Uint8Array, right: Uint8Array): boolean {
-  if (left === right) return true;
-  return left.length === right.length && left.every((byte, index) => byte === right[index]);
 }
 
 function marks(count: number): string {

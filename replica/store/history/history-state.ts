@@ -3,6 +3,7 @@
  * `__patina_state`, which backups omit, and in the tables below.
  */
 import type Database from "better-sqlite3";
+import { deleteState, writeState } from "../sql/state-table.ts";
 import type { Incomplete, StoredCompleteness } from "../../core/recovery/completeness.ts";
 
 /**
@@ -52,8 +53,8 @@ export function writeHistory<Key extends keyof HistoryValues>(
   key: Key,
   value: HistoryValues[Key] | undefined,
 ): void {
-  if (value === undefined) database.prepare("DELETE FROM __patina_state WHERE key = ?").run(key);
-  else database.prepare("INSERT OR REPLACE INTO __patina_state VALUES (?, ?)").run(key, value);
+  if (value === undefined) deleteState(database, key);
+  else writeState(database, key, value);
 }
 
 export function readCompleteness(database: Database.Database): StoredCompleteness {

@@ -11,6 +11,7 @@
  * amortized cost per version is therefore constant, and the map is at most twice its minimum size.
  */
 import type Database from "better-sqlite3";
+import { readState, writeState } from "../sql/state-table.ts";
 import { isStorageFailure, toStoreError } from "../errors.ts";
 import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
 
@@ -50,8 +51,7 @@ export class EmptyVersions {
         ` WHERE local > ${hideFromPlanner("?")} ORDER BY local LIMIT ${SLICE_VERSIONS})`,
     );
     this.#schemaVersion = database.prepare<[], bigint>("PRAGMA schema_version").pluck();
-    const due = database.prepare("SELECT value FROM __patina_state WHERE key = ?").pluck().get(DUE);
-    this.#dueAt = Number(due ?? VERSIONS_MIN);
+    this.#dueAt = Number(readState(database, DUE) ?? VERSIONS_MIN);
   }
 
   /** Starts a pruning pass if one is due. Call this after every commit. */
@@ -103,9 +103,7 @@ export class EmptyVersions {
 
   #endPass(): false {
     this.#dueAt = this.#position() + Math.max(VERSIONS_MIN, this.#kept);
-    this.#database
-      .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, ?)")
-      .run(DUE, BigInt(this.#dueAt));
+    writeState(this.#database, DUE, BigInt(this.#dueAt));
     this.#passed = 0;
     this.#kept = 0;
     return false;

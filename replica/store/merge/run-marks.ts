@@ -32,6 +32,7 @@ import { readFileSync } from "node:fs";
 import type Database from "better-sqlite3";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { tryParseJson } from "#base/text/json.ts";
+import { deleteState, readState, writeState } from "../sql/state-table.ts";
 import { toFileError } from "../errors.ts";
 
 /**
@@ -95,7 +96,7 @@ export class Run {
     const isNew = own === "renewed" || (own === "none" && before === null);
     this.needsVersionRecovery =
       !isNew &&
-      (readState(database, RECOVERY_PENDING) !== null ||
+      (readState(database, RECOVERY_PENDING) !== undefined ||
         mayHaveLostCommits({ before, sidecar, bootId }));
     this.#mark = { run: randomUUID(), bootId, synchronous, isClosed: false };
     const { run } = this.#mark;
@@ -111,7 +112,7 @@ export class Run {
    * transaction.
    */
   finishRecovery(): void {
-    this.#database.prepare("DELETE FROM __patina_state WHERE key = ?").run(RECOVERY_PENDING);
+    deleteState(this.#database, RECOVERY_PENDING);
   }
 
   close(): void {
@@ -150,7 +151,8 @@ export function markUpToDate(database: Database.Database, path: string): void {
 /** Returns whether the last run closed the database at `path`, and the file has not been replaced since. */
 export function wasClosedCleanly(database: Database.Database, path: string): boolean {
   const before = readMark(database);
-  if (before?.isClosed !== true || readState(database, RECOVERY_PENDING) !== null) return false;
+  if (before?.isClosed !== true || readState(database, RECOVERY_PENDING) !== undefined)
+    return false;
   return !mayHaveLostCommits({ before, sidecar: readSidecar(path), bootId: null });
 }
 
@@ -169,21 +171,9 @@ function mayHaveLostCommits(found: {
 
 function readMark(database: Database.Database): Mark | null {
   const text = readState(database, RUN);
-  if (text === null) return null;
+  if (typeof text !== "string") return null;
   // A marker that was modified externally is treated as missing.
   return (tryParseJson(text) as Mark | undefined) ?? null;
-}
-
-function readState(database: Database.Database, key: string): string | null {
-  const statement = database.prepare("SELECT value FROM __patina_state WHERE key = ?").pluck();
-  const value = statement.get(key);
-  return typeof value === "string" ? value : null;
-}
-
-function writeState(database: Database.Database, key: string, value: string): void {
-  database
-    .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, ?)")
-    .run(key, value);
 }
 
 function sidecarPath(path: string): string {

@@ -9,6 +9,7 @@
  */
 import type Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
+import { hasTable } from "../sql/catalog.ts";
 import { isStorageFailure, toStoreError } from "../errors.ts";
 import type { SchemaChange } from "./schema-change.ts";
 import type { ColumnSpec, Schema, TableSpec } from "./schema-files.ts";
@@ -153,10 +154,7 @@ export function addColumnStatements(table: TableSpec, columns: readonly ColumnSp
 }
 
 export function isCrr(database: Database.Database, table: string): boolean {
-  const statement = database.prepare(
-    "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = ?",
-  );
-  return statement.get(`${table}__crsql_clock`) !== undefined;
+  return hasTable(database, `${table}__crsql_clock`);
 }
 
 function addColumns(

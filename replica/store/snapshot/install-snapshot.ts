@@ -9,6 +9,7 @@ import { randomUUID } from "node:crypto";
 import * as fs from "node:fs";
 import Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
+import { readState } from "../sql/state-table.ts";
 import { joinPaths } from "../../database/join-files.ts";
 import { enableCorrosionDialect } from "../../database/sql-dialect.ts";
 import { moveDatabase } from "../../database/staged-database.ts";
@@ -81,7 +82,7 @@ function replaceDatabase(options: StoreOptions, hooks: ApplyHooks): void {
     const installs = readHistory(database, "snapshot_installs") ?? 0;
     writeHistory(database, "snapshot_installs", installs + 1);
     database.prepare("VACUUM INTO ?").run(paths.own);
-    return database.prepare("SELECT value FROM __patina_state WHERE key = 'run'").pluck().get();
+    return readState(database, "run");
   });
   try {
     mergeOwnWrites(options, hooks);

@@ -4,6 +4,7 @@
  * it. It is created by the first write, so a host that uses neither feature does not have it.
  */
 import type Database from "better-sqlite3";
+import { hasTable } from "../sql/catalog.ts";
 import type { ObjectKind } from "./objects.ts";
 
 export interface Origin {
@@ -49,7 +50,7 @@ export interface NamedService {
 
 /** Returns the origins of a node's objects. A restored backup can contain those of other nodes. */
 export function readOrigins(database: Database.Database, nodeId: string): Origin[] {
-  if (database.prepare(HAS_TABLE).get() === undefined) return [];
+  if (!hasTable(database, "__patina_origins")) return [];
   return database
     .prepare<[string], string>("SELECT origin FROM __patina_origins WHERE node_id = ?")
     .pluck()
@@ -73,7 +74,7 @@ export function isBlankOrigin({ claim, names, local = [], hostsByIp }: Origin): 
 
 /** Returns all rows of the table, so that `keepOrigins` can copy them to a restored database. */
 export function storedOrigins(database: Database.Database): readonly string[][] {
-  if (database.prepare(HAS_TABLE).get() === undefined) return [];
+  if (!hasTable(database, "__patina_origins")) return [];
   return database.prepare<[], string[]>("SELECT * FROM __patina_origins").raw().all();
 }
 
@@ -88,7 +89,7 @@ export function keepOrigins(database: Database.Database, rows: readonly string[]
 
 /** Makes the sources write all of their objects again, because the stored ones may differ. */
 export function expireClaims(database: Database.Database): void {
-  if (database.prepare(HAS_TABLE).get() === undefined) return;
+  if (!hasTable(database, "__patina_origins")) return;
   database.exec("UPDATE __patina_origins SET origin = json_replace(origin, '$.claim.digest', '')");
 }
 
@@ -100,6 +101,5 @@ CREATE TABLE IF NOT EXISTS __patina_origins (
   origin TEXT NOT NULL,
   PRIMARY KEY (node_id, kind, id)
 ) WITHOUT ROWID`;
-const HAS_TABLE = "SELECT 1 FROM sqlite_master WHERE name = '__patina_origins'";
 const PUT = "INSERT OR REPLACE INTO __patina_origins VALUES (?, ?, ?, ?)";
 const DELETE = "DELETE FROM __patina_origins WHERE node_id = ? AND kind = ? AND id = ?";

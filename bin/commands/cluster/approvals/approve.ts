@@ -3,9 +3,10 @@
  * only once, so the host cannot change them after they have been shown. `patina grants revoke` undoes an approval.
  */
 import { isDeepStrictEqual } from "node:util";
-import { PatinaError } from "#base/errors.ts";
+import type { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { isObject } from "#model/settings/setting-values.ts";
+import { usageError } from "../../../errors.ts";
 import { type AppRequest, namesOf } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
 import type { RequestsResponse } from "../../../../proxy/control/hosts/uplink/member/request-fetcher.ts";
 import { authAppOf } from "../../../../proxy/control/apps/objects/auth-app.ts";
@@ -42,7 +43,7 @@ interface Proposal extends HostPlan {
 export async function approve(host: string, options: ApproveOptions): Promise<void> {
   const { app, yes, prune, override } = options;
   if (yes === true && app === undefined)
-    throw new PatinaError("USAGE", "--yes needs --app, because the host could ask for any app");
+    throw usageError("--yes needs --app, because the host could ask for any app");
   const requests = await fetchRequests(host, options);
   const proposal = await propose(host, requests, prune === true ? "prune" : "none", options);
   const { plans, pending, problems } = proposal;
@@ -224,7 +225,7 @@ function textOf(title: string, { lines, warnings }: Proposal): string {
 }
 
 function refusal(reasons: readonly string[]): PatinaError {
-  return new PatinaError("USAGE", visibleText(`nothing was changed: ${reasons.join("; ")}`));
+  return usageError(visibleText(`nothing was changed: ${reasons.join("; ")}`));
 }
 
 const NO_REQUESTS: RequestsResponse = {

@@ -204,6 +204,8 @@ class Server {
     if (event.kind === "release") return event.factor;
     if (this.machine !== machines[0]) return 1;
     if (event.kind === "slow" || event.kind === "fast") return event.factor;
+    if (event.kind === "slowdown")
+      return this.clock.nowMs < eventMs + event.durationMs ? event.factor : 1;
     if (event.kind !== "cold") return 1;
     return 1 + (event.factor - 1) * Math.max(0, 1 - this.#started / event.requests);
   }

@@ -44,6 +44,8 @@ export type RandomEvent =
   | { readonly kind: "spike"; readonly load: number; readonly durationMs: number }
   /** Multiplies service times by `factor`. A release does that on all machines. */
   | { readonly kind: "slow" | "fast" | "release"; readonly factor: number }
+  /** Like `slow`, but the machine recovers after `durationMs`. */
+  | { readonly kind: "slowdown"; readonly factor: number; readonly durationMs: number }
   /** The machine joins at the event. `factor` falls to 1 while it serves its first `requests`. */
   | { readonly kind: "cold"; readonly factor: number; readonly requests: number }
   /** Each local machine stops for `pauseMs` once per `periodMs`, at a different time. */
@@ -62,8 +64,10 @@ export interface RandomArrival extends Arrival {
 /** Returns the scenario of a seed. Draws again if the simulation would be too expensive or too small. */
 export function drawScenario(seed: number): RandomScenario {
   const random = createPrng([seed, 1]);
+  // A separate generator keeps the scenarios of all other seeds, which tests refer to.
+  const slowdown = drawSlowdown(createPrng([seed, 4]));
   for (;;) {
-    const scenario = drawAnyScenario(random);
+    const scenario = drawAnyScenario(random, slowdown);
     if (scenario.requestsPerSecond >= 0.5 && scenario.requestsPerSecond <= 250) return scenario;
   }
 }
@@ -109,7 +113,7 @@ export function drawOwnRequests(
   );
 }
 
-function drawAnyScenario(random: Prng): RandomScenario {
+function drawAnyScenario(random: Prng, slowdown: RandomEvent | null): RandomScenario {
   const hasClusterPerRegion = random.next() < 0.15;
   const machines = drawMachines(hasClusterPerRegion, random);
   const load = uniform(0.05, 0.85, random);
@@ -119,7 +123,8 @@ function drawAnyScenario(random: Prng): RandomScenario {
   const requestsPerSecond = (1_000 * load * workersOf(machines)) / busyMsOf(paths);
   // A quiet app runs for longer, so that chance does not decide its result.
   const eventMs = Math.min(150_000, Math.max(20_000, 400_000 / requestsPerSecond));
-  const event = drawEvent(random);
+  const drawn = drawEvent(random);
+  const event = slowdown ?? drawn;
   const first = machines[0]!;
   if (event.kind === "cold") machines.unshift({ ...first, name: "cold", isAddedAtEvent: true });
   return {
@@ -195,6 +200,13 @@ function drawEvent(random: Prng): RandomEvent {
     { kind: "crawler", factor: between(1, 10), load: between(0.05, 0.3) },
   ];
   return random.pick(events)!;
+}
+
+/** Returns a slowdown as often as any other kind of event occurs, and otherwise null. */
+function drawSlowdown(random: Prng): RandomEvent | null {
+  if (random.next() >= 0.1) return null;
+  const factor = logUniform(2, 50, random);
+  return { kind: "slowdown", factor, durationMs: logUniform(1_000, 30_000, random) };
 }
 
 function drawRequest(

@@ -57,6 +57,29 @@ test.each([
   },
 );
 
+test.each([
+  { durationMs: 1_000, returnMs: 3_000, slowMax: 5 },
+  { durationMs: 60_000, returnMs: 15_000, slowMax: 15 },
+])("a machine that was slow has its share again soon after it heals: %j", (limits) => {
+  const { durationMs, returnMs, slowMax } = limits;
+  const base = twoRegions({ workers: 32, meanMs: 20, load: 0.02, ownLoad: 0 });
+  const fromMs = base.eventMs + durationMs + returnMs;
+  const scenario: RandomScenario = {
+    ...base,
+    machines: ["healed", "other"].map((name) => Object.assign({}, base.machines[0], { name })),
+    distribution: "constant",
+    event: { kind: "slowdown", factor: 50, durationMs },
+    endMs: fromMs + 2_000,
+  };
+  const { visitors } = runRandom(scenario, patina(), 1);
+  const slow = visitors.filter(({ latencyMs }) => latencyMs > 500);
+  expect(slow.length).toBeGreaterThan(0);
+  expect(slow.length).toBeLessThanOrEqual(slowMax);
+  const last = visitors.filter(({ arrival }) => arrival.atMs >= fromMs);
+  const served = last.filter(({ machine }) => machine.name === "healed");
+  expect(served.length / last.length).toBeGreaterThan(0.4);
+});
+
 test("a small machine's short queues overflow if the work takes much longer than the trip", () => {
   const scenario = twoRegions({ workers: 1, meanMs: 500, load: 0.7, ownLoad: 0 });
   const ours = runRandom(scenario, patina(), 1).visitors;

@@ -18,6 +18,7 @@ export const COMPARED_NAMES: readonly StackName[] = ["relay", ...RIVAL_NAMES];
 
 const UNITS = {
   failed: "",
+  slow: "",
   p99: "ms",
   nearest: "%",
   recovery: "s",
@@ -26,15 +27,30 @@ const UNITS = {
   /** 1 if the stack had not recovered when the window ended. The recovery is then the window's length. */
   "reads unrecovered": "",
   "writes unrecovered": "",
+  "fair share": "s",
   CPU: "%",
   memory: "MiB",
 } as const;
 export type Quantity = keyof typeof UNITS;
 
-/** The quantities in which Patina must be no worse than the better rival. */
-export const TARGETED = ["failed", "recovery"] as const;
-/** The scenarios that have targets. */
-export const FAULT_NAMES = SCENARIO_NAMES.filter((name) => name !== "steady");
+interface Target {
+  readonly scenario: ScenarioName;
+  readonly quantity: "failed" | "slow" | "recovery" | "fair share";
+  /** The best figure of these stacks is subtracted from Patina's. Without rivals, the limit is absolute. */
+  readonly rivals: readonly StackName[];
+  readonly atMost: number;
+}
+
+export const TARGETS: readonly Target[] = SCENARIO_NAMES.flatMap((scenario): Target[] => {
+  if (scenario === "steady") return [];
+  const failed: Target = { scenario, quantity: "failed", rivals: RIVAL_NAMES, atMost: 0 };
+  if (scenario !== "slow") return [failed, { ...failed, quantity: "recovery" }];
+  return [
+    failed,
+    { scenario, quantity: "slow", rivals: ["haproxy"], atMost: -1 },
+    { scenario, quantity: "fair share", rivals: [], atMost: 15 },
+  ];
+});
 
 export const FIGURES: readonly FigureSpec[] = [
   ...SCENARIO_NAMES.flatMap((scenario) =>
@@ -45,16 +61,14 @@ export const FIGURES: readonly FigureSpec[] = [
       })),
     ),
   ),
-  ...FAULT_NAMES.flatMap((scenario) =>
-    TARGETED.map((quantity) => ({
-      name: figureName(scenario, "excess", quantity),
-      unit: UNITS[quantity],
-      target: { atMost: 0 },
-    })),
-  ),
+  ...TARGETS.map(({ scenario, quantity, atMost }) => ({
+    name: figureName(scenario, "excess", quantity),
+    unit: UNITS[quantity],
+    target: { atMost },
+  })),
 ];
 
-/** `excess` is Patina's figure minus that of the better rival. */
+/** `excess` is Patina's figure minus that of a target's rivals. */
 export function figureName(
   scenario: ScenarioName,
   stack: StackName | "excess",
@@ -69,17 +83,24 @@ export function figuresOf(
   { result, windowMs }: { readonly result: WindowResult; readonly windowMs: number },
 ): Record<string, number> {
   // The gaps between an app's requests make a finer resolution meaningless.
+  const toSeconds = (ms: number): number => Math.round(ms / 100) / 10;
   const seconds = ({ hasRecovered, recoveryMs }: Recovery): number =>
-    Math.round((hasRecovered ? recoveryMs : windowMs) / 100) / 10;
-  const values: Record<Quantity, number> = {
-    failed: result.failed,
-    p99: result.p99Ms,
-    nearest: result.nearestPercent,
+    toSeconds(hasRecovered ? recoveryMs : windowMs);
+  const recovery = {
     recovery: seconds(result),
     "reads recovery": seconds(result.reads),
     "writes recovery": seconds(result.writes),
     "reads unrecovered": Number(!result.reads.hasRecovered),
     "writes unrecovered": Number(!result.writes.hasRecovered),
+  };
+  const { fairShareMs } = result;
+  const values: Partial<Record<Quantity, number>> = {
+    failed: result.failed,
+    slow: result.slow,
+    p99: result.p99Ms,
+    nearest: result.nearestPercent,
+    // With slow machines, the time to recover would reward a stack that never tries them again.
+    ...(fairShareMs === undefined ? recovery : { "fair share": toSeconds(fairShareMs) }),
     CPU: result.cpuPercent,
     memory: result.memoryMiB,
   };
@@ -91,16 +112,13 @@ export function figuresOf(
   );
 }
 
-/** Adds the figures that have targets, for the scenarios that ran with Patina and at least one rival. */
+/** Adds the figures that have targets, if Patina and at least one of a target's rivals have run. */
 export function addTargets(sample: Record<string, number>): void {
-  for (const scenario of FAULT_NAMES) {
-    for (const quantity of TARGETED) {
-      const [own, ...rivals] = COMPARED_NAMES.map(
-        (one) => sample[figureName(scenario, one, quantity)],
-      );
-      const best = Math.min(...rivals.filter((value) => value !== undefined));
-      if (own !== undefined && best < Infinity)
-        sample[figureName(scenario, "excess", quantity)] = own - best;
-    }
+  for (const { scenario, quantity, rivals } of TARGETS) {
+    const figuresFor = (stack: StackName) => sample[figureName(scenario, stack, quantity)] ?? [];
+    const own = sample[figureName(scenario, "relay", quantity)];
+    const best = rivals.length === 0 ? 0 : Math.min(...rivals.flatMap(figuresFor));
+    if (own !== undefined && best < Infinity)
+      sample[figureName(scenario, "excess", quantity)] = own - best;
   }
 }

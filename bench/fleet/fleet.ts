@@ -3,8 +3,8 @@
  * Consul with HAProxy. Each stack runs in turn on nine hosts of the network lab, which needs root.
  *
  * Flags: --rival patina,relay,traefik,haproxy and --scenario steady,deploy,crash,slow,silent,cut-off select a
- * part. --apps N (default 1000) sets the number of apps, and --seconds N (default 15) the time after a fault.
- * The stack `released` is the previous release with the relay, and runs only if --rival names it.
+ * part. --apps N (default 1000) sets the number of apps, and --seconds N the time after a fault (default 15,
+ * or 60 for slow machines). The stack `released` is Patina 0.5 with the relay, and runs only if --rival names it.
  */
 import { join } from "node:path";
 import { describeMissingRequirements } from "../../tests/network/lab/sandbox.ts";
@@ -25,21 +25,22 @@ import {
 } from "./figures.ts";
 import { describeResults, describeTargets } from "./report.ts";
 import type { WindowRequest } from "./run-stack.ts";
-import { SCENARIO_NAMES, SCENARIOS, type ScenarioName } from "./scenarios.ts";
+import { SCENARIO_NAMES, SCENARIOS, type ScenarioName, secondsOf } from "./scenarios.ts";
 import type { WindowResult } from "./scoring.ts";
 
 export const bench: Bench = {
   about:
     "deploys and faults in three regions, compared with Consul and Traefik or HAProxy (needs root)",
   figures: FIGURES,
-  defaultRuns: 1,
+  defaultRuns: 3,
   run,
   format: (report) => `\n${describeResults(report)}\n\n${describeTargets(report)}`,
 };
 
 interface Plan {
   readonly apps: number;
-  readonly windowMs: number;
+  /** Overrides each scenario's duration. */
+  readonly seconds: number | undefined;
   readonly scenarios: readonly ScenarioName[];
   readonly run: number;
 }
@@ -49,8 +50,8 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   const apps = Number(flags.get("apps") ?? 1_000);
   if (!Number.isInteger(apps) || apps < APPS.min || apps > APPS.max)
     throw new Error(`--apps must be an integer from ${APPS.min} to ${APPS.max}`);
-  const windowMs = Number(flags.get("seconds") ?? 15) * 1_000;
-  if (!(windowMs >= 1_000 && windowMs <= 600_000))
+  const seconds = flags.has("seconds") ? Number(flags.get("seconds")) : undefined;
+  if (seconds !== undefined && !(seconds >= 1 && seconds <= 600))
     throw new Error("--seconds must be from 1 to 600");
   const scenarios = selectNames(flags, "scenario", SCENARIO_NAMES);
   const wanted = selectNames(flags, "rival", STACK_NAMES).filter(
@@ -69,7 +70,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     for (const stack of stacks)
       Object.assign(
         sample,
-        await measureStack(context, stack, { apps, windowMs, scenarios, run: number }),
+        await measureStack(context, stack, { apps, seconds, scenarios, run: number }),
       );
     addTargets(sample);
     yield sample;
@@ -78,28 +79,29 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
 
 /** Starts a stack in a sandbox, which ends with this process, and measures its scenarios. */
 async function measureStack(context: BenchContext, stack: StackName, plan: Plan): Promise<Sample> {
-  const { apps, windowMs } = plan;
   const startMs = performance.now();
   const progress = (text: string): void =>
     context.progress(`${stack}, ${((performance.now() - startMs) / 1_000).toFixed(0)} s: ${text}`);
   await using files = new AsyncDisposableStack();
   const commit = stack === "released" ? RELEASES["0.5"] : undefined;
   const env = RIVAL_NAMES.includes(stack) ? {} : await buildBundle(files, commit);
-  const command = [RUN_STACK, stack, String(apps)];
+  const command = [RUN_STACK, stack, String(plan.apps)];
   await using script = await startSandboxed(STACK_LABELS[stack], command, env);
   progress("serves all apps");
   const sample: Record<string, number> = {};
   for (const scenario of plan.scenarios) {
     const seed = plan.run * SCENARIO_NAMES.length + SCENARIO_NAMES.indexOf(scenario);
+    const windowMs = (plan.seconds ?? secondsOf(scenario)) * 1_000;
     const result = await context.steal.measure(async () => {
       const request: WindowRequest = { scenario, seed, windowMs };
       return (await script.request(request)) as WindowResult;
     });
     Object.assign(sample, figuresOf(scenario, stack, { result, windowMs }));
-    progress(`${scenario}: ${result.failed} failed, p99 ${Math.round(result.p99Ms)} ms`);
+    const { failed, slow, p99Ms } = result;
+    progress(`${scenario}: ${failed} failed, ${slow} slow, p99 ${Math.round(p99Ms)} ms`);
     const failures = Object.entries(result.failures).map(([kind, count]) => `${kind} (${count})`);
     if (failures.length > 0) {
-      const where = `${SCENARIOS[scenario].label}, ${STACK_LABELS[stack]}`;
+      const where = `${SCENARIOS[scenario].label}, ${STACK_LABELS[stack]}, run ${plan.run}`;
       context.note(`${where}: the failures were ${failures.toSorted().join(", ")}.`);
     }
   }

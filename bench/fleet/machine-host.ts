@@ -2,7 +2,7 @@
  * Runs all machines of one worker host: `node machine-host.ts IP CONTROL_IP CONTROL_PORT`.
  *
  * Each machine is an HTTP server that names itself, its app and its region in its responses. The benchmark
- * controls them by posting a list of machines to `/start`, `/stop`, `/crash` or `/slow` on the control port.
+ * controls them by posting a list of machines to `/ACTION` on the control port.
  */
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
@@ -10,7 +10,7 @@ import type { Socket } from "node:net";
 import { json } from "node:stream/consumers";
 import { type Machine, MACHINE_TIME_MS, SLOW_MACHINE_TIME_MS } from "./topology.ts";
 
-export type MachineAction = "start" | "stop" | "crash" | "slow";
+export type MachineAction = "start" | "stop" | "crash" | "slow" | "heal";
 
 interface Running {
   readonly server: Server;
@@ -25,6 +25,7 @@ const ACTIONS: Readonly<Record<MachineAction, (machine: Machine) => unknown>> = 
   stop,
   crash,
   slow: ({ id }) => (runningById.get(id)!.timeMs = SLOW_MACHINE_TIME_MS),
+  heal: ({ id }) => (runningById.get(id)!.timeMs = MACHINE_TIME_MS),
 };
 
 const control = createServer((request, response) => {

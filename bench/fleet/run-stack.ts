@@ -10,12 +10,18 @@ import { cpuTimeMs } from "../support/process-figures.ts";
 import type { StackName } from "./figures.ts";
 import { forEachConcurrently, waitUntilUsed } from "./polling.ts";
 import { type Incident, SCENARIOS, type ScenarioName } from "./scenarios.ts";
-import { nearestHealthyRegion, score, type WindowResult } from "./scoring.ts";
+import {
+  FAIR_SHARE_LIMIT_MS,
+  nearestHealthyRegion,
+  score,
+  timeToFairShareMs,
+  type WindowResult,
+} from "./scoring.ts";
 import { startHaproxy } from "./stacks/haproxy.ts";
 import { startPatina, startPatinaWithRelay } from "./stacks/patina.ts";
 import { startTraefik } from "./stacks/traefik.ts";
 import { Testbed } from "./testbed.ts";
-import { range, REGIONS, regionsOf } from "./topology.ts";
+import { type Machine, range, REGIONS, regionsOf } from "./topology.ts";
 import { planVisits, Visitors } from "./traffic.ts";
 
 export interface WindowRequest {
@@ -40,6 +46,10 @@ const SETTLE_LIMIT_MS = 150_000;
 const SETTLE_CONCURRENCY = 48;
 /** Longer than any stack avoids a repaired machine. The longest time is Patina's backoff of 30 seconds. */
 const AVOIDANCE_LIMIT_MS = 35_000;
+/** Duration of the traffic after machines are healed. The quietest app needs ten seconds to show a share. */
+const HEALED_MS = FAIR_SHARE_LIMIT_MS + 10_000;
+/** Load that warms up an app's two machines. Patina treats a machine as new for 256 responses. */
+const WARMING = { clients: 2, requests: 600 };
 
 const [name, apps] = process.argv.slice(2);
 const testbed = await Testbed.start(Number(apps));
@@ -71,16 +81,21 @@ async function measure(
   { seed, windowMs }: WindowRequest,
   incident: Incident,
 ): Promise<WindowResult> {
+  const isHealed = incident.heal !== undefined;
+  if (isHealed) await Promise.all(incident.affected.map(warmUp));
   using visitors = new Visitors(testbed);
-  const visits = planVisits({ seed, apps: testbed.apps, fromMs: -LEAD_MS, untilMs: windowMs });
+  const untilMs = windowMs + (isHealed ? HEALED_MS : 0);
+  const visits = planVisits({ seed, apps: testbed.apps, fromMs: -LEAD_MS, untilMs });
   const faultAtMs = performance.now() + LEAD_MS;
   const sending = visitors.play(visits, faultAtMs);
   await sleep(LEAD_MS);
   const cpuBeforeMs = stackCpuMs();
-  const [{ pending, cpuMs }] = await Promise.all([
-    sending.then((all) => ({ pending: all, cpuMs: stackCpuMs() - cpuBeforeMs })),
-    incident.begin(),
-  ]);
+  const endWindow = async (): Promise<number> => {
+    await sleep(faultAtMs + windowMs - performance.now());
+    await incident.heal?.();
+    return stackCpuMs() - cpuBeforeMs;
+  };
+  const [pending, cpuMs] = await Promise.all([sending, endWindow(), incident.begin()]);
   const outcomes = await Promise.all(
     pending.filter((_, index) => nearestHealthyRegion(visits[index]!, incident) !== undefined),
   );
@@ -88,7 +103,16 @@ async function measure(
     ...score(outcomes, incident, windowMs),
     cpuPercent: (100 * cpuMs) / windowMs,
     memoryMiB: testbed.stackPids().reduce((sum, pid) => sum + treeMemoryKiB(pid), 0) / 1_024,
+    ...(isHealed && { fairShareMs: timeToFairShareMs(outcomes, incident.affected, windowMs) }),
   };
+}
+
+/** Sends unmeasured requests to a machine's app, through the edge of its region. */
+async function warmUp({ app, region }: Machine): Promise<void> {
+  using visitors = new Visitors(testbed);
+  await forEachConcurrently(range(WARMING.requests), WARMING.clients, () =>
+    visitors.send({ app, from: region, method: "GET" }),
+  );
 }
 
 function stackCpuMs(): number {

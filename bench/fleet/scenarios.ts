@@ -7,7 +7,9 @@ import { type Machine, placementsOf, type Region } from "./topology.ts";
 export interface Incident extends Situation {
   /** Causes the fault, or runs the deploy to its end. */
   begin(): Promise<void>;
-  /** Repairs the fault. */
+  /** Ends the fault while traffic continues. The affected machines are warmed up before such a fault. */
+  heal?(): Promise<void>;
+  /** Restores the fleet for the next scenario. */
   repair?(): Promise<void>;
 }
 
@@ -50,6 +52,7 @@ export const SCENARIOS = {
       return {
         affected,
         begin: () => testbed.control("slow", affected),
+        heal: () => testbed.control("heal", affected),
         repair: () => replace(testbed, stack, affected),
       };
     },
@@ -84,6 +87,11 @@ export const SCENARIOS = {
 
 export type ScenarioName = keyof typeof SCENARIOS;
 export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[];
+
+/** Returns the default duration of a fault. Slow machines last longer, so that a stack's retests count. */
+export function secondsOf(scenario: ScenarioName): number {
+  return scenario === "slow" ? 60 : 15;
+}
 
 /** Replaces machines on their hosts: all apps concurrently, and one machine per app at a time. */
 async function replace(testbed: Testbed, stack: Stack, all: readonly Machine[]): Promise<void> {

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { addTargets } from "./figures.ts";
-import { score, type Situation } from "./scoring.ts";
-import { type Machine, placementsOf } from "./topology.ts";
+import { FAIR_SHARE_LIMIT_MS, score, type Situation, timeToFairShareMs } from "./scoring.ts";
+import { type Machine, placementsOf, range } from "./topology.ts";
 import { type Outcome, planVisits } from "./traffic.ts";
 
 /** App 3 runs in ams and iad. */
@@ -69,6 +69,42 @@ test("a deploy has not recovered if an old machine responds at the end of the wi
     score([outcome({ dueMs, machine: "old" })], deploy, WINDOW_MS).hasRecovered;
   expect([hasRecovered(8_900), hasRecovered(9_000)]).toEqual([true, false]);
   expect(score([outcome({})], deploy, WINDOW_MS).nearestPercent).toBe(0);
+});
+
+test("slow requests count within the window, and failures also after it", () => {
+  const outcomes = [
+    outcome({ latencyMs: 660 }),
+    outcome({ dueMs: WINDOW_MS - 1, latencyMs: 661 }),
+    outcome({ dueMs: WINDOW_MS, latencyMs: 5_000 }),
+    outcome({ dueMs: WINDOW_MS, failure: "timeout" }),
+  ];
+  expect(score(outcomes, CRASH, WINDOW_MS)).toMatchObject({ slow: 1, failed: 1, p99Ms: 661 });
+});
+
+test("a healed machine's fair share starts when it serves about every second request, not at a retest", () => {
+  const outcomes = range(200).map((at) => {
+    const isServed = at < 50 || at === 60 || at === 75 || (at >= 100 && at % 2 === 0);
+    return outcome({ dueMs: 100 * at, machine: isServed ? "old" : "new" });
+  });
+  expect(timeToFairShareMs(outcomes, [MACHINE], 5_000)).toBe(5_000);
+});
+
+test("the time to a fair share is at its limit if one healed machine keeps a small share", () => {
+  const other = { ...MACHINE, id: "new" };
+  const outcomes = range(200).map((at) => outcome({ dueMs: at, machine: at % 3 ? "new" : "old" }));
+  expect(timeToFairShareMs(outcomes, [other], 0)).toBe(1);
+  expect(timeToFairShareMs(outcomes, [other, MACHINE], 0)).toBe(FAIR_SHARE_LIMIT_MS);
+});
+
+test("the targets for slow machines compare with HAProxy and with a fixed time", () => {
+  const sample: Record<string, number> = {
+    "slow relay slow": 30,
+    "slow traefik slow": 5,
+    "slow haproxy slow": 20,
+    "slow relay fair share": 8,
+  };
+  addTargets(sample);
+  expect(sample).toMatchObject({ "slow excess slow": 10, "slow excess fair share": 8 });
 });
 
 test("each target compares Patina with the rival that is better in that figure", () => {

@@ -148,17 +148,35 @@ test("the README times every stack's reads and writes, and omits a row that one 
   const { readme } = render({ fleet: resultOf(FLEET_FIGURES, [sample]) });
   const recovered = "0.3 s (reads), 1.2 s (writes)";
   expect(readme).toContain(
-    `| Slow machines: time to recover | ${recovered} | ${recovered} | 0.3 s (reads), over 15.0 s (writes) |`,
+    `| Rolling deploy: time to recover | ${recovered} | ${recovered} | 0.3 s (reads), over 15.0 s (writes) |`,
   );
   expect(readme).toContain("| No fault: memory of all hosts | 400 MiB | 400 MiB | 400 MiB |");
   expect(readme).not.toContain("Unresponsive host");
   expect(readme).not.toContain("failed requests");
 });
 
-test("the README adds up each stack's failed requests over all scenarios", () => {
-  const sample = { ...fleetSample(() => true), "cut-off relay failed": 3 };
-  const { readme } = render({ fleet: resultOf(FLEET_FIGURES, [sample]) });
-  expect(readme).toContain("| All scenarios: failed requests | 13 | 12 | 12 |");
+test("the README adds up each stack's failed requests over all scenarios and runs", () => {
+  const usual = fleetSample(() => true);
+  const samples = [usual, { ...usual, "cut-off relay failed": 3 }, usual];
+  const { readme } = render({ fleet: resultOf(FLEET_FIGURES, samples) });
+  expect(readme).toContain("| All scenarios: failed requests | 37 | 36 | 36 |");
+});
+
+test("the README has the medians of slow machines, every p99, and the runs and versions behind them", () => {
+  const samples = [90, 10, 20].map((slow) => ({
+    ...fleetSample(() => true),
+    "slow relay slow": slow,
+    "slow traefik fair share": 30,
+  }));
+  const rivals = ["Rivals: HAProxy 9.9.1, Consul 8.8."];
+  const { readme } = render({ fleet: { ...resultOf(FLEET_FIGURES, samples), rivals } });
+  expect(readme).toContain("| Slow machines: slow requests | 20 | 7 | 7 |");
+  expect(readme).toContain("| Slow machines: time to a fair share | 4.3 s | over 30.0 s | 4.3 s |");
+  expect(readme).not.toContain("Slow machines: time to recover");
+  expect(readme.match(/: latency, p99 \| 250 ms/g)).toHaveLength(SCENARIO_NAMES.length);
+  expect(readme).toMatch(
+    /a cluster per region\. .* of 3 runs, .* HAProxy 9\.9\.1, Consul 8\.8\.\n/,
+  );
 });
 
 test("the README repeats the warning of a disturbed fleet run", () => {
@@ -172,6 +190,7 @@ function fleetSample(hasRun: (scenario: string, stack: string) => boolean): Reco
   const common = {
     failed: 2,
     failures: {},
+    slow: 7,
     p99Ms: 250,
     nearestPercent: 99.5,
     cpuPercent: 30,
@@ -180,9 +199,11 @@ function fleetSample(hasRun: (scenario: string, stack: string) => boolean): Reco
   const reads = { recoveryMs: 310, hasRecovered: true };
   for (const stack of STACK_NAMES) {
     const writes = { recoveryMs: 1_240, hasRecovered: stack !== "haproxy" };
-    const window = { result: { ...common, ...writes, reads, writes }, windowMs: 15_000 };
-    for (const scenario of SCENARIO_NAMES.filter((one) => hasRun(one, stack)))
-      Object.assign(sample, figuresOf(scenario, stack, window));
+    for (const scenario of SCENARIO_NAMES.filter((one) => hasRun(one, stack))) {
+      const healing = scenario === "slow" ? { fairShareMs: 4_320 } : {};
+      const result = { ...common, ...writes, reads, writes, ...healing };
+      Object.assign(sample, figuresOf(scenario, stack, { result, windowMs: 15_000 }));
+    }
   }
   return sample;
 }

@@ -2,7 +2,7 @@
 import { describeBalance } from "../balance/report.ts";
 import { describeWarmUp } from "../capacity/warm-up-figures.ts";
 import { QUANTITIES as REPLICATION_QUANTITIES } from "../corrosion/corrosion.ts";
-import { describeResults } from "../fleet/report.ts";
+import { describePublishedResults } from "../fleet/report.ts";
 import { describeFootprint } from "../footprint/footprint-table.ts";
 import { describeScale } from "../scale/report.ts";
 import { compareProxies, describeAllFigures, selectFigures, type Tables } from "./figure-tables.ts";
@@ -31,9 +31,9 @@ export const JOBS: readonly Job[] = [
   {
     id: "fleet",
     args: "fleet",
-    limitMinutes: 25,
+    limitMinutes: 90,
     rivals: ["consul", "traefik", "haproxy"],
-    overview: describeResults,
+    overview: describePublishedResults,
   },
   {
     id: "balance",

@@ -35,12 +35,22 @@ export function describeComparison(overview: Blocks): string {
     const cells = figures.map((figure) => figure!.value.replaceAll(/[\d.]+/g, `$&${unit}`));
     return [{ cells: [`${label}: ${name}`, ...cells], host: figures[0]!.host }];
   });
-  const warning = /\*\*The result is disturbed.*?\*\*/.exec(overview.get("fleet") ?? "") ?? [];
   const table = tableWithHosts(
     ["Scenario", ...stacks],
     [...sumFailures(overview, stacks), ...rows],
   );
-  return [table, ...warning].join(" ");
+  return [table, ...describeConditions(overview.get("fleet") ?? "")].join(" ");
+}
+
+/** Returns Patina's layout, and the method, the rivals' versions and any warning of the published block. */
+function describeConditions(block: string): string[] {
+  const patterns = [
+    /(?<=\|\n\n).+(?=\n\nMeasured on)/,
+    /Rivals: .+?\.(?= |$)/,
+    /\*\*The result is disturbed.*?\*\*/,
+  ];
+  const found = patterns.flatMap((pattern) => pattern.exec(block)?.[0] ?? []);
+  return ["Patina runs a cluster per region.", ...found];
 }
 
 /** Returns the row of each stack's failed requests, unless a stack lacks a scenario. */
@@ -112,19 +122,22 @@ const TLS_CASE = "GET, 1 KiB, TLS 1.3, keep-alive";
 
 const QUANTITIES = {
   recovery: { name: "time to recover", unit: " s" },
+  slow: { name: "slow requests", unit: "" },
+  "fair share": { name: "time to a fair share", unit: " s" },
   p99: { name: "latency, p99", unit: " ms" },
   CPU: { name: "CPU of all hosts", unit: "% of a core" },
   memory: { name: "memory of all hosts", unit: " MiB" },
 };
 
-/** The rows of the README's table. */
+/** The rows of the README's table. The published table has either a time to recover or one to a fair share. */
 const COMPARISONS: readonly (readonly [ScenarioName, keyof typeof QUANTITIES])[] = [
   ["silent", "recovery"],
   ["slow", "recovery"],
+  ["slow", "slow"],
+  ["slow", "fair share"],
   ["cut-off", "recovery"],
   ["deploy", "recovery"],
-  ["deploy", "p99"],
-  ["steady", "p99"],
+  ...SCENARIO_NAMES.map((scenario) => [scenario, "p99"] as const),
   ["steady", "CPU"],
   ["steady", "memory"],
 ];

@@ -5,6 +5,7 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { readStateFile } from "#base/state-file.ts";
+import { usageError } from "../../errors.ts";
 import { ignoredProxyWarning, proxyOf } from "../../../proxy/sockets/outbound-socket.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
@@ -69,7 +70,7 @@ interface Attempt {
 export async function join(text: string, options: JoinOptions): Promise<void> {
   const token = readToken(text);
   if (token.isOutboundOnly && options.addr !== undefined)
-    throw new PatinaError("USAGE", "an outbound-only host has no address; omit --addr");
+    throw usageError("an outbound-only host has no address; omit --addr");
   const { port } = splitHostPort(token.signer);
   const named = boot.addressFlags("--signer", options.signer ?? [], port);
   const attempt: Attempt = {
@@ -89,7 +90,7 @@ export async function join(text: string, options: JoinOptions): Promise<void> {
     const text = `the token is ${token.isOutboundOnly ? "" : "not "}for an outbound-only host, unlike ${configFile}`;
     const fix = `create a token ${token.isOutboundOnly ? "without" : "with"} --outbound-only`;
     const conversion = `stop this host, run patina hosts remove ${config.replica.node} on a signer, move that file and ${attempt.paths.dataDirectory} away, and run the command again`;
-    throw new PatinaError("USAGE", `${text}; ${fix}, or to convert the host, ${conversion}`);
+    throw usageError(`${text}; ${fix}, or to convert the host, ${conversion}`);
   }
   const isConfigured = attempt.chosenIp === boot.ipsOf(config).local;
   await rejoin(isConfigured ? attempt : await withLocalIp(attempt), config);
@@ -272,10 +273,7 @@ async function joinAgain(attempt: Attempt, config: PatinaConfig): Promise<void> 
   }));
   if (grant.host.name !== node || "cluster" in grant === (config.uplink !== undefined)) {
     const fix = `delete ${paths.configFile} and ${TLS_DIRECTORY.cluster} in ${paths.dataDirectory}`;
-    throw new PatinaError(
-      "USAGE",
-      `the token is not for ${node}; ${fix}, and run the command again`,
-    );
+    throw usageError(`the token is not for ${node}; ${fix}, and run the command again`);
   }
   await files.writeCredentials(paths.dataDirectory, keys, grant);
   if ("removals" in grant) await storeRemovals(stateFolderOf(config), grant.removals);
@@ -369,8 +367,7 @@ function readToken(text: string): JoinToken {
   const token = decodeToken((text === "-" ? readFileSync(0, "utf8") : text).trim());
   if (token !== null) return token;
   // The text is not repeated, because most of it may be a valid secret.
-  throw new PatinaError(
-    "USAGE",
+  throw usageError(
     "the join token is incomplete or mistyped; copy the whole word that starts with patina1_",
   );
 }

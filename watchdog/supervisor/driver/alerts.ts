@@ -11,6 +11,7 @@ import { renameDamaged, writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { createOutboundAgent, loadDefaultTrust, transportFor } from "#base/net/outbound.ts";
+import { serialTask } from "#base/serial-task.ts";
 import { readStateFileSync } from "#base/state-file.ts";
 import {
   severityOf,
@@ -44,9 +45,8 @@ export class Alerts {
   readonly #outbox: AlertOutbox;
   readonly #loop: MachineLoop<AlertInput, AlertOutput>;
   #raised = 0;
-  /** The most recent write of the state file. Writes are chained, so they run in order. */
+  /** The most recent write of the state file. */
   #saving: Promise<void> = Promise.resolve();
-  #isSaveQueued = false;
   /** Called when the queue is empty, to wake up `settle`. */
   #onEmpty: () => void = () => undefined;
 
@@ -115,7 +115,7 @@ export class Alerts {
         return;
       }
       case "save":
-        this.#save();
+        this.#saving = this.#save();
         return this.#notifyIfEmpty();
     }
   }
@@ -130,22 +130,17 @@ export class Alerts {
    * Persists the state. Changes made while a write is in progress are coalesced into one more
    * write.
    */
-  #save(): void {
-    if (this.#isSaveQueued) return;
-    this.#isSaveQueued = true;
-    this.#saving = this.#saving.then(async () => {
-      this.#isSaveQueued = false;
-      const file = alertFile(this.#options.stateFolder);
-      try {
-        await writeAtomically(file, `${JSON.stringify(this.#outbox.state)}\n`, { durable: false });
-      } catch (error) {
-        const fields = { file, error: errorText(error) };
-        const msg =
-          "the alert file could not be written; queued alerts will be lost if the supervisor exits";
-        this.#options.logs[3].warn?.("alerts-not-saved", msg, fields);
-      }
-    });
-  }
+  readonly #save = serialTask(async () => {
+    const file = alertFile(this.#options.stateFolder);
+    try {
+      await writeAtomically(file, `${JSON.stringify(this.#outbox.state)}\n`, { durable: false });
+    } catch (error) {
+      const fields = { file, error: errorText(error) };
+      const msg =
+        "the alert file could not be written; queued alerts will be lost if the supervisor exits";
+      this.#options.logs[3].warn?.("alerts-not-saved", msg, fields);
+    }
+  });
 
   #notifyIfEmpty(): void {
     if (this.#outbox.state.waiting.length === 0) this.#onEmpty();

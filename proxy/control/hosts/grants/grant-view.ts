@@ -5,6 +5,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { readNetwork } from "#base/net/network-set.ts";
+import { serialTask } from "#base/serial-task.ts";
 import {
   accessOf,
   GRANT_PREFIX,
@@ -39,8 +40,6 @@ export class GrantView {
   /** The time at which each member failed a ping. It counts as down until its next packet. */
   readonly #silentMs = new Map<string, number>();
   /** The read that is in progress or last finished, and the one that follows it. */
-  #reading: Promise<unknown> = Promise.resolve();
-  #next: Promise<void> | null = null;
   #watch: { close(): void } | null = null;
   #isStopped = false;
 
@@ -83,16 +82,7 @@ export class GrantView {
   }
 
   /** Resolves once the view includes all earlier commits. */
-  refresh(): Promise<void> {
-    if (this.#next !== null) return this.#next;
-    const next = (this.#next = this.#reading.then(() => {
-      this.#next = null;
-      return this.#read();
-    }));
-    // The caller handles a failure through `next`.
-    this.#reading = next.catch(() => undefined);
-    return next;
-  }
+  readonly refresh = serialTask(() => this.#read());
 
   refreshInBackground(): void {
     this.refresh().catch((error: unknown) => {

@@ -9,6 +9,7 @@ import { createHmac, type KeyObject, type X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { LruCache } from "#base/lru-cache.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { keyOfSigningRequest } from "../../../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
@@ -92,7 +93,7 @@ export class Signer {
   /** By token ID, the host that the token readmits with new keys. Its name needs no grace period. */
   readonly #formerKeyByToken = new LruCache<string | null, string>(READMISSIONS_MAX);
   /** Records change one at a time, so that two hosts cannot both use a single-use token or one name. */
-  #lastChange: Promise<unknown> = Promise.resolve();
+  readonly #serially = serialQueue();
 
   constructor(options: SignerOptions) {
     const { config, census, nowMs } = options;
@@ -477,13 +478,6 @@ export class Signer {
       cluster: membershipOf(key, request.cluster.gossipPort),
       global: globalKey && membershipOf(globalKey, request.global.gossipPort),
     });
-  }
-
-  #serially<T>(change: () => Promise<T>): Promise<T> {
-    const result = this.#lastChange.then(change);
-    // The caller handles a failure through `result`.
-    this.#lastChange = result.catch(() => undefined);
-    return result;
   }
 }
 

@@ -4,10 +4,9 @@
  * ones. Each `start` function returns a function that stops the activity.
  */
 import {
-  decodeMessage,
-  encodeReport,
-  encodeRequest,
   type EdgeReport,
+  FLEET_TOPIC,
+  splitReport,
 } from "../../../proxy/control/monitoring/dashboard/fleet/edge-report.ts";
 import { SLOTS_TAKEN } from "../../../routing/limits/limit-cells.ts";
 import { LimitSharing, type LimitInput } from "../../../routing/limits/limit-sharing.ts";
@@ -107,14 +106,16 @@ export const startDashboard: Activity = (fleet, links) => {
   for (const { direct } of others) {
     timers.onStop(
       direct.listen("fleet", (sender, payload) => {
-        const parts = encodeReport(decodeMessage(payload)!.round, drawReport(fleet));
-        for (const part of parts) direct.send(sender, "fleet", part);
+        const { id } = FLEET_TOPIC.request.decode(payload)!;
+        for (const body of splitReport(drawReport(fleet)))
+          direct.send(sender, "fleet", FLEET_TOPIC.response.encode({ id, body }));
       }),
     );
   }
   timers.every(DASHBOARD_PERIOD_MS, () => {
     for (const { edge } of others) {
-      viewer!.direct.send(edge.store.actorId, "fleet", encodeRequest(1, REPORT_POINTS));
+      const request = FLEET_TOPIC.request.encode({ id: 1, body: Uint8Array.of(REPORT_POINTS) });
+      viewer!.direct.send(edge.store.actorId, "fleet", request);
     }
   });
   return () => timers.stop();

@@ -2,30 +2,47 @@
  * Defines the direct messages with which hosts find out which edges have applied a purge. Each datagram is
  * one JSON object, and a message of an unknown kind is ignored.
  */
-import { parseObject } from "#model/settings/setting-values.ts";
+import { z } from "zod";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
+import { jsonCodec, type RequestTopic } from "../../request-topic.ts";
 
-export type ConfirmationMessage = { readonly id: PurgeId } & (
-  | { readonly kind: "poll" | "applied" | "survey" }
-  /** Part of the response to `survey`. `total` is the number of edges in all parts. */
-  | { readonly kind: "edges"; readonly total: number; readonly edges: readonly EdgeConfirmation[] }
-);
-
-/** Carries `poll` and `applied` between edges. */
-export const POLL_TOPIC = "purge-poll";
-/** Carries `survey` and `edges` between a worker host and an edge. */
-export const SURVEY_TOPIC = "purge-survey";
-
-export function encodeMessage(message: ConfirmationMessage): Uint8Array {
-  return Buffer.from(JSON.stringify(message));
+export interface PurgeMessage<Kind extends string> {
+  readonly kind: Kind;
+  readonly id: PurgeId;
 }
 
-/** Returns as many `edges` messages as the list needs. */
-export function encodeEdges(id: PurgeId, all: readonly EdgeConfirmation[]): Uint8Array[] {
-  const encode = (edges: readonly EdgeConfirmation[]) =>
-    encodeMessage({ kind: "edges", id, total: all.length, edges });
-  const capacity = DIRECT_PAYLOAD_BYTES_MAX - encode([]).length;
+/** Part of the response to `survey`. */
+export interface EdgesMessage extends PurgeMessage<"edges"> {
+  /** The number of edges in all parts. */
+  readonly total: number;
+  readonly edges: readonly EdgeConfirmation[];
+}
+
+const nameSchema = z.string().refine(isName);
+const idSchema = z.object({ app: nameSchema, writer: nameSchema, seq: z.int() });
+const edgeSchema = z.object({ node: z.string(), state: z.enum(["confirmed", "pending", "down"]) });
+
+/** Connects the edges. */
+export const POLL_TOPIC: RequestTopic<PurgeMessage<"poll">, PurgeMessage<"applied">> = {
+  name: "purge-poll",
+  request: jsonCodec(schemaOf("poll")),
+  response: jsonCodec(schemaOf("applied")),
+  keyOf: ({ id }) => idText(id),
+};
+
+/** Connects a worker host to an edge. */
+export const SURVEY_TOPIC: RequestTopic<PurgeMessage<"survey">, EdgesMessage> = {
+  name: "purge-survey",
+  request: jsonCodec(schemaOf("survey")),
+  response: jsonCodec(schemaOf("edges").extend({ total: z.number(), edges: z.array(edgeSchema) })),
+  keyOf: ({ id }) => idText(id),
+};
+
+/** Returns as many messages as the list needs. Each of them is useful without the others. */
+export function splitEdges(id: PurgeId, all: readonly EdgeConfirmation[]): EdgesMessage[] {
+  const empty: EdgesMessage = { kind: "edges", id, total: all.length, edges: [] };
+  const capacity = DIRECT_PAYLOAD_BYTES_MAX - SURVEY_TOPIC.response.encode(empty).length;
   const parts: EdgeConfirmation[][] = [];
   let freeBytes = 0;
   for (const { node, state } of all) {
@@ -39,20 +56,7 @@ export function encodeEdges(id: PurgeId, all: readonly EdgeConfirmation[]): Uint
     parts.at(-1)?.push(edge);
     freeBytes -= bytes;
   }
-  return parts.map(encode);
-}
-
-/** Returns null for a malformed or unknown message. */
-export function decodeMessage(payload: Uint8Array): ConfirmationMessage | null {
-  const { kind, id: written, total, edges } = parseObject(Buffer.from(payload).toString()) ?? {};
-  const { app, writer, seq } = Object(written) as Record<string, unknown>;
-  if (!isName(app) || !isName(writer) || !Number.isSafeInteger(seq)) return null;
-  const id = { app, writer, seq: Number(seq) };
-  if (kind === "poll" || kind === "applied" || kind === "survey") return { kind, id };
-  const isList = Array.isArray(edges) && edges.every(isConfirmation);
-  return kind === "edges" && isList && typeof total === "number"
-    ? { kind, id, total, edges }
-    : null;
+  return parts.map((edges) => ({ ...empty, edges }));
 }
 
 /** Returns a string that identifies a purge in a map. */
@@ -65,10 +69,8 @@ export function isName(value: unknown): value is string {
   return typeof value === "string" && /^[A-Za-z0-9][\w.:-]{0,127}$/.test(value);
 }
 
-function isConfirmation(value: unknown): value is EdgeConfirmation {
-  const { node, state } = Object(value) as Record<string, unknown>;
-  const isState = state === "confirmed" || state === "pending" || state === "down";
-  return isState && typeof node === "string";
+function schemaOf<Kind extends string>(kind: Kind) {
+  return z.object({ kind: z.literal(kind), id: idSchema });
 }
 
 const NODE_LENGTH_MAX = 128;

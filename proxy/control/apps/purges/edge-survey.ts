@@ -4,7 +4,8 @@
  */
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
-import { decodeMessage, encodeMessage, idText, POLL_TOPIC } from "./confirmation-messages.ts";
+import { RequestChannel } from "../../request-channel.ts";
+import { idText, POLL_TOPIC, type PurgeMessage } from "./confirmation-messages.ts";
 import type { ListEdges } from "./edge-list.ts";
 
 interface EdgeSurveyOptions {
@@ -18,36 +19,38 @@ export class EdgeSurvey {
   readonly #options: EdgeSurveyOptions;
   /** The edges that have confirmed each recent purge, oldest purge first. */
   readonly #confirmedByPurge = new Map<string, Set<ActorId>>();
-  readonly stop: () => void;
+  readonly #channel: RequestChannel<PurgeMessage<"poll">, PurgeMessage<"applied">>;
 
   constructor(options: EdgeSurveyOptions) {
-    const { direct, hasApplied } = (this.#options = options);
-    this.stop = direct.listen(POLL_TOPIC, (sender, payload) => {
-      const message = decodeMessage(payload);
-      if (message?.kind === "applied") this.#confirmedByPurge.get(idText(message.id))?.add(sender);
-      if (message?.kind === "poll" && hasApplied(message.id))
-        direct.send(sender, POLL_TOPIC, encodeMessage({ kind: "applied", id: message.id }));
+    this.#options = options;
+    this.#channel = new RequestChannel(POLL_TOPIC, {
+      direct: options.direct,
+      serve: ({ id }) => (options.hasApplied(id) ? [{ kind: "applied", id }] : []),
+      onResponse: ({ id }, sender) => this.#confirmedByPurge.get(idText(id))?.add(sender),
     });
   }
 
   /** Polls each edge that has not confirmed the purge, and returns the progress so far. */
   async poll(id: PurgeId): Promise<EdgeConfirmation[]> {
-    const { self, direct, listEdges, hasApplied } = this.#options;
+    const { self, listEdges, hasApplied } = this.#options;
     const others = (await listEdges()).filter((edge) => edge.id !== self.id);
     const confirmed = this.#confirmedByPurge.getOrInsert(idText(id), new Set());
     for (const oldest of this.#confirmedByPurge.keys()) {
       if (this.#confirmedByPurge.size <= PURGES_MAX) break;
       this.#confirmedByPurge.delete(oldest);
     }
-    const payload = encodeMessage({ kind: "poll", id });
     const stateOf = (actorId: ActorId): EdgeConfirmation["state"] => {
       if (confirmed.has(actorId)) return "confirmed";
-      return direct.send(actorId, POLL_TOPIC, payload) ? "pending" : "down";
+      return this.#channel.send(actorId, { kind: "poll", id }) ? "pending" : "down";
     };
     return [
       { node: self.id, state: hasApplied(id) ? "confirmed" : "pending" },
       ...others.map(({ id: node, actorId }) => ({ node, state: stateOf(actorId) })),
     ];
+  }
+
+  stop(): void {
+    this.#channel.close();
   }
 }
 

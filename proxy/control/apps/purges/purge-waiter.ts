@@ -4,16 +4,15 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { DirectMessages } from "../../../../replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
-import { pollUntil } from "../../edge-queries.ts";
+import { pollUntil } from "../../polling.ts";
+import { type OpenRequest, RequestChannel } from "../../request-channel.ts";
 import {
-  decodeMessage,
-  encodeEdges,
-  encodeMessage,
-  idText,
+  type EdgesMessage,
+  type PurgeMessage,
+  splitEdges,
   SURVEY_TOPIC,
-  type ConfirmationMessage,
 } from "./confirmation-messages.ts";
 import type { ListEdges } from "./edge-list.ts";
 
@@ -46,17 +45,14 @@ interface Wait {
 
 export class PurgeWaiter {
   readonly #options: PurgeWaiterOptions;
-  /** The API's concurrency limit bounds the number of waits. */
-  readonly #waits = new Map<string, Wait>();
-  readonly #stopListening: () => void;
+  readonly #channel: RequestChannel<PurgeMessage<"survey">, EdgesMessage>;
   #isStopped = false;
 
   constructor(options: PurgeWaiterOptions) {
     this.#options = options;
-    this.#stopListening = options.direct.listen(SURVEY_TOPIC, (sender, payload) => {
-      const message = decodeMessage(payload);
-      if (message?.kind === "survey") void this.#respond(sender, message.id);
-      if (message?.kind === "edges") this.#receive(message);
+    this.#channel = new RequestChannel(SURVEY_TOPIC, {
+      direct: options.direct,
+      serve: async ({ id }) => splitEdges(id, (await this.#poll(id)) ?? []),
     });
   }
 
@@ -71,15 +67,11 @@ export class PurgeWaiter {
       edgeIndex,
       queriedAtMs: null,
     };
-    this.#waits.set(idText(id), wait);
-    try {
-      await pollUntil(POLL_BACKOFF, async () => {
-        if (!isConfirmed(wait) && !this.#isStopped) await this.#query(wait);
-        return isConfirmed(wait) || signal.aborted || this.#isStopped ? wait : undefined;
-      });
-    } finally {
-      this.#waits.delete(idText(id));
-    }
+    using survey = this.#channel.open({ kind: "survey", id }, (part) => addEdges(wait, part));
+    await pollUntil(POLL_BACKOFF, async () => {
+      if (!isConfirmed(wait) && !this.#isStopped) await this.#query(wait, survey);
+      return isConfirmed(wait) || signal.aborted || this.#isStopped ? wait : undefined;
+    });
     const edges = Array.from(wait.stateByNode, ([node, state]) => ({ node, state }));
     edges.sort((a, b) => (a.node < b.node ? -1 : 1));
     return { isConfirmed: isConfirmed(wait), edges };
@@ -87,14 +79,14 @@ export class PurgeWaiter {
 
   stop(): void {
     this.#isStopped = true;
-    this.#stopListening();
+    this.#channel.close();
   }
 
-  async #query(wait: Wait): Promise<void> {
+  async #query(wait: Wait, survey: OpenRequest): Promise<void> {
     const { direct, listEdges, pollEdges } = this.#options;
     if (pollEdges !== null) {
       const edges = await this.#poll(wait.id);
-      if (edges !== null) this.#receive({ id: wait.id, total: edges.length, edges });
+      if (edges !== null) addEdges(wait, { total: edges.length, edges });
       return;
     }
     const members = new Set(direct.members());
@@ -111,26 +103,7 @@ export class PurgeWaiter {
     }
     const live = edges.filter(({ actorId }) => members.has(actorId));
     const edge = live[wait.edgeIndex % live.length];
-    if (edge === undefined) return;
-    direct.send(edge.actorId, SURVEY_TOPIC, encodeMessage({ kind: "survey", id: wait.id }));
-  }
-
-  #receive({ id, total, edges }: Omit<ConfirmationMessage & { kind: "edges" }, "kind">): void {
-    const wait = this.#waits.get(idText(id));
-    if (wait === undefined) return;
-    // If an edge has joined or left, the list is collected again.
-    if (wait.total !== total) wait.stateByNode.clear();
-    wait.total = total;
-    wait.queriedAtMs = null;
-    for (const { node, state } of edges) {
-      if (wait.stateByNode.get(node) !== "confirmed") wait.stateByNode.set(node, state);
-    }
-  }
-
-  async #respond(host: ActorId, id: PurgeId): Promise<void> {
-    const edges = await this.#poll(id);
-    if (edges === null || this.#isStopped) return;
-    for (const part of encodeEdges(id, edges)) this.#options.direct.send(host, SURVEY_TOPIC, part);
+    if (edge !== undefined) survey.send(edge.actorId);
   }
 
   /** Returns null if this host cannot poll the edges now. */
@@ -142,6 +115,16 @@ export class PurgeWaiter {
       this.#options.log.debug?.("poll-unanswered", errorText(error));
       return null;
     }
+  }
+}
+
+function addEdges(wait: Wait, { total, edges }: Pick<EdgesMessage, "total" | "edges">): void {
+  // If an edge has joined or left, the list is collected again.
+  if (wait.total !== total) wait.stateByNode.clear();
+  wait.total = total;
+  wait.queriedAtMs = null;
+  for (const { node, state } of edges) {
+    if (wait.stateByNode.get(node) !== "confirmed") wait.stateByNode.set(node, state);
   }
 }
 

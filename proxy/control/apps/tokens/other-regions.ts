@@ -6,13 +6,15 @@
  * message.
  */
 import { randomUUID } from "node:crypto";
+import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import type { EdgeQuery, GlobalClaims } from "../../../table-builder/edge-query.ts";
-import { evenPauses, pollUntil, resendQuery } from "../../edge-queries.ts";
+import { pollUntil } from "../../polling.ts";
+import { evenPauses, RequestChannel } from "../../request-channel.ts";
+import { jsonTopic } from "../../request-topic.ts";
 import { APP_TOKEN_SETTINGS } from "./app-limits.ts";
 
 /** A hostname that `app` is about to get or, if `hostname` is empty, the app's first row. */
@@ -39,30 +41,22 @@ export interface OtherRegionsOptions {
 }
 
 /** `single` means that the platform is one cluster, and `unsure` that no edge could check the claim. */
-type Verdict = "free" | "taken" | "single" | "unsure";
+type Verdict = Response["verdict"];
+type Response = z.infer<typeof responseSchema>;
 
 export class OtherRegions {
   readonly #options: OtherRegionsOptions;
-  /** Receives the verdicts for each open query. The API's concurrency limits bound their number. */
-  readonly #receiverById = new Map<string, (verdict: Verdict) => void>();
-  readonly #stopListening: () => void;
+  readonly #channel: RequestChannel<z.infer<typeof requestSchema>, Response>;
   readonly #unchecked = new Repeats();
   /** Whether the last edge that responded belongs to no global cluster. */
   #isSingle = false;
 
   constructor(options: OtherRegionsOptions) {
     this.#options = options;
-    this.#stopListening = options.direct.listen(TOPIC, (sender, payload) => {
-      const { id, app, hostname, rules, verdict } =
-        parseObject(Buffer.from(payload).toString()) ?? {};
-      if (typeof id !== "string") return;
-      const names = Array.isArray(rules) ? rules.map(String) : undefined;
-      const known = VERDICTS.find((one) => one === verdict);
-      if (known !== undefined) this.#receiverById.get(id)?.(known);
-      else if (typeof app === "string" && typeof hostname === "string" && options.role !== "worker")
-        void this.#check({ app, hostname, rules: names }).then((one) =>
-          this.#send(sender, { id, verdict: one }),
-        );
+    this.#channel = new RequestChannel(TOPIC, {
+      direct: options.direct,
+      serve: async ({ id, ...claim }) =>
+        options.role === "worker" ? [] : [{ id, verdict: await this.#check(claim) }],
     });
   }
 
@@ -86,7 +80,7 @@ export class OtherRegions {
   }
 
   close(): void {
-    this.#stopListening();
+    this.#channel.close();
   }
 
   /** Checks a claim against this edge's routing table. Never rejects. */
@@ -111,7 +105,7 @@ export class OtherRegions {
 
   /** Queries one live edge after another, until one has a verdict or the time is up. */
   async #queryEdges(claim: Claim): Promise<Verdict> {
-    const { direct, listEdges, isCatchingUp, log } = this.#options;
+    const { listEdges, isCatchingUp, log } = this.#options;
     const all = await listEdges();
     // Apps can be published before the cluster's first edge exists.
     if (all.length === 0 && !isCatchingUp()) {
@@ -122,36 +116,28 @@ export class OtherRegions {
       if (times > 0) log.warn?.("token-write-unchecked", text, { app: claim.app, times });
       return "free";
     }
-    const members = new Set(direct.members());
-    const edges = all.filter(({ actorId }) => members.has(actorId));
-    if (edges.length === 0) return "unsure";
-    const id = randomUUID();
-    const { promise: response, resolve } = Promise.withResolvers<Verdict>();
-    this.#receiverById.set(id, (verdict) => {
+    const isFinal = ({ verdict }: Response): boolean => {
       if (claim.rules === undefined) this.#isSingle = verdict === "single";
-      if (verdict !== "unsure") resolve(verdict);
-    });
-    const first = Math.floor(Math.random() * edges.length);
-    const send = (attempt: number): boolean => {
-      const edge = edges[(first + attempt) % edges.length];
-      if (edge !== undefined) this.#send(edge.actorId, { id, ...claim });
-      return edge !== undefined;
+      return verdict !== "unsure";
     };
-    try {
-      return (await resendQuery({ pausesMs: PAUSES_MS, send, response })) ?? "unsure";
-    } finally {
-      this.#receiverById.delete(id);
-    }
-  }
-
-  #send(target: ActorId, message: object): void {
-    this.#options.direct.send(target, TOPIC, Buffer.from(JSON.stringify(message)));
+    const edges = all.map(({ actorId }) => actorId);
+    const request = { id: randomUUID(), ...claim };
+    const response = await this.#channel.call(edges, request, { pausesMs: PAUSES_MS, isFinal });
+    return response?.verdict ?? "unsure";
   }
 }
 
-/** A query is the JSON object `{id, app, hostname, rules}`, and its response is `{id, verdict}`. */
-const TOPIC = "claims";
-const VERDICTS: readonly Verdict[] = ["free", "taken", "single", "unsure"];
+const requestSchema = z.object({
+  id: z.string(),
+  app: z.string(),
+  hostname: z.string(),
+  rules: z.array(z.string()).readonly().optional(),
+});
+const responseSchema = z.object({
+  id: z.string(),
+  verdict: z.enum(["free", "taken", "single", "unsure"]),
+});
+const TOPIC = jsonTopic("claims", requestSchema, responseSchema);
 /** Longer than a round trip within a region. All attempts together take one second. */
 const PAUSES_MS = evenPauses(10, 100);
 const POLL_BACKOFF = { firstMs: 20, maxMs: 200 };

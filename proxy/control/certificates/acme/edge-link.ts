@@ -5,11 +5,12 @@
 import { randomInt } from "node:crypto";
 import { z } from "zod";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
-import { evenPauses, resendQuery } from "../../edge-queries.ts";
-import { parseJson } from "./ca-connection.ts";
+import { evenPauses, RequestChannel } from "../../request-channel.ts";
+import { jsonTopic } from "../../request-topic.ts";
 import { FairSlots } from "./core/fair-slots.ts";
 
 export type Question = z.infer<typeof questionSchema>;
+type Response = z.infer<typeof responseSchema>;
 
 interface EdgeLinkOptions {
   readonly direct: DirectMessages;
@@ -20,22 +21,19 @@ interface EdgeLinkOptions {
 }
 
 export class EdgeLink {
-  readonly #options: EdgeLinkOptions;
-  readonly #pending = new Map<number, PendingQuestion>();
+  readonly #channel: RequestChannel<z.infer<typeof requestSchema>, Response>;
   readonly #clientSlots = new FairSlots(CLIENT_QUESTIONS_MAX);
-  readonly #stopListening: () => void;
-  /** Starts at a random number, so that a late answer to a previous process matches nothing. */
-  #lastId = randomInt(2 ** 47);
 
-  constructor(options: EdgeLinkOptions) {
-    this.#options = options;
-    this.#stopListening = options.direct.listen(TOPIC, (sender, payload) =>
-      this.#receive(sender, payload),
-    );
+  constructor({ direct, accept, answer }: EdgeLinkOptions) {
+    this.#channel = new RequestChannel(TOPIC, {
+      direct,
+      accept,
+      serve: async ({ id, question }) => [{ id, answer: await answer(question) }],
+    });
   }
 
   ping(edge: ActorId): void {
-    this.#send(edge, { id: 0, question: { kind: "ping", hostname: "", token: "" } });
+    this.#channel.send(edge, { id: 0, question: { kind: "ping", hostname: "", token: "" } });
   }
 
   /** Returns the first answer that is not null, or null if the edges have none or do not respond. */
@@ -46,46 +44,19 @@ export class EdgeLink {
     const { kind, hostname } = question;
     const isFromClient = kind === "http-01" || kind === "tls-alpn-01";
     if (isFromClient && !this.#clientSlots.acquire(hostname)) return null;
-    const id = (this.#lastId += 1);
-    const { promise: response, resolve } = Promise.withResolvers<string | null>();
-    const waiting = new Set(edges);
-    const send = (): boolean => {
-      for (const edge of waiting) this.#send(edge, { id, question });
-      return true;
-    };
-    this.#pending.set(id, { waiting, resolve });
-    const answer = await resendQuery({ pausesMs: PAUSES_MS, send, response });
-    this.#pending.delete(id);
+    const request = { id: randomInt(1, 2 ** 47), question };
+    const responses = await this.#channel.callAll(edges, request, { pausesMs: PAUSES_MS, isFinal });
     if (isFromClient) this.#clientSlots.release(hostname);
-    return answer ?? null;
+    return responses.values().find(isFinal)?.answer ?? null;
   }
 
   close(): void {
-    this.#stopListening();
-    for (const { resolve } of this.#pending.values()) resolve(null);
-  }
-
-  #receive(sender: ActorId, payload: Uint8Array): void {
-    const message = messageSchema.safeParse(parseJson(new TextDecoder().decode(payload))).data;
-    if (message === undefined || !this.#options.accept(sender)) return;
-    const { id } = message;
-    if ("question" in message) {
-      const response = Promise.resolve(this.#options.answer(message.question));
-      return void response.then((answer) => this.#send(sender, { id, answer }));
-    }
-    const pending = this.#pending.get(id);
-    if (pending === undefined || !pending.waiting.delete(sender)) return;
-    if (message.answer !== null || pending.waiting.size === 0) pending.resolve(message.answer);
-  }
-
-  #send(edge: ActorId, message: z.infer<typeof messageSchema>): void {
-    this.#options.direct.send(edge, TOPIC, Buffer.from(JSON.stringify(message)));
+    this.#channel.close();
   }
 }
 
-interface PendingQuestion {
-  readonly waiting: Set<ActorId>;
-  readonly resolve: (answer: string | null) => void;
+function isFinal({ answer }: Response): boolean {
+  return answer !== null;
 }
 
 const questionSchema = z.object({
@@ -96,17 +67,15 @@ const questionSchema = z.object({
   app: z.string().max(255).optional(),
 });
 
-const messageSchema = z.union([
-  z.object({ id: z.int(), question: questionSchema }),
-  z.object({
-    id: z.int(),
-    answer: z
-      .string()
-      .regex(/^[\w.-]+$/)
-      .nullable(),
-  }),
-]);
+const requestSchema = z.object({ id: z.int(), question: questionSchema });
+const responseSchema = z.object({
+  id: z.int(),
+  answer: z
+    .string()
+    .regex(/^[\w.-]+$/)
+    .nullable(),
+});
 
-const TOPIC = "acme";
+const TOPIC = jsonTopic("acme", requestSchema, responseSchema);
 const PAUSES_MS = evenPauses(5, 400);
 const CLIENT_QUESTIONS_MAX = 4_096;

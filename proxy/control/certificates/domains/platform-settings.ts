@@ -5,10 +5,10 @@
 import { isIP } from "node:net";
 import { z } from "zod";
 import { isLetsEncrypt } from "#base/net/public-names.ts";
-import { parseObject } from "#model/settings/setting-values.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { AcmeConfig } from "../../../config/acme-section.ts";
-import { evenPauses, resendQuery } from "../../edge-queries.ts";
+import { evenPauses, RequestChannel } from "../../request-channel.ts";
+import { jsonCodec, type RequestTopic } from "../../request-topic.ts";
 
 export type PlatformSettings = z.infer<typeof settingsSchema>;
 
@@ -18,29 +18,17 @@ export function sharePlatformSettings(
   acme: AcmeConfig | undefined,
 ): () => Promise<PlatformSettings | null> {
   let settings = acme === undefined ? null : settingsOf(acme);
-  let received = Promise.withResolvers<true>();
-  direct.listen(TOPIC, (sender, payload) => {
-    if (acme !== undefined) {
-      if (payload.length === 0) direct.send(sender, TOPIC, Buffer.from(JSON.stringify(settings)));
-      return;
-    }
-    const { data } = settingsSchema.safeParse(parseObject(Buffer.from(payload).toString()));
-    if (data === undefined) return;
-    settings = data;
-    received.resolve(true);
+  const channel = new RequestChannel(TOPIC, {
+    direct,
+    serve: () => (acme === undefined ? [] : [settingsOf(acme)]),
+    // A late response is stored too, for the next caller.
+    onResponse(received) {
+      if (acme === undefined) settings = received;
+    },
   });
   const request = async (): Promise<void> => {
-    const members = new Set(direct.members());
-    const edges = (await query({ sql: EDGES }))
-      .flat()
-      .map(String)
-      .filter((id) => members.has(id));
-    received = Promise.withResolvers();
-    const send = (attempt: number): boolean => {
-      const edge = edges[attempt % edges.length];
-      return edge !== undefined && direct.send(edge, TOPIC, new Uint8Array());
-    };
-    await resendQuery({ pausesMs: PAUSES_MS, send, response: received.promise });
+    const edges = (await query({ sql: EDGES })).flat().map(String);
+    await channel.call(edges, {}, { pausesMs: PAUSES_MS });
   };
   let latest = { done: Promise.resolve(), untilMs: 0 };
   return async () => {
@@ -73,8 +61,15 @@ const settingsSchema = z.object({
 });
 
 /** A request is empty, and its response is `PlatformSettings` in JSON. */
-const TOPIC = "acme-settings";
-const EDGES = "SELECT lower(actor_id) FROM patina_nodes WHERE kind = 'edge' ORDER BY random()";
+const TOPIC: RequestTopic<object, PlatformSettings> = {
+  name: "acme-settings",
+  request: {
+    encode: () => new Uint8Array(),
+    decode: ({ length }) => (length === 0 ? {} : undefined),
+  },
+  response: jsonCodec(settingsSchema),
+};
+const EDGES = "SELECT lower(actor_id) FROM patina_nodes WHERE kind = 'edge'";
 const PAUSES_MS = evenPauses(8, 100);
 const CACHE_MS = 5_000;
 /** Addresses of each family. With more, the response might not fit into a direct message. */

@@ -6,12 +6,13 @@
  *     {"id", "version": NUMBER}   ->  {"id", "result": ""}                 to an edge
  */
 import { randomUUID } from "node:crypto";
+import { z } from "zod";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { parseObject } from "#model/settings/setting-values.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { ActorId } from "../../../../replica/types.ts";
-import { evenPauses, resendQuery } from "../../edge-queries.ts";
+import { evenPauses, RequestChannel } from "../../request-channel.ts";
+import { jsonTopic } from "../../request-topic.ts";
 import type { ClusterView } from "../uplink/member/cluster-view.ts";
 
 /** The IP address of a host that has responded, or "" if that is not certified. Null without a response. */
@@ -24,21 +25,19 @@ interface HostContactOptions {
   readonly locateCarried: (host: string, timeoutMs: number) => Promise<Location>;
 }
 
+type Request = z.infer<typeof requestSchema>;
+type Response = z.infer<typeof responseSchema>;
+
 export class HostContact {
   readonly #options: HostContactOptions;
-  readonly #pending = new Map<string, (result: Location) => void>();
-  /** IDs of the requests that this member is working on. */
-  readonly #serving = new Set<string>();
-  readonly stop: () => void;
+  readonly #channel: RequestChannel<Request, Response>;
 
   constructor(options: HostContactOptions) {
     this.#options = options;
-    this.stop = options.replica.direct.listen(TOPIC, (sender, payload) => {
-      const message = parseObject(Buffer.from(payload).toString()) ?? {};
-      const { id, result } = message;
-      if (typeof id !== "string") return;
-      if (result === null || typeof result === "string") this.#pending.get(id)?.(result);
-      else void this.#serve(sender, id, message);
+    this.#channel = new RequestChannel(TOPIC, {
+      direct: options.replica.direct,
+      serve: (request, sender) => this.#serve(request, sender),
+      servingMax: SERVING_MAX,
     });
   }
 
@@ -51,7 +50,7 @@ export class HostContact {
     if (lease?.isUp !== true) return null;
     if (lease.member === replica.actorId) return await locateCarried(host, PROBE_MS);
     const result = await this.#request(lease.member, { locate: host });
-    // A live member of 0.3 ignores the request, so its lease is the only evidence.
+    // If a live member is too busy to respond, its lease is the only evidence.
     return result === undefined ? "" : result;
   }
 
@@ -79,34 +78,30 @@ export class HostContact {
     );
   }
 
+  stop(): void {
+    this.#channel.close();
+  }
+
   async #ping(member: ActorId): Promise<Location> {
     const address = await this.#options.replica.pings.ping(member, PROBE_MS);
     return address && splitHostPort(address).host;
   }
 
   /** Without a response, returns null if the target is down, and undefined if it only acknowledges pings. */
-  async #request(target: ActorId, body: object): Promise<Location | undefined> {
-    const id = randomUUID();
-    const { promise: response, resolve } = Promise.withResolvers<Location>();
-    this.#pending.set(id, resolve);
-    const pausesMs = evenPauses(RESPONSE_MS / RESEND_MS, RESEND_MS);
-    const send = (): boolean => this.#send(target, { id, ...body });
+  async #request(target: ActorId, body: Omit<Request, "id">): Promise<Location | undefined> {
+    const down = new AbortController();
     const pinged = this.#options.replica.pings.ping(target, DEAD_MS);
-    void pinged.then((address) => address ?? resolve(null));
-    const result = await resendQuery({ pausesMs, send, response });
-    this.#pending.delete(id);
-    return result === undefined && (await pinged) === null ? null : result;
+    void pinged.then((address) => address ?? down.abort());
+    const options = { pausesMs: PAUSES_MS, signal: down.signal };
+    const response = await this.#channel.call([target], { id: randomUUID(), ...body }, options);
+    return response === undefined && (await pinged) === null ? null : response?.result;
   }
 
-  async #serve(sender: ActorId, id: string, request: Record<string, unknown>): Promise<void> {
-    if (this.#serving.has(id) || this.#serving.size >= SERVING_MAX) return;
-    const { locate, version } = request;
-    this.#serving.add(id);
-    if (typeof locate === "string")
-      this.#send(sender, { id, result: await this.#options.locateCarried(locate, PROBE_MS) });
-    else if (typeof version === "number" && (await this.#awaitVersion(sender, version)))
-      this.#send(sender, { id, result: "" });
-    this.#serving.delete(id);
+  async #serve({ id, locate, version }: Request, sender: ActorId): Promise<Response[]> {
+    if (locate !== undefined)
+      return [{ id, result: await this.#options.locateCarried(locate, PROBE_MS) }];
+    const isApplied = version !== undefined && (await this.#awaitVersion(sender, version));
+    return isApplied ? [{ id, result: "" }] : [];
   }
 
   async #awaitVersion(actorId: ActorId, version: number): Promise<boolean> {
@@ -119,13 +114,15 @@ export class HostContact {
       throw error;
     }
   }
-
-  #send(target: ActorId, message: object): boolean {
-    return this.#options.replica.direct.send(target, TOPIC, Buffer.from(JSON.stringify(message)));
-  }
 }
 
-const TOPIC = "addresses";
+const requestSchema = z.object({
+  id: z.string(),
+  locate: z.string().optional(),
+  version: z.number().optional(),
+});
+const responseSchema = z.object({ id: z.string(), result: z.string().nullable() });
+const TOPIC = jsonTopic("addresses", requestSchema, responseSchema);
 /** Covers a handshake between continents, and the one-second interval of an uplink's pings. */
 const PROBE_MS = 1_500;
 /** A member that has died unnoticed delays a join by this much. */
@@ -136,5 +133,6 @@ const DEAD_MS = 2_250;
  */
 const RESPONSE_MS = 6_000;
 const RESEND_MS = 250;
+const PAUSES_MS = evenPauses(RESPONSE_MS / RESEND_MS, RESEND_MS);
 const WITNESSES = 3;
 const SERVING_MAX = 256;

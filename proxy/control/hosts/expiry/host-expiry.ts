@@ -6,14 +6,15 @@ import { printDuration } from "#base/text/duration.ts";
 import type { Logger } from "#base/logger.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import { RETIRED_WRITER } from "../../../../replica/store/write/host-records.ts";
-import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import type { ActorId } from "../../../../replica/types.ts";
+import { RequestChannel } from "../../request-channel.ts";
 import { type Absence, Absences, OBSERVED_MS, type WatchedHost } from "./core/absences.ts";
 import {
   ABSENCES_PER_MESSAGE,
-  decodeExpiryMessage,
-  encodeExpiryMessage,
   EXPIRY_TOPIC,
-  type ExpiryMessage,
+  type ExpiryRequest,
+  type ExpiryResponse,
+  NAME_LENGTH_MAX,
 } from "./expiry-messages.ts";
 import { ExpiryScreen } from "./expiry-screen.ts";
 import { HostTable, type KnownHost } from "./host-table.ts";
@@ -55,7 +56,7 @@ export class HostExpiry {
   #gone: ReadonlySet<ActorId> = new Set();
   #edgeState = "";
   #timer: NodeJS.Timeout | undefined;
-  #stopListening: () => void = () => undefined;
+  #channel: RequestChannel<ExpiryRequest, ExpiryResponse> | undefined;
   #ticks = 0;
   #peerSeenMs = performance.now();
   #sweptMs = performance.now();
@@ -75,7 +76,8 @@ export class HostExpiry {
       writerOf: (name) => this.#writerOf(name),
       defer: (versions) => replica.defer(versions),
       renew: (name) => this.#writes.renew(name, name === node ? readMoved : undefined),
-      requestRenewal: (writer, expiry) => this.#send(writer, { kind: "expired", expiry }),
+      requestRenewal: (writer, { name, actorId, version }) =>
+        this.#channel?.send(writer, ["expired", name, actorId, version]),
     });
   }
 
@@ -87,9 +89,11 @@ export class HostExpiry {
     replica.onChangesets((changesets) => {
       if (this.#table.registrations.size > 0) this.#screen.inspect(changesets);
     });
-    this.#stopListening = replica.direct.listen(EXPIRY_TOPIC, (sender, payload) =>
-      this.#receive(sender, decodeExpiryMessage(payload)),
-    );
+    this.#channel = new RequestChannel(EXPIRY_TOPIC, {
+      direct: replica.direct,
+      serve: (request, sender) => this.#serve(request, sender),
+      onResponse: ([, ...list]) => this.#absences.adopt(new Map(list.map(([id, ms]) => [id, ms]))),
+    });
     await this.#register();
     this.#timer = setInterval(() => this.#tick(), tickMs).unref();
   }
@@ -97,7 +101,7 @@ export class HostExpiry {
   stop(): void {
     clearInterval(this.#timer);
     this.#options.replica.onChangesets(() => undefined);
-    this.#stopListening();
+    this.#channel?.close();
     this.#table.stop();
   }
 
@@ -205,7 +209,8 @@ export class HostExpiry {
     if (isEdge && !isGlobal && !listed.has(replica.actorId) && replica.completeness.isComplete) {
       const isDue = !this.#unlisted.has(replica.actorId) || this.#ticks % SLOW_TICKS === 0;
       this.#unlisted.set(replica.actorId, node);
-      for (const member of isDue ? live : []) this.#send(member, { kind: "edge", name: node });
+      for (const member of isDue ? live : [])
+        this.#channel?.send(member, ["edge", node.slice(0, NAME_LENGTH_MAX)]);
     }
     for (const actorId of this.#unlisted.keys())
       if (listed.has(actorId) || this.#gone.has(actorId)) this.#unlisted.delete(actorId);
@@ -226,7 +231,7 @@ export class HostExpiry {
     const members = this.#options.replica.direct.members();
     const first = Math.floor(Math.random() * members.length);
     for (const member of [...members.slice(first), ...members.slice(0, first)].slice(0, PEERS_MAX))
-      this.#send(member, { kind: "query" });
+      this.#channel?.send(member, ["query"]);
   }
 
   async #write(due: WatchedHost | null, live: ReadonlySet<ActorId>, rank: number): Promise<void> {
@@ -298,25 +303,18 @@ export class HostExpiry {
     return host?.isUp === true && host.expiryMs !== null ? host.writer : null;
   }
 
-  #receive(sender: ActorId, message: ExpiryMessage | null): void {
-    if (message?.kind === "expired") this.#screen.add(message.expiry);
-    else if (message?.kind === "edge") this.#unlisted.set(sender, message.name);
-    else if (message?.kind === "absences") this.#absences.adopt(new Map(message.list));
-    else if (message?.kind === "query" && this.#absences.reliableMs !== null) {
-      const all = this.#absences.list(0).slice(0, SHARED_MAX);
-      for (let at = 0; at < all.length; at += ABSENCES_PER_MESSAGE) {
-        const some = all.slice(at, at + ABSENCES_PER_MESSAGE);
-        const list = some.map(({ actorId, downMs }) => [actorId, Math.round(downMs)] as const);
-        this.#send(sender, { kind: "absences", list });
-      }
-    }
-  }
-
-  #send(target: ActorId, message: ExpiryMessage): void {
-    const payload = encodeExpiryMessage(message);
-    // SQL can create a row whose name or actor ID is too long for a datagram.
-    if (payload.length <= DIRECT_PAYLOAD_BYTES_MAX)
-      this.#options.replica.direct.send(target, EXPIRY_TOPIC, payload);
+  #serve(request: ExpiryRequest, sender: ActorId): ExpiryResponse[] {
+    if (request[0] === "expired")
+      this.#screen.add({ name: request[1], actorId: request[2], version: request[3] });
+    if (request[0] === "edge") this.#unlisted.set(sender, request[1]);
+    if (request[0] !== "query" || this.#absences.reliableMs === null) return [];
+    const all = this.#absences.list(0).slice(0, SHARED_MAX);
+    const pairs = all.map(({ actorId, downMs }): [ActorId, number] => [
+      actorId,
+      Math.round(downMs),
+    ]);
+    const lists = Map.groupBy(pairs, (_pair, at) => Math.floor(at / ABSENCES_PER_MESSAGE));
+    return [...lists.values()].map((list) => ["absences", ...list]);
   }
 
   #live(): Set<ActorId> {

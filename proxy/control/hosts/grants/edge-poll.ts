@@ -2,8 +2,10 @@
  * Finds the live members that lack a feature, such as grants. A member that has it responds to a direct message,
  * and earlier releases ignore it. The result is not stored, because an edge can be rolled back.
  */
+import { sharedResult } from "#base/shared-result.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
-import { resendQuery } from "../../edge-queries.ts";
+import { RequestChannel } from "../../request-channel.ts";
+import { pingTopic } from "../../request-topic.ts";
 
 interface EdgePollOptions {
   readonly direct: DirectMessages;
@@ -14,40 +16,29 @@ interface EdgePollOptions {
 }
 
 export class EdgePoll {
+  /** Returns the names of the live edges that do not respond. Concurrent calls share one poll. */
+  readonly unconfirmed = sharedResult(0, () => this.#poll());
   readonly #options: EdgePollOptions;
-  readonly #confirmed = new Set<ActorId>();
-  #polling: Promise<string[]> | null = null;
-  readonly stop: () => void;
+  readonly #channel: RequestChannel<object, object>;
 
   constructor(options: EdgePollOptions) {
     const { direct, topic, isSupported } = (this.#options = options);
-    this.stop = direct.listen(topic, (sender, [kind]) => {
-      if (kind === QUERY && isSupported) direct.send(sender, topic, Uint8Array.of(RESPONSE));
-      else if (kind === RESPONSE && this.#polling !== null) this.#confirmed.add(sender);
-    });
+    const serve = () => (isSupported ? [{}] : []);
+    this.#channel = new RequestChannel(pingTopic(topic), { direct, serve });
   }
 
-  /** Returns the names of the live edges that do not respond. Concurrent calls share one poll. */
-  unconfirmed(): Promise<string[]> {
-    return (this.#polling ??= this.#poll().finally(() => {
-      this.#polling = null;
-      this.#confirmed.clear();
-    }));
+  stop(): void {
+    this.#channel.close();
   }
 
   async #poll(): Promise<string[]> {
-    const { direct, topic, listEdges } = this.#options;
-    let pending = await listEdges();
-    const isUnconfirmed = (edge: { actorId: ActorId }) => !this.#confirmed.has(edge.actorId);
-    const send = (): boolean => {
-      // Nothing can be sent to this host itself or to an edge that is down.
-      pending = pending
-        .filter(isUnconfirmed)
-        .filter(({ actorId }) => direct.send(actorId, topic, Uint8Array.of(QUERY)));
-      return pending.length > 0;
-    };
-    await resendQuery({ pausesMs: PAUSES_MS, send });
-    return pending.filter(isUnconfirmed).map(({ id }) => id);
+    const { direct, listEdges } = this.#options;
+    const edges = await listEdges();
+    const live = () =>
+      new Set(edges.map(({ actorId }) => actorId)).intersection(new Set(direct.members()));
+    const responses = await this.#channel.callAll([...live()], {}, { pausesMs: PAUSES_MS });
+    const silent = live().difference(responses);
+    return edges.filter(({ actorId }) => silent.has(actorId)).map(({ id }) => id);
   }
 }
 
@@ -57,7 +48,6 @@ export function edgeNames(edges: readonly string[]): string {
   return edges.slice(0, NAMES_MAX).join(", ") + more;
 }
 
-const [QUERY, RESPONSE] = [0, 1];
 /** A query can be lost, and the first may have to open a connection to another continent. */
 const PAUSES_MS = [20, 80, 200, 400, 800, 1_500];
 const NAMES_MAX = 10;

@@ -1,16 +1,18 @@
 /**
  * Compares this host's clock with one member's at a time, by direct message. The timestamps of changes cannot
- * reveal a clock that is behind, because a change can be old. Earlier releases ignore these JSON messages:
+ * reveal a clock that is behind, because a change can be old. The messages are JSON:
  *
  *     request:  {"sentMs"}                     the sender's monotonic time
  *     response: {"sentMs", "wallMs", "node"}
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { z } from "zod";
 import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
-import { parseObject } from "#model/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import { ClockSteps } from "../../../certificates/clock-steps.ts";
+import { RequestChannel } from "../../request-channel.ts";
+import { jsonCodec } from "../../request-topic.ts";
 
 interface ClockWatchOptions {
   readonly node: string;
@@ -19,8 +21,10 @@ interface ClockWatchOptions {
   readonly wallMs?: () => number;
 }
 
+type Reading = z.infer<typeof readingSchema>;
+
 export class ClockWatch {
-  readonly stop: () => void;
+  readonly #channel: RequestChannel<z.infer<typeof requestSchema>, Reading>;
   readonly #options: ClockWatchOptions;
   /** The member whose clock differs. It is probed until the clocks agree or it leaves. */
   #skewed: ActorId | null = null;
@@ -29,15 +33,20 @@ export class ClockWatch {
   #survey = { done: Promise.resolve(), untilMs: -Infinity };
 
   constructor(options: ClockWatchOptions) {
+    const { direct, node, wallMs = () => Date.now() } = options;
     this.#options = options;
-    this.stop = options.direct.listen(TOPIC, (sender, payload) => this.#receive(sender, payload));
+    this.#channel = new RequestChannel(TOPIC, {
+      direct,
+      serve: ({ sentMs }) => [{ sentMs, wallMs: wallMs(), node }],
+      onResponse: (reading, sender) => this.#compare(wallMs(), reading, sender),
+    });
   }
 
   probe(): void {
     const members = this.#options.direct.members();
     if (this.#skewed !== null && !members.includes(this.#skewed)) this.#report(null, null);
     const target = this.#skewed ?? members[Math.floor(Math.random() * members.length)];
-    if (target !== undefined) this.#send(target, { sentMs: performance.now() });
+    if (target !== undefined) this.#channel.send(target, { sentMs: performance.now() });
   }
 
   /** Returns whether any member has a different time. Probes all of them, unless it has just done so. */
@@ -49,20 +58,18 @@ export class ClockWatch {
     if (this.#steps.hasStepped() || sentMs >= this.#survey.untilMs) {
       const members = this.#options.direct.members();
       if (members.length === 0) return false;
-      for (const member of members) this.#send(member, { sentMs });
+      for (const member of members) this.#channel.send(member, { sentMs });
       this.#survey = { done: sleep(RESPONSE_MS), untilMs: sentMs + SURVEY_CACHE_MS };
     }
     await this.#survey.done;
     return this.#skewed !== null;
   }
 
-  #receive(sender: ActorId, payload: Uint8Array): void {
-    const { sentMs, wallMs, node } = parseObject(Buffer.from(payload).toString()) ?? {};
-    if (typeof sentMs !== "number") return;
-    const ownMs = this.#options.wallMs?.() ?? Date.now();
-    if (wallMs === undefined)
-      return this.#send(sender, { sentMs, wallMs: ownMs, node: this.#options.node });
-    if (typeof wallMs !== "number" || typeof node !== "string") return;
+  stop(): void {
+    this.#channel.close();
+  }
+
+  #compare(ownMs: number, { sentMs, wallMs, node }: Reading, sender: ActorId): void {
     const skewMs = Math.abs(ownMs - wallMs);
     // The member has read its clock at some point of the round trip.
     if (skewMs - (performance.now() - sentMs) <= SKEW_MAX_MS) {
@@ -80,13 +87,15 @@ export class ClockWatch {
     this.#skewed = member;
     setCondition(this.#options.log, "clock-skew", text);
   }
-
-  #send(target: ActorId, message: object): void {
-    this.#options.direct.send(target, TOPIC, Buffer.from(JSON.stringify(message)));
-  }
 }
 
-const TOPIC = "clock";
+const requestSchema = z.object({ sentMs: z.number() });
+const readingSchema = requestSchema.extend({ wallMs: z.number(), node: z.string() });
+const TOPIC = {
+  name: "clock",
+  request: jsonCodec(requestSchema),
+  response: jsonCodec(readingSchema),
+};
 /** A synchronized clock is never this far off. */
 const SKEW_MAX_MS = 30_000;
 /** Time in which a replica that has just started finds its reachable members. */

@@ -53,7 +53,7 @@ export class ProblemBoard {
   readonly #bySource = new Map<string, readonly Problem[]>();
   readonly #announcements: PeriodicTask;
   readonly #fetcher: ProblemFetcher;
-  readonly #stopListening: readonly (() => void)[];
+  readonly #stopListening: () => void;
   #listRegions: (() => Promise<readonly Problem[]>) | null = null;
   /** The timer of the announcement that follows a change, while it is pending. */
   #pending: NodeJS.Timeout | undefined;
@@ -66,15 +66,9 @@ export class ProblemBoard {
       send: (target, payload) => void (this.#isStopped || direct.send(target, TOPIC, payload)),
       nowMs: () => performance.now(),
     });
-    this.#fetcher = new ProblemFetcher({
-      node,
-      send: (target, payload) => void (this.#isStopped || direct.send(target, LIST_TOPIC, payload)),
-      list: isEdge ? () => this.listEverywhere() : null,
-    });
-    this.#stopListening = [
-      direct.listen(TOPIC, (...message) => this.#exchange.receive(...message)),
-      direct.listen(LIST_TOPIC, (...message) => this.#fetcher.receive(...message)),
-    ];
+    const list = isEdge ? () => this.listEverywhere() : null;
+    this.#fetcher = new ProblemFetcher({ node, direct, list });
+    this.#stopListening = direct.listen(TOPIC, (...message) => this.#exchange.receive(...message));
     this.#announcements = every(ANNOUNCE_MS, () => this.#announce(), this.#logFailure);
   }
 
@@ -188,7 +182,8 @@ export class ProblemBoard {
     this.#options.settings.stop();
     this.#announcements.stop();
     clearTimeout(this.#pending);
-    for (const stop of this.#stopListening) stop();
+    this.#fetcher.stop();
+    this.#stopListening();
   }
 
   /** Omits warnings, because thousands of worker hosts may have one, and would announce it to every edge. */
@@ -260,7 +255,6 @@ function distinct(problems: readonly Problem[]): Problem[] {
 }
 
 const TOPIC = "problems";
-const LIST_TOPIC = "problem-list";
 /** The collection waits for the scan of settings, and twice 350 ms for the other edges. */
 const REGIONS_WAIT_MS = 2_000;
 /** Combines the changes of a deployment, and limits the traffic that a flapping container causes. */

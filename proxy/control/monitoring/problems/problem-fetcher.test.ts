@@ -1,8 +1,11 @@
 import { randomUUID } from "node:crypto";
-import { expect, test } from "vitest";
-import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { DirectNetwork } from "../../direct-network-fixture.ts";
 import type { Problem } from "../../problem.ts";
 import { ProblemFetcher } from "./problem-fetcher.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
 
 /** Returns problems that do not compress well. */
 function problemsOf(count: number): Problem[] {
@@ -14,40 +17,33 @@ function problemsOf(count: number): Problem[] {
   }));
 }
 
-/** Returns a worker host that can reach only the edge `edge`, which loses its message number `lost`. */
-function connect(problems: readonly Problem[], lost = 0): ProblemFetcher {
+/** Fetches on a worker host. Only the edge `edge` responds, and it loses its message number `lost`. */
+async function fetchFrom(edges: string[], problems: readonly Problem[], lost = 0) {
+  const network = new DirectNetwork();
   let sent = 0;
-  const edge = new ProblemFetcher({
-    node: "edge",
-    list: () => Promise.resolve(problems),
-    send(_target, payload) {
-      sent += 1;
-      if (sent !== lost && payload.length <= DIRECT_PAYLOAD_BYTES_MAX)
-        worker.receive("edge", payload);
-    },
-  });
-  const worker: ProblemFetcher = new ProblemFetcher({
-    node: "worker",
-    list: null,
-    retryMs: 1,
-    send: (target, payload) => void (target === "edge" && edge.receive("worker", payload)),
-  });
-  return worker;
+  network.isLost = ({ sender }) => sender === "edge" && (sent += 1) === lost;
+  const start = (node: string, list: (() => Promise<readonly Problem[]>) | null) =>
+    new ProblemFetcher({ node, direct: network.join(node), list });
+  start("edge", () => Promise.resolve(problems));
+  network.join("stalled");
+  const fetched = start("worker", null).fetch(edges);
+  await vi.runAllTimersAsync();
+  return await fetched;
 }
 
 test.each([0, 200])(
   "a worker host receives %i problems although a part is lost and an edge is unresponsive",
   async (count) => {
     const problems = problemsOf(count);
-    expect(await connect(problems, 1).fetch(["stalled", "edge"])).toEqual(problems);
+    expect(await fetchFrom(["stalled", "edge"], problems, 1)).toEqual(problems);
   },
 );
 
 test("a list that is too long for a response ends with the number of omitted problems", async () => {
-  const received = await connect(problemsOf(2_000)).fetch(["edge"]);
+  const received = await fetchFrom(["edge"], problemsOf(2_000));
   expect(received?.at(-1)?.message).toMatch(/^\d+ more problems .* patina status on edge\.$/);
 });
 
 test("a fetch resolves with null if no edge responds", async () => {
-  expect(await connect([]).fetch(["stalled"])).toBeNull();
+  expect(await fetchFrom(["stalled"], [])).toBeNull();
 });

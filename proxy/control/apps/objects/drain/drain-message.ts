@@ -3,7 +3,8 @@
  * closed to new requests). Each datagram is one JSON object. Unknown kinds and fields are ignored,
  * so that later versions can add some.
  */
-import { isObject } from "#model/settings/setting-values.ts";
+import { z } from "zod";
+import { jsonCodec, type RequestTopic } from "../../../request-topic.ts";
 
 /**
  * Identifies one cordon, which closes a machine to new requests. The time distinguishes it from
@@ -41,48 +42,33 @@ export interface Report extends Poll {
   readonly isUnsaved?: boolean | undefined;
 }
 
-export type DrainMessage =
-  | (Poll & { readonly kind: "poll" })
-  | (Report & { readonly kind: "report" });
+export type PollMessage = Poll & { readonly kind: "poll" };
+export type ReportMessage = Report & { readonly kind: "report" };
 
-export const DRAIN_TOPIC = "drain";
+const pollSchema = z.object({
+  kind: z.literal("poll"),
+  machineId: z.string(),
+  cordonedAtMs: z.int().min(0),
+  goal: z.unknown().transform(readGoal).optional(),
+});
+const reportSchema = pollSchema.extend({
+  kind: z.literal("report"),
+  inFlight: z.int().min(0).nullable(),
+  reason: z.string().optional(),
+  isUnaffected: z.boolean().optional(),
+  hasOnlyStreams: z.boolean().optional(),
+  isUnsaved: z.boolean().optional(),
+});
+
+export const DRAIN_TOPIC: RequestTopic<PollMessage, ReportMessage> = {
+  name: "drain",
+  request: jsonCodec(pollSchema),
+  response: jsonCodec(reportSchema),
+  keyOf: ({ machineId, cordonedAtMs }) => `${cordonedAtMs} ${machineId}`,
+};
 /** The reason of an edge that will confirm within two seconds. */
 export const SAVING = "the routing table is being saved";
 
-export function encodeDrainMessage(message: DrainMessage): Uint8Array {
-  return Buffer.from(JSON.stringify(message));
-}
-
-/** Returns null for a malformed or unknown message. */
-export function decodeDrainMessage(payload: Uint8Array): DrainMessage | null {
-  let item: unknown;
-  try {
-    item = JSON.parse(new TextDecoder().decode(payload));
-  } catch (error) {
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
-  if (!isObject(item)) return null;
-  const { kind, machineId, cordonedAtMs, inFlight, reason } = item;
-  if (typeof machineId !== "string" || !isCount(cordonedAtMs)) return null;
-  const poll = { machineId, cordonedAtMs, goal: readGoal(item["goal"]) };
-  if (kind === "poll") return { kind, ...poll };
-  if (kind !== "report" || (inFlight !== null && !isCount(inFlight))) return null;
-  const isUnaffected = item["isUnaffected"] === true;
-  return {
-    kind,
-    ...poll,
-    inFlight,
-    ...(typeof reason === "string" && { reason, isUnaffected }),
-    hasOnlyStreams: item["hasOnlyStreams"] === true,
-    isUnsaved: item["isUnsaved"] === true,
-  };
-}
-
 export function readGoal(value: unknown): EdgeGoal | undefined {
   return value === "routed" || value === "removed" || value === "applied" ? value : undefined;
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && Number(value) >= 0;
 }

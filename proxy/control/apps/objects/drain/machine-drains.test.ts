@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import type { DirectMessages } from "../../../../../replica/types.ts";
 import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
-import { decodeDrainMessage, encodeDrainMessage, type Poll } from "./drain-message.ts";
+import { DRAIN_TOPIC, type Poll } from "./drain-message.ts";
 import { EdgeReports } from "./edge-reports.ts";
 import { type DrainResult, MachineDrains, type MachineDrainsOptions } from "./machine-drains.ts";
 
@@ -69,7 +69,7 @@ test("a machine is routed once every affected edge can use it, and at least one 
 
 test("an edge of 0.6, whose report omits the goal, is marked as outdated and does not block the wait", async () => {
   const { worker, hosts } = createCluster(["a"]);
-  const report = encodeDrainMessage({
+  const report = DRAIN_TOPIC.response.encode({
     kind: "report",
     machineId: "m",
     cordonedAtMs: 0,
@@ -99,7 +99,8 @@ test.each([
   '{"kind":"report","machineId":"m","cordonedAtMs":1}',
   '{"kind":"report","machineId":"m","cordonedAtMs":1,"inFlight":-1}',
 ])("the message %j is ignored", (text) => {
-  expect(decodeDrainMessage(Buffer.from(text))).toBeNull();
+  expect(DRAIN_TOPIC.request.decode(Buffer.from(text))).toBeUndefined();
+  expect(DRAIN_TOPIC.response.decode(Buffer.from(text))).toBeUndefined();
 });
 
 interface Host {

@@ -7,25 +7,21 @@
  * count cannot grow, so a report of zero is final, and lost or reordered messages do no harm.
  * A deploy uses the same polls to wait for an `EdgeGoal`.
  */
-import { errorText, PatinaError } from "#base/errors.ts";
+import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import {
-  type ActorId,
-  DIRECT_PAYLOAD_BYTES_MAX,
-  type DirectMessages,
-} from "../../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
-import { pollUntil } from "../../../edge-queries.ts";
+import { pollUntil } from "../../../polling.ts";
+import { type OpenRequest, RequestChannel } from "../../../request-channel.ts";
 import {
   type Cordon,
-  decodeDrainMessage,
   DRAIN_TOPIC,
-  type DrainMessage,
   type EdgeGoal,
-  encodeDrainMessage,
   type Poll,
+  type PollMessage,
   type Report,
+  type ReportMessage,
 } from "./drain-message.ts";
 
 export interface MachineDrainsOptions {
@@ -58,7 +54,7 @@ export interface EdgeProgress extends Pick<Report, "hasOnlyStreams" | "isUnsaved
   readonly isOutdated?: boolean;
 }
 
-interface Drain extends Poll {
+interface Drain extends Pick<Poll, "goal"> {
   readonly reports: Map<ActorId, Report>;
   /** The live edges that have been polled and have not reported zero. */
   readonly awaited: Set<ActorId>;
@@ -70,19 +66,19 @@ type Edge = Pick<StoredObject<"nodes">, "id" | "actorId">;
 
 export class MachineDrains {
   readonly #options: MachineDrainsOptions;
-  /** The drains in progress. Their number is bounded by the API's limit on concurrent requests. */
-  readonly #drains = new Set<Drain>();
-  /** Polls that wait for the store or the table thread, by sender and machine. */
-  readonly #openPolls = new Set<string>();
-  readonly #stopListening: () => void;
+  readonly #channel: RequestChannel<PollMessage, ReportMessage>;
   #edges: { readonly list: Promise<Edge[]>; readonly readAtMs: number } | null = null;
   #isClosed = false;
 
   constructor(options: MachineDrainsOptions) {
+    const { direct, store, report, log } = options;
     this.#options = options;
-    this.#stopListening = options.direct.listen(DRAIN_TOPIC, (sender, payload) => {
-      const message = decodeDrainMessage(payload);
-      if (message !== null) this.#receive(sender, message);
+    this.#channel = new RequestChannel(DRAIN_TOPIC, {
+      direct,
+      self: store.actorId,
+      serve: async (poll) => (report ? [{ ...(await report(poll)), kind: "report" }] : []),
+      servingMax: POLLS_MAX,
+      log,
     });
   }
 
@@ -95,34 +91,30 @@ export class MachineDrains {
     const cordonedAtMs = goal ? 0 : (await store.getObject("machines", machineId))?.cordonedAtMs;
     if (cordonedAtMs === undefined) throw cancelledError(machineId);
     const cordon = { machineId, cordonedAtMs };
-    const drain: Drain = { ...cordon, goal, reports: new Map(), awaited: new Set() };
-    this.#drains.add(drain);
-    try {
-      return await pollUntil(POLL_BACKOFF, async (wake) => {
-        if (this.#isClosed) {
-          const text =
-            "the replica is shutting down; the machine stays cordoned, so drain it again";
-          throw new PatinaError("DRAIN_CLOSED", text);
-        }
-        const edges = await this.#listEdges();
-        if (!goal && !(await this.#isCurrent(cordon))) throw cancelledError(machineId);
-        const result = this.#poll(drain, edges);
-        drain.wake = wake;
-        return result.isDrained || signal.aborted ? result : undefined;
-      });
-    } finally {
-      this.#drains.delete(drain);
-    }
+    const drain: Drain = { goal, reports: new Map(), awaited: new Set() };
+    using poll = this.#channel.open({ kind: "poll", ...cordon, goal }, (report, sender) =>
+      addReport(drain, report, sender),
+    );
+    return await pollUntil(POLL_BACKOFF, async (wake) => {
+      if (this.#isClosed) {
+        const text = "the replica is shutting down; the machine stays cordoned, so drain it again";
+        throw new PatinaError("DRAIN_CLOSED", text);
+      }
+      const edges = await this.#listEdges();
+      if (!goal && !(await this.#isCurrent(cordon))) throw cancelledError(machineId);
+      const result = this.#poll(drain, poll, edges);
+      drain.wake = wake;
+      return result.isDrained || signal.aborted ? result : undefined;
+    });
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#stopListening();
+    this.#channel.close();
   }
 
   /** Sends a poll to each edge that has not finished, and returns the progress so far. */
-  #poll(drain: Drain, all: readonly Edge[]): DrainResult {
-    const { machineId, cordonedAtMs, goal, reports, awaited } = drain;
+  #poll({ goal, reports, awaited }: Drain, poll: OpenRequest, all: readonly Edge[]): DrainResult {
     awaited.clear();
     const edges = all.map(({ id: node, actorId }): EdgeProgress => {
       const report = reports.get(actorId);
@@ -130,7 +122,7 @@ export class MachineDrains {
       if (report !== undefined && report.goal !== goal)
         return { node, state: "drained", inFlight: null, isOutdated: true };
       if (inFlight === 0) return { node, state: "drained", inFlight, isUnsaved };
-      const isMember = this.#send(actorId, { kind: "poll", machineId, cordonedAtMs, goal });
+      const isMember = poll.send(actorId);
       if (!isMember || isUnaffected) return { node, state: "down", inFlight: null, reason };
       awaited.add(actorId);
       if (inFlight === undefined) return { node, state: "silent", inFlight: null };
@@ -141,44 +133,6 @@ export class MachineDrains {
     const down = edges.filter(({ state }) => state === "down").length;
     // A dead edge must not block deploys. If all edges seem down, this host is probably isolated.
     return { edges, isDrained: drained + down === edges.length && (drained > 0 || down === 0) };
-  }
-
-  #receive(sender: ActorId, message: DrainMessage): void {
-    if (message.kind === "poll") return void this.#report(sender, message);
-    for (const { machineId, cordonedAtMs, goal, reports, awaited, wake } of this.#drains) {
-      if (machineId !== message.machineId || cordonedAtMs !== message.cordonedAtMs) continue;
-      if (message.goal !== undefined && message.goal !== goal) continue;
-      if (reports.get(sender)?.inFlight !== 0) reports.set(sender, message);
-      if (message.inFlight === 0 && awaited.delete(sender) && awaited.size === 0) wake?.();
-    }
-  }
-
-  /** Responds to a poll. A poll that is dropped here is repeated by its sender. */
-  async #report(host: ActorId, poll: Poll): Promise<void> {
-    const { report, log } = this.#options;
-    const key = `${host} ${poll.machineId}`;
-    if (!report || this.#openPolls.has(key) || this.#openPolls.size >= POLLS_MAX) return;
-    this.#openPolls.add(key);
-    try {
-      const response = await report(poll);
-      if (!this.#isClosed) this.#send(host, { ...response, kind: "report" });
-    } catch (error) {
-      if (!(error instanceof PatinaError)) throw error;
-      log.debug?.("poll-unanswered", errorText(error));
-    } finally {
-      this.#openPolls.delete(key);
-    }
-  }
-
-  /** Returns false if the target is not a live member. */
-  #send(target: ActorId, message: DrainMessage): boolean {
-    const { store, direct } = this.#options;
-    const payload = encodeDrainMessage(message);
-    // SQL can create a machine ID that is too long for a datagram. Its drain times out.
-    if (payload.length > DIRECT_PAYLOAD_BYTES_MAX) return true;
-    if (target !== store.actorId) return direct.send(target, DRAIN_TOPIC, payload);
-    this.#receive(target, message);
-    return true;
   }
 
   async #isCurrent({ machineId, cordonedAtMs }: Cordon): Promise<boolean> {
@@ -200,6 +154,12 @@ export class MachineDrains {
     }
     return this.#edges.list;
   }
+}
+
+function addReport({ goal, reports, awaited, wake }: Drain, report: Report, sender: ActorId): void {
+  if (report.goal !== undefined && report.goal !== goal) return;
+  if (reports.get(sender)?.inFlight !== 0) reports.set(sender, report);
+  if (report.inFlight === 0 && awaited.delete(sender) && awaited.size === 0) wake?.();
 }
 
 export function cancelledError(machineId: string): PatinaError {

@@ -5,19 +5,23 @@
  * The member sends one edge a direct message every second, and tries others while none responds.
  */
 import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
+import { RequestChannel } from "../../../request-channel.ts";
+import { pingTopic } from "../../../request-topic.ts";
 
 export class EdgeContact {
-  readonly #direct: DirectMessages;
-  readonly stop: () => void;
+  readonly #channel: RequestChannel<object, object>;
   #responder: ActorId | null = null;
   #silentTicks = 0;
   #next = 0;
 
   constructor(direct: DirectMessages) {
-    this.#direct = direct;
-    this.stop = direct.listen(TOPIC, (sender, [kind]) => {
-      if (kind === QUERY) direct.send(sender, TOPIC, Uint8Array.of(RESPONSE));
-      else [this.#responder, this.#silentTicks] = [sender, 0];
+    this.#channel = new RequestChannel(pingTopic("edge-contact"), {
+      direct,
+      serve: () => [{}],
+      onResponse: (_response, sender) => {
+        this.#responder = sender;
+        this.#silentTicks = 0;
+      },
     });
   }
 
@@ -31,11 +35,13 @@ export class EdgeContact {
     this.#silentTicks = edges.length === 0 ? 0 : this.#silentTicks + 1;
     const others = live.slice(0, OTHERS_MAX).map(() => live[(this.#next += 1) % live.length]);
     for (const target of isResponding ? [this.#responder] : others)
-      if (target) this.#direct.send(target, TOPIC, Uint8Array.of(QUERY));
+      if (target) this.#channel.send(target, {});
+  }
+
+  stop(): void {
+    this.#channel.close();
   }
 }
 
-const TOPIC = "edge-contact";
-const [QUERY, RESPONSE] = [0, 1];
 const LOST_TICKS = 5;
 const OTHERS_MAX = 3;

@@ -5,10 +5,12 @@
  * round-trip time in milliseconds or null for each host.
  */
 import { hash, randomInt } from "node:crypto";
-import { parseObject } from "#model/settings/setting-values.ts";
+import { z } from "zod";
+import { sharedResult } from "#base/shared-result.ts";
 import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
 import type { HostSessions } from "../../../monitoring/dashboard/api-schemas.ts";
-import { resendQuery } from "../../../edge-queries.ts";
+import { RequestChannel } from "../../../request-channel.ts";
+import { jsonTopic } from "../../../request-topic.ts";
 import type { NamedEdge } from "../messages.ts";
 
 interface SessionPollOptions {
@@ -19,18 +21,19 @@ interface SessionPollOptions {
 }
 
 export class SessionPoll {
-  readonly stop: () => void;
   readonly #options: SessionPollOptions;
-  readonly #waiting = new Map<unknown, (rtts: readonly unknown[]) => void>();
-  #reading: Promise<Map<unknown, number>> | null = null;
+  readonly #channel: RequestChannel<z.infer<typeof querySchema>, z.infer<typeof responseSchema>>;
+  /** Concurrent queries share one request to the relay. */
+  readonly #readRtts = sharedResult(0, async () => {
+    const all = await this.#options.listOwn();
+    return new Map(all.map(({ host, rttMs }) => [keyOf(host), Math.round(rttMs * 10) / 10]));
+  });
 
   constructor(options: SessionPollOptions) {
     this.#options = options;
-    this.stop = options.direct.listen(TOPIC, (sender, payload) => {
-      const { id, hosts, rtts } = parseObject(Buffer.from(payload).toString()) ?? {};
-      if (Array.isArray(rtts)) this.#waiting.get(id)?.(rtts);
-      else if (typeof id === "number" && Array.isArray(hosts) && hosts.length <= HOSTS_PER_QUERY)
-        void this.#readOwn(hosts).then((own) => this.#send(sender, { id, rtts: own }));
+    this.#channel = new RequestChannel(TOPIC, {
+      direct: options.direct,
+      serve: async ({ id, hosts }) => [{ id, rtts: await this.#readOwn(hosts) }],
     });
   }
 
@@ -48,27 +51,19 @@ export class SessionPoll {
     return (await Promise.all(collected)).flat();
   }
 
-  async #query(edge: ActorId, hosts: readonly string[]): Promise<readonly unknown[] | undefined> {
+  stop(): void {
+    this.#channel.close();
+  }
+
+  async #query(edge: ActorId, hosts: string[]): Promise<readonly unknown[] | undefined> {
     if (edge === this.#options.self) return await this.#readOwn(hosts);
-    const id = randomInt(2 ** 40);
-    const response = new Promise<readonly unknown[]>((resolve) => this.#waiting.set(id, resolve));
-    const send = () => this.#send(edge, { id, hosts });
-    return await resendQuery({ pausesMs: PAUSES_MS, send, response }).finally(() =>
-      this.#waiting.delete(id),
-    );
+    const query = { id: randomInt(2 ** 40), hosts };
+    return (await this.#channel.call([edge], query, { pausesMs: PAUSES_MS }))?.rtts;
   }
 
-  /** Concurrent queries share one request to the relay. */
-  async #readOwn(keys: readonly unknown[]): Promise<(number | null)[]> {
-    const rttByKey = await (this.#reading ??= this.#options.listOwn().then((all) => {
-      this.#reading = null;
-      return new Map(all.map(({ host, rttMs }) => [keyOf(host), Math.round(rttMs * 10) / 10]));
-    }));
+  async #readOwn(keys: readonly string[]): Promise<(number | null)[]> {
+    const rttByKey = await this.#readRtts();
     return keys.map((key) => rttByKey.get(key) ?? null);
-  }
-
-  #send(target: ActorId, message: object): boolean {
-    return this.#options.direct.send(target, TOPIC, Buffer.from(JSON.stringify(message)));
   }
 }
 
@@ -81,7 +76,9 @@ function keyOf(host: string): string {
   return hash("sha256", host, "base64url").slice(0, 8);
 }
 
-const TOPIC = "host-sessions";
 /** Fits both messages into `DIRECT_PAYLOAD_BYTES_MAX`. */
 const HOSTS_PER_QUERY = 80;
+const querySchema = z.object({ id: z.number(), hosts: z.array(z.string()).max(HOSTS_PER_QUERY) });
+const responseSchema = z.object({ id: z.number(), rtts: z.array(z.unknown()) });
+const TOPIC = jsonTopic("host-sessions", querySchema, responseSchema);
 const PAUSES_MS = [350, 350];

@@ -1,4 +1,5 @@
 /** Reads this edge's state, collects the reports of the other edges, and caches the overview. */
+import { sharedResult } from "#base/shared-result.ts";
 import type { Fleet } from "../api-schemas.ts";
 import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import { truncate } from "../../../../table-builder/views/setting-text.ts";
@@ -8,7 +9,6 @@ import type { EdgeParts } from "./fleet-member.ts";
 import { createOverview, declaredElsewhere, type ReportedEdge } from "./fleet-overview.ts";
 import { createReport } from "./own-report.ts";
 import { ReportExchange } from "./report-exchange.ts";
-import { sharedResult } from "./shared-result.ts";
 import { DURATION_METRIC } from "./traffic-sampler.ts";
 import { hostConditions } from "../../problems/host-conditions.ts";
 import { isTracked } from "../../diagnosis/down-hosts.ts";
@@ -25,7 +25,11 @@ export class FleetCollector {
   constructor(parts: EdgeParts, listHosts: () => Promise<readonly HostView[]>) {
     this.#parts = parts;
     this.#listHosts = listHosts;
-    this.exchange = new ReportExchange({ send: parts.send, ownReport: () => this.#ownReport() });
+    this.exchange = new ReportExchange({
+      send: parts.send,
+      log: parts.log,
+      ownReport: () => this.#ownReport(),
+    });
   }
 
   /** Returns the problems of the other regions, and a warning for each region without a report. */

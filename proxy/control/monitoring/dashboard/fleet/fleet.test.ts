@@ -3,28 +3,24 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { conditionViews } from "#model/conditions/condition-views.ts";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { raiseCondition } from "#model/conditions/conditions.ts";
+import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../../replica/types.ts";
 import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import { PROXY_METRICS } from "../../../../data-plane/metrics.ts";
 import { RegionFlows } from "../../../../data-plane/region-flows.ts";
-import {
-  decodeMessage,
-  decodeReport,
-  encodeReport,
-  encodeRequest,
-  type EdgeReport,
-} from "./edge-report.ts";
+import { type EdgeReport, FLEET_TOPIC, splitReport } from "./edge-report.ts";
 import { createOverview, type ReportedEdge } from "./fleet-overview.ts";
 import { createReport } from "./own-report.ts";
 import { ReportExchange, type Peer } from "./report-exchange.ts";
-import { sharedResult } from "./shared-result.ts";
 import { DURATION_METRIC, STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
 
 const STEP = 300_000_000;
 const NOW_MS = STEP * STEP_MS + 1_000;
 const VIEWER: Peer = { cluster: "regional", actorId: "viewer" };
 const OTHER: Peer = { cluster: "global", actorId: "other" };
+const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
+const { request: REQUEST, response: PART } = FLEET_TOPIC;
 
 beforeEach(() => void vi.useFakeTimers({ now: NOW_MS }));
 afterEach(() => void vi.useRealTimers());
@@ -48,16 +44,25 @@ function pointsOf(count: number, counts: number[], lastStep = STEP): EdgeReport[
   });
 }
 
+function responseTo(request: Uint8Array, report: EdgeReport): Uint8Array {
+  return PART.encode({ id: REQUEST.decode(request)!.id, body: splitReport(report)[0]! });
+}
+
 /** Connects two exchanges. `isLost` decides the fate of each message to the viewer. */
 function connect(ownReport: () => EdgeReport, isLost: () => boolean = () => false) {
   const requests: Uint8Array[] = [];
   const other: ReportExchange = new ReportExchange({
+    log,
     ownReport: () => Promise.resolve(ownReport()),
     send: (_, payload) => void (isLost() || viewer.receive(OTHER, payload)),
   });
   const viewer: ReportExchange = new ReportExchange({
+    log,
     ownReport: () => Promise.resolve(reportOf()),
-    send: (_, payload) => void (requests.push(payload), other.receive(VIEWER, payload)),
+    send(_, payload) {
+      requests.push(payload);
+      other.receive(VIEWER, payload);
+    },
   });
   /** Returns how long the collection took on the fake clock. */
   const collect = async (): Promise<number> => {
@@ -98,11 +103,7 @@ test("a collection retries a lost report, and later ones request only the new po
     () => losses-- > 0,
   );
   expect([await collect(), await collect()]).toEqual([350, 0]);
-  expect(requests.map(decodeMessage)).toMatchObject([
-    { points: 60 },
-    { points: 60 },
-    { points: 2 },
-  ]);
+  expect(requests.map((request) => request.at(-1))).toEqual([60, 60, 2]);
   expect(viewer.reportOf(OTHER)?.points).toEqual(pointsOf(61, [1], STEP + 1));
 });
 
@@ -116,25 +117,50 @@ test("an edge responds once to a burst of requests, and ignores malformed or uns
   const ownReport = vi.fn<() => EdgeReport>(reportOf);
   const { viewer, other } = connect(ownReport);
   for (const bytes of [[], [1], [2, 0, 0, 0, 0, 9, 1], [3, 0, 0, 0, 0, 0]]) {
-    await other.receive(VIEWER, Uint8Array.from(bytes));
+    other.receive(VIEWER, Uint8Array.from(bytes));
   }
-  for (const round of [1, 2, 3]) await other.receive(VIEWER, encodeRequest(round, 60));
+  for (const id of [1, 2, 3])
+    other.receive(VIEWER, REQUEST.encode({ id, body: Uint8Array.of(60) }));
+  await vi.advanceTimersByTimeAsync(0);
   expect([ownReport.mock.calls.length, viewer.reportOf(OTHER)]).toEqual([1, null]);
-  expect(decodeReport([Uint8Array.of(1, 2, 3)])).toBeNull();
-  expect(decodeReport([encodeReport(1, reportOf({ connections: -1 }))[0]!.subarray(7)])).toBeNull();
+});
+
+test("a report with an invalid value is ignored", async () => {
+  const { viewer, collect } = connect(() => reportOf({ connections: -1 }));
+  expect([await collect(), viewer.reportOf(OTHER)]).toEqual([700, null]);
 });
 
 test("the points of an edge whose clock is wrong are moved to the viewer's clock", async () => {
   const requests: Uint8Array[] = [];
   const viewer = new ReportExchange({
+    log,
     ownReport: () => Promise.resolve(reportOf()),
     send: (_, one) => requests.push(one),
   });
   const done = viewer.collect([OTHER]);
   const report = reportOf({ timeMs: NOW_MS + 100 * STEP_MS, points: pointsOf(2, [1], STEP + 100) });
-  await viewer.receive(OTHER, encodeReport(decodeMessage(requests[0]!)!.round, report)[0]!);
+  viewer.receive(OTHER, responseTo(requests[0]!, report));
   await done;
   expect(viewer.reportOf(OTHER)?.points).toEqual(pointsOf(2, [1]));
+});
+
+test("a report that arrives after its collection is stored, and its edge is waited for again", async () => {
+  const viewer: ReportExchange = new ReportExchange({
+    log,
+    ownReport: () => Promise.resolve(reportOf()),
+    send(_, payload) {
+      const response = responseTo(payload, reportOf({ connections: 7 }));
+      setTimeout(() => viewer.receive(OTHER, response), 2_000);
+    },
+  });
+  for (const previous of [undefined, 7]) {
+    const startMs = Date.now();
+    const done = viewer
+      .collect([OTHER])
+      .then(() => [Date.now() - startMs, viewer.reportOf(OTHER)?.connections]);
+    await vi.advanceTimersByTimeAsync(STEP_MS);
+    expect(await done).toEqual([700, previous]);
+  }
 });
 
 test("a report that does not compress is shortened to at most eight datagrams", async () => {
@@ -144,7 +170,9 @@ test("a report that does not compress is shortened to at most eight datagrams", 
       .digest("base64");
     return { kind: "edge-fault", severity: "warning", subject: "edge", message } as const;
   });
-  const sizes = encodeReport(1, reportOf({ problems })).map(({ length }) => length);
+  const sizes = splitReport(reportOf({ problems })).map(
+    (body) => PART.encode({ id: 1, body }).length,
+  );
   expect(sizes.length).toBeLessThanOrEqual(8);
   expect(Math.max(...sizes)).toBe(DIRECT_PAYLOAD_BYTES_MAX);
   const { viewer, collect } = connect(() => reportOf({ problems }));
@@ -252,27 +280,19 @@ test("the overview adds up the edges, lists shared problems once and locates the
   ]);
 });
 
-test("concurrent and repeated callers share one result until it is old", async () => {
-  let calls = 0;
-  const read = sharedResult(1_000, () => Promise.resolve(++calls));
-  expect([...(await Promise.all([read(), read()])), await read()]).toEqual([1, 1, 1]);
-  vi.advanceTimersByTime(1_000);
-  expect(await read()).toBe(2);
-});
-
-test("the overview lists the source problems of another region once, and not a copy of its own region's", () => {
-  const edgeIn = (region: string, node: string): ReportedEdge => {
+test("the overview lists the source problems of another region once, and not a copy of its own region's", async () => {
+  const edgeIn = async (region: string, node: string): Promise<ReportedEdge> => {
     const message = `A file in ${region} is invalid, as ${node} reports.`;
     const declared = [{ kind: "source", severity: "critical", subject: node, message } as const];
-    const parts = encodeReport(1, reportOf({ declared })).map((part) => part.subarray(7));
-    const report = decodeReport(parts);
-    return { node, region, isUp: true, report: report && { ...report, receivedMs: NOW_MS } };
+    const { viewer, collect } = connect(() => reportOf({ declared }));
+    await collect();
+    return { node, region, isUp: true, report: { ...viewer.reportOf(OTHER)!, receivedMs: NOW_MS } };
   };
   const edges = [
-    edgeIn("ams", "a1"),
-    edgeIn("ams", "a2"),
-    edgeIn("syd", "s1"),
-    edgeIn("syd", "s2"),
+    await edgeIn("ams", "a1"),
+    await edgeIn("ams", "a2"),
+    await edgeIn("syd", "s1"),
+    await edgeIn("syd", "s2"),
   ];
   const input = {
     node: "a1",

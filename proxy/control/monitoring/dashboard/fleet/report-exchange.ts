@@ -1,19 +1,17 @@
 /**
  * Requests reports from other edges, and responds to their requests. Nothing is sent unless a
- * dashboard is open. Corrosion nodes and earlier releases ignore the requests.
+ * dashboard is open. Corrosion nodes receive no requests.
  */
-import { randomInt } from "node:crypto";
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
 import { LruCache } from "#base/lru-cache.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { ActorId } from "../../../../../replica/types.ts";
 import type { Cluster } from "../../../../config/host-role.ts";
-import {
-  decodeMessage,
-  decodeReport,
-  encodeReport,
-  encodeRequest,
-  type EdgeReport,
-  type FleetMessage,
-} from "./edge-report.ts";
+import { pause } from "../../../polling.ts";
+import { RequestChannel } from "../../../request-channel.ts";
+import type { Frame } from "../../../large-responses.ts";
+import { type EdgeReport, FLEET_TOPIC, splitReport } from "./edge-report.ts";
 import { STEP_MS, STEPS } from "./traffic-sampler.ts";
 
 export interface Peer {
@@ -25,6 +23,7 @@ interface ReportExchangeOptions {
   readonly send: (peer: Peer, payload: Uint8Array) => void;
   /** Returns this edge's report with all of its points. */
   readonly ownReport: () => Promise<EdgeReport>;
+  readonly log: Logger;
 }
 
 /** The latest report of an edge, with the points of its earlier ones, all on this edge's clock. */
@@ -34,10 +33,6 @@ export interface ReceivedReport extends EdgeReport {
 }
 
 interface Remote {
-  /** The number of the latest request. Each attempt has its own, because the responses differ. */
-  round: number;
-  /** The parts that have arrived, by round. */
-  readonly parts: Map<number, Map<number, Uint8Array>>;
   report: ReceivedReport | null;
   /** Whether the edge has responded during or since the latest collection. */
   hasResponded: boolean;
@@ -47,12 +42,25 @@ export class ReportExchange {
   readonly #options: ReportExchangeOptions;
   readonly #remotes = new Map<string, Remote>();
   readonly #respondedMs = new LruCache<string, number>(PEERS_MAX);
-  /** The edges that the running collection still waits for. */
-  #awaited = new Set<Remote>();
-  #onComplete: (() => void) | null = null;
+  /** Connects both clusters, so it identifies each edge by `keyOf`. */
+  readonly #channel: RequestChannel<Frame, Frame>;
+  #deliver: ((key: string, payload: Uint8Array) => void) | undefined;
 
   constructor(options: ReportExchangeOptions) {
     this.#options = options;
+    this.#channel = new RequestChannel(FLEET_TOPIC, {
+      direct: {
+        send(key, _topic, payload) {
+          options.send(peerOf(key), payload);
+          return true;
+        },
+        listen: (_topic, handler) => {
+          this.#deliver = handler;
+          return () => (this.#deliver = undefined);
+        },
+      },
+      serve: (request, key) => this.#serve(request, key),
+    });
   }
 
   /**
@@ -60,23 +68,12 @@ export class ReportExchange {
    * timeout. An edge that did not respond last time is not waited for. Calls must not overlap.
    */
   async collect(peers: readonly Peer[]): Promise<void> {
-    const targets = peers.map((peer) => {
-      const remote = this.#remotes.getOrInsertComputed(keyOf(peer), newRemote);
-      return { peer, remote };
-    });
-    this.#awaited = new Set(targets.map(({ remote }) => remote).filter((one) => one.hasResponded));
-    for (const { remote } of targets) {
-      remote.hasResponded = false;
-      remote.parts.clear();
-    }
-    await this.#request(targets);
-    await this.#waitForResponses();
-    await this.#request(targets.filter(({ remote }) => this.#awaited.has(remote)));
-    await this.#waitForResponses();
-    const listed = new Set(targets.map(({ remote }) => remote));
+    const keys = peers.map(keyOf);
+    await Promise.all(keys.map((key, at) => this.#collectOne(key, Math.floor(at / BATCH))));
+    const listed = new Set(keys);
     for (const [key, remote] of this.#remotes) {
       const ageMs = Math.abs(Date.now() - (remote.report?.receivedMs ?? 0));
-      if (!listed.has(remote) && ageMs > STEPS * STEP_MS) this.#remotes.delete(key);
+      if (!listed.has(key) && ageMs > STEPS * STEP_MS) this.#remotes.delete(key);
     }
   }
 
@@ -84,54 +81,42 @@ export class ReportExchange {
     return this.#remotes.get(keyOf(peer))?.report ?? null;
   }
 
-  /** Handles a direct message. Rejects if this edge cannot create its own report. */
-  async receive(peer: Peer, payload: Uint8Array): Promise<void> {
-    const message = decodeMessage(payload);
-    if (message === null) return;
-    if (message.kind === "part") return this.#receivePart(peer, message);
-    const nowMs = performance.now();
-    if (nowMs - (this.#respondedMs.get(keyOf(peer)) ?? -Infinity) < RESPONSE_GAP_MS) return;
-    this.#respondedMs.set(keyOf(peer), nowMs);
-    const report = await this.#options.ownReport();
-    const points = report.points.slice(Math.max(report.points.length - message.points, 0));
-    for (const part of encodeReport(message.round, { ...report, points, timeMs: Date.now() })) {
-      this.#options.send(peer, part);
-    }
+  /** Handles a direct message. */
+  receive(peer: Peer, payload: Uint8Array): void {
+    this.#deliver?.(keyOf(peer), payload);
   }
 
-  /** Sends requests in batches, so that the responses do not overflow the socket's buffer. */
-  async #request(targets: readonly { peer: Peer; remote: Remote }[]): Promise<void> {
-    for (const [at, { peer, remote }] of targets.entries()) {
-      if (at > 0 && at % BATCH === 0) await new Promise((done) => setTimeout(done, BATCH_GAP_MS));
-      remote.round = (remote.round + 1) % 2 ** 32;
-      remote.parts.set(remote.round, new Map());
-      const ageMs = Math.abs(Date.now() - (remote.report?.receivedMs ?? 0));
-      const points = Math.min(Math.ceil(ageMs / STEP_MS) + 1, STEPS);
-      this.#options.send(peer, encodeRequest(remote.round, points));
-    }
+  /** Requests are sent in batches, so that the responses do not overflow the socket's buffer. */
+  async #collectOne(key: string, batch: number): Promise<void> {
+    if (batch > 0) await pause(batch * BATCH_GAP_MS);
+    const remote = this.#remotes.getOrInsert(key, { report: null, hasResponded: true });
+    if (!remote.hasResponded) return void this.#fetch(key, remote, [LATE_MS]);
+    remote.hasResponded = false;
+    await withinLimit(this.#fetch(key, remote, [WAIT_MS, LATE_MS]), 2 * WAIT_MS, undefined);
   }
 
-  async #waitForResponses(): Promise<void> {
-    if (this.#awaited.size === 0) return;
-    const { promise, resolve } = Promise.withResolvers<void>();
-    const timer = setTimeout(resolve, WAIT_MS);
-    this.#onComplete = resolve;
-    await promise;
-    clearTimeout(timer);
-  }
-
-  #receivePart(peer: Peer, part: Extract<FleetMessage, { kind: "part" }>): void {
-    const remote = this.#remotes.get(keyOf(peer));
-    const parts = remote?.parts.get(part.round)?.set(part.index, part.bytes);
-    if (remote === undefined || parts?.size !== part.count) return;
-    remote.parts.delete(part.round);
-    const ordered = [...parts].toSorted(([one], [other]) => one - other);
-    const report = decodeReport(ordered.map(([, bytes]) => bytes));
-    if (report === null) return;
+  async #fetch(key: string, remote: Remote, pausesMs: readonly number[]): Promise<void> {
+    const ageMs = Math.abs(Date.now() - (remote.report?.receivedMs ?? 0));
+    const body = Uint8Array.of(Math.min(Math.ceil(ageMs / STEP_MS) + 1, STEPS));
+    const report = await FLEET_TOPIC.fetch(this.#channel, [key], { body, pausesMs });
+    if (report === undefined) return;
     remote.report = merge(remote.report, report, Date.now());
     remote.hasResponded = true;
-    this.#awaited.delete(remote);
-    if (this.#awaited.size === 0) this.#onComplete?.();
+  }
+
+  async #serve({ id, body: [count = 0] }: Frame, key: string): Promise<Frame[]> {
+    const nowMs = performance.now();
+    if (nowMs - (this.#respondedMs.get(key) ?? -Infinity) < RESPONSE_GAP_MS) return [];
+    this.#respondedMs.set(key, nowMs);
+    try {
+      const report = await this.#options.ownReport();
+      const points = report.points.slice(Math.max(report.points.length - count, 0));
+      return splitReport({ ...report, points, timeMs: Date.now() }).map((body) => ({ id, body }));
+    } catch (error) {
+      const text = `cannot report to another edge's dashboard: ${errorText(error)}`;
+      this.#options.log.debug?.("fleet-report-failed", text);
+      return [];
+    }
   }
 }
 
@@ -143,16 +128,19 @@ function merge(before: ReceivedReport | null, report: EdgeReport, nowMs: number)
   return { ...report, points: [...earlier, ...added].slice(-STEPS - 1), receivedMs: nowMs };
 }
 
-function newRemote(): Remote {
-  return { round: randomInt(2 ** 32), parts: new Map(), report: null, hasResponded: true };
-}
-
 function keyOf({ cluster, actorId }: Peer): string {
   return `${cluster} ${actorId}`;
 }
 
+function peerOf(key: string): Peer {
+  const [cluster, actorId = ""] = key.split(" ");
+  return { cluster: cluster as Cluster, actorId };
+}
+
 /** Longer than a round trip around the world. A collection waits twice. */
 const WAIT_MS = 350;
+/** A report that is too late for its collection is stored for the next one, which starts after this time. */
+const LATE_MS = 3_000;
 /** Minimum time between responses to one edge. It is short enough to allow that edge's retry. */
 const RESPONSE_GAP_MS = 200;
 const BATCH = 32;

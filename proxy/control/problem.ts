@@ -1,5 +1,5 @@
 /** A mistake in a declaration or a condition of a host, and the texts in which the views show it. */
-import type { FleetProblem } from "../table-builder/views/view-schemas.ts";
+import type { FleetProblem } from "./problem-schema.ts";
 
 /** A problem of a source is `critical` if something is not published, and a `warning` otherwise. */
 export interface Problem extends FleetProblem {

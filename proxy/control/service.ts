@@ -16,7 +16,7 @@ import type { PatinaConfig } from "../config/config.ts";
 import type { Mode, Cluster } from "../config/host-role.ts";
 import type { HostUpdate } from "../data-plane/updates.ts";
 import type { InFlight } from "../../routing/routing-table.ts";
-import type { EdgeQuery } from "../table-builder/edge-query.ts";
+import type { QueryEdge } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
 import type { TokenInfo } from "./token-info.ts";
 
@@ -66,8 +66,7 @@ export interface ControlContext {
   readonly log: Logger;
   readonly metrics: MetricWriter;
   readonly shared: SharedMemory;
-  /** Queries the routing table or the quarantine. Resolves with null if there is no routing table. */
-  readonly queryEdge: (query: EdgeQuery) => Promise<unknown>;
+  readonly queryEdge: QueryEdge;
   /**
    * Counts this edge's requests to a cordoned or removed machine, after the routing table has caught up with the
    * database. Returns null if the count is unknown. Undefined on a worker host.

@@ -3,7 +3,7 @@ import type { RequestListener, ServerResponse } from "node:http";
 import { parse } from "smol-toml";
 import { afterEach, expect, test } from "vitest";
 import { hostnameRow, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
-import { answerAdmin } from "../table-builder/admin-answers.ts";
+import { explainRoute } from "../table-builder/admin-answers.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { ask, http2Client, http2Machine } from "../testing/test-http2.ts";
 import { TestStack } from "../testing/test-stack.ts";
@@ -286,7 +286,7 @@ test("explain lists the settings in effect and those that are invalid", async ()
   const edge = await edgeWith(settings, { regions: ["ams", "fra", "syd"] });
   expect((await edge.ask()).headers.has("b")).toBe(false);
   expect(
-    answerAdmin(edge.table, { kind: "explain", host: "a.test" }, 0, { via: true }),
+    explainRoute(edge.table, { kind: "explain", host: "a.test" }, 0, { via: true }),
   ).toMatchObject({
     candidates: [
       { machine: "fra1", isPreferred: true },
@@ -320,7 +320,7 @@ test("an edge that requires settings denies an app until it has them, even if th
 
 test("explain redacts the values of an app's header rules", async () => {
   const { table } = await edgeWith({ request_headers: { "x-key": "hunter2" } });
-  expect(answerAdmin(table, { kind: "explain", host: "a.test" }, 0)).toMatchObject({
+  expect(explainRoute(table, { kind: "explain", host: "a.test" }, 0)).toMatchObject({
     settings: [{ name: "request_headers", value: { "x-key": "[secret]" } }],
   });
 });

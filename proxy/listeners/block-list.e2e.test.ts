@@ -6,7 +6,7 @@ import { BLOCK_LIST_ROWS, changeColumns } from "#model/rows/block-list.ts";
 import { tableRowsOf } from "../../routing/regions/global-rows.ts";
 import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
 import { listRegionProblems } from "../control/monitoring/problems/region-problems.ts";
-import { answerAdmin } from "../table-builder/admin-answers.ts";
+import { explainRoute } from "../table-builder/admin-answers.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";
 import { TestStack } from "../testing/test-stack.ts";
@@ -75,7 +75,7 @@ test.each(["a.test", ":5432"])(
     block(edge, ["198.51.100.0/24"]);
     const explain = (clientAddress: string): unknown => {
       const request = { method: "GET", scheme: "http", target: "/", clientAddress, headers: [] };
-      return answerAdmin(edge.table, { kind: "explain", host, request }, 0);
+      return explainRoute(edge.table, { kind: "explain", host, request }, 0);
     };
     expect(explain("198.51.100.7")).toMatchObject({ plan: { filters: [{ name: "block list" }] } });
     expect(explain("198.51.101.7")).toMatchObject({ plan: { filters: [] } });

@@ -6,9 +6,9 @@ import { normaliseHost } from "#base/net/host-port.ts";
 import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import { longRowOf } from "#model/settings/long-settings.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { TcpMode } from "#model/rows/tcp-claims.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
-import type { EdgeQuery, GlobalClaims } from "./edge-query.ts";
+import type { EdgeResults, GlobalClaims, QueryOf } from "./edge-query.ts";
+import type { ExplainedRoute, RouteLine, RoutePage } from "./route-views.ts";
 import { explainShares } from "./views/traffic-shares.ts";
 import { isUsable } from "../../routing/pick/explanation.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
@@ -23,89 +23,73 @@ import {
 import { hostRulesIn } from "../../routing/rules/rule-settings.ts";
 import { explainDestination, planRequest } from "./request-explanation.ts";
 
-interface RouteLine {
-  readonly hostname: string;
-  readonly app: string | null;
-  /** The service that the hostname maps to, or null if it does not specify one. */
-  readonly service: string | null;
-  /** Set if the hostname or port leads to a TCP service. */
-  readonly tcp?: TcpMode;
-  /** Number of upstream services that can receive traffic. */
-  readonly candidates: number;
-  /** Number of the app's machines that are excluded from routing. */
-  readonly excluded: number;
-  /**
-   * The machine that would receive a request if none were in flight, or null if there is no such
-   * machine.
-   */
-  readonly nearest: {
-    readonly machine: string;
-    readonly region: string;
-    readonly rttMs: number;
-  } | null;
-}
-
 /** The destination shared by all hostnames with the same route. */
 type RouteTarget = Omit<RouteLine, "hostname">;
 
-/**
- * Answers an admin query from the routing table. A `routes` query reads up to `limit` hostnames and
- * visits the machines of each distinct route once.
- */
-export function answerAdmin(
+type LookupKind =
+  | "usage"
+  | "inFlight"
+  | "obstacle"
+  | "globalClaims"
+  | "absentApps"
+  | "downHosts"
+  | "publishedNames"
+  | "regionConflicts";
+
+/** Responds to a query of a control service. */
+export function lookUp(
   table: RoutingTable,
-  question: Extract<
-    EdgeQuery,
-    {
-      kind:
-        | "routes"
-        | "explain"
-        | "usage"
-        | "inFlight"
-        | "obstacle"
-        | "globalClaims"
-        | "absentApps"
-        | "downHosts"
-        | "publishedNames"
-        | "regionConflicts";
-    }
-  >,
+  query: QueryOf<LookupKind>,
+  nowMs: number,
+): EdgeResults[LookupKind] {
+  const { inspector, isInUse } = table;
+  switch (query.kind) {
+    case "inFlight":
+      return table.requestsInFlight(query.machineId, query);
+    case "obstacle":
+      return isInUse ? inspector.obstacleOf(query.machineId) : null;
+    case "globalClaims":
+      return isInUse ? claimsOf(table, query) : null;
+    case "downHosts":
+      return inspector.hosts().filter(({ isUp, cluster }) => !isUp && cluster === "regional");
+    case "publishedNames":
+      return query.names.map((name) => publisherOf(table, name));
+    case "absentApps":
+      return isInUse ? query.apps.filter((app) => !inspector.hasApp(app)) : null;
+    case "regionConflicts":
+      return isInUse ? inspector.regionConflicts() : null;
+    case "usage":
+      return isInUse ? query.machineIds.map((id) => table.autostart.usageOf(id, nowMs)) : null;
+  }
+}
+
+export function explainRoute(
+  table: RoutingTable,
+  { host, request }: QueryOf<"explain">,
   nowMs: number,
   defaults: AppSettings = {},
-): unknown {
-  if (question.kind === "inFlight") return table.requestsInFlight(question.machineId, question);
-  if (question.kind === "obstacle")
-    return table.isInUse ? table.inspector.obstacleOf(question.machineId) : null;
-  if (question.kind === "globalClaims") return table.isInUse ? claimsOf(table, question) : null;
-  if (question.kind === "downHosts")
-    return table.inspector.hosts().filter(({ isUp, cluster }) => !isUp && cluster === "regional");
-  if (question.kind === "publishedNames")
-    return question.names.map((name) => publisherOf(table, name));
-  if (question.kind === "absentApps") {
-    return table.isInUse ? question.apps.filter((app) => !table.inspector.hasApp(app)) : null;
-  }
-  if (question.kind === "regionConflicts")
-    return table.isInUse ? table.inspector.regionConflicts() : null;
-  if (question.kind === "usage") {
-    return table.isInUse
-      ? question.machineIds.map((id) => table.autostart.usageOf(id, nowMs))
-      : null;
-  }
+): ExplainedRoute {
+  const plan = request === undefined ? null : planRequest(table, { host, request }, defaults);
+  const destination = plan?.destinations[0];
+  const plain = destination
+    ? explainDestination(table, { host, destination }, nowMs)
+    : table.explain(host, nowMs);
+  return {
+    ...explanationView(table, withSettings(plain, table, defaults)),
+    ...(plan && { plan }),
+    owner: hostOwnerOf(table, host, defaults),
+  };
+}
+
+/** Reads up to `limit` hostnames, and visits the machines of each distinct route once. */
+export function listRoutes(
+  table: RoutingTable,
+  query: QueryOf<"routes">,
+  nowMs: number,
+  defaults: AppSettings,
+): RoutePage {
   const explain = (host: string) => withSettings(table.explain(host, nowMs), table, defaults);
-  if (question.kind === "explain") {
-    const { host, request } = question;
-    const plan = request === undefined ? null : planRequest(table, { host, request }, defaults);
-    const destination = plan?.destinations[0];
-    const plain = destination
-      ? explainDestination(table, { host, destination }, nowMs)
-      : table.explain(host, nowMs);
-    return {
-      ...explanationView(table, withSettings(plain, table, defaults)),
-      ...(plan && { plan }),
-      owner: hostOwnerOf(table, host, defaults),
-    };
-  }
-  const { hostnames, next } = table.hostnamePage(question);
+  const { hostnames, next } = table.hostnamePage(query);
   // Cache by route, because an app can have many hostnames and many machines.
   const goalByRoute = new Map<string, RouteTarget>();
   const routes = hostnames.toSorted().map((hostname): RouteLine => {
@@ -117,10 +101,7 @@ export function answerAdmin(
   return { total: table.hostnameCount, routes, next };
 }
 
-function claimsOf(
-  table: RoutingTable,
-  { app, hostname }: Extract<EdgeQuery, { kind: "globalClaims" }>,
-): GlobalClaims {
+function claimsOf(table: RoutingTable, { app, hostname }: QueryOf<"globalClaims">): GlobalClaims {
   if (hostname !== "") return { hostnameApp: ownerOf(table, hostname, app), settingNames: [] };
   const [regional, global] = table.region.rowsOfBoth({ table: "apps", key: [app] });
   const own = regional === null ? String(global?.["settings"] ?? "") : "";
@@ -149,14 +130,11 @@ function ownerOf(table: RoutingTable, hostname: string, claimant: string): strin
   return table.appOf(CATCH_ALL) === claimant ? claimant : null;
 }
 
-function hostOwnerOf(table: RoutingTable, host: string, defaults: AppSettings): object | null {
+function hostOwnerOf(table: RoutingTable, host: string, defaults: AppSettings) {
   const app = table.appOf(host);
   if (app === null) return null;
-  return {
-    app,
-    redirectsHttps:
-      storedSettingsOf(table, app).settings.redirect_https ?? defaults["redirect_https"],
-  };
+  const own = storedSettingsOf(table, app).settings.redirect_https;
+  return { app, redirectsHttps: own ?? (defaults["redirect_https"] as typeof own) };
 }
 
 function publisherOf({ inspector }: RoutingTable, name: string): string | null {
@@ -186,7 +164,7 @@ function targetOf(
   };
 }
 
-function explanationView(table: RoutingTable, explanation: SteeredExplanation): object {
+function explanationView(table: RoutingTable, explanation: SteeredExplanation) {
   const { host, appId, service, candidates, excluded } = explanation;
   const shares = explainShares(candidates);
   return {

@@ -1,7 +1,24 @@
-/** The queries that the replica thread sends to the edge's routing table and quarantine. */
-import type { AdminEdgeQuery } from "../../replica/admin/admin-commands.ts";
-import type { ExplainedRequest } from "../../replica/types.ts";
+/** The queries that the replica thread sends to the edge's routing table and quarantine, and their results. */
+import type { AdminEdgeQuery, Http3Status } from "../../replica/admin/admin-commands.ts";
+import type { ExplainedRequest, TableOmissions } from "../../replica/types.ts";
+import type { MachineUsage } from "../../routing/autostart/autostart-message.ts";
+import type { RoutingObstacle } from "../../routing/pick/explanation.ts";
+import type { BlamedChangeset, Hold, OriginHold } from "../../routing/quarantine/quarantine.ts";
+import type { RegionConflicts } from "../../routing/regions/region-conflicts.ts";
+import type { InFlight } from "../../routing/routing-table.ts";
+import type { HostView } from "../../routing/table/table-inspector.ts";
+import type { ExplainedRoute, RoutePage } from "./route-views.ts";
 import type { HistoryQuery, MachinesQuery } from "./views/view-queries.ts";
+import type { AppMachines, History, RouteView, SettingsView } from "./views/view-schemas.ts";
+
+/** Sends a query to the edge. Resolves with null if there is no routing table, or if the edge is stopping. */
+export type QueryEdge = <Query extends EdgeQuery>(query: Query) => Promise<ResultOf<Query> | null>;
+
+export type ResultOf<Query extends EdgeQuery> = Query extends { kind: "quarantine"; action: "list" }
+  ? QuarantineListing
+  : EdgeResults[Query["kind"]];
+
+export type QueryOf<Kind extends EdgeQuery["kind"]> = Extract<EdgeQuery, { kind: Kind }>;
 
 /** The rows of other regions that a new row in this region would take priority over. */
 export interface GlobalClaims {
@@ -16,33 +33,63 @@ export type TableQuery = Exclude<EdgeQuery, { kind: "quarantine" | "http3" }>;
 
 export type EdgeQuery =
   | AdminEdgeQuery
-  /** Queries of the dashboard. `proxy/table-builder/views/table-views.ts` defines their results. */
   | { readonly kind: "appSettings"; readonly app: string }
   | ({ readonly kind: "appMachines" } & MachinesQuery)
   | { readonly kind: "routeDecision"; readonly host: string; readonly request: ExplainedRequest }
   | { readonly kind: "servingCounts"; readonly apps: readonly string[] }
+  | { readonly kind: "absentApps"; readonly apps: readonly string[] }
   | { readonly kind: "hosts" }
-  /** Lists the hosts of the regional cluster that are not up. */
   | { readonly kind: "downHosts" }
-  /** Returns for each name the hostname or wildcard that publishes it, or null. It ignores a catch-all. */
   | { readonly kind: "publishedNames"; readonly names: readonly string[] }
   | ({ readonly kind: "history" } & HistoryQuery)
-  /** Requests machine usage, for hosts that stop idle machines. */
   | { readonly kind: "usage"; readonly machineIds: readonly string[] }
-  /**
-   * Counts the requests in flight to a cordoned machine (one that is closed to new requests), or with
-   * `isRemoved` to a deleted machine. Returns `InFlight`, or null if the count is unknown.
-   */
   | { readonly kind: "inFlight"; readonly machineId: string; readonly isRemoved: boolean }
-  /** Returns a `RoutingObstacle`, or null while the routing table is being built. */
   | { readonly kind: "obstacle"; readonly machineId: string }
-  /** Returns `GlobalClaims`, or null while the routing table is being built. */
   | { readonly kind: "globalClaims"; readonly app: string; readonly hostname: string }
-  /** Returns those of the apps that no row refers to, or null while the routing table is being built. */
-  | { readonly kind: "absentApps"; readonly apps: readonly string[] }
-  /** Returns `RegionConflicts`, or null while the routing table is being built. */
   | { readonly kind: "regionConflicts" }
-  /** See `TableSaver.awaitSave`. Returns false while the process does not save its routing table. */
   | { readonly kind: "save"; readonly limitMs: number }
-  /** Returns `TableOmissions` once the routing table has caught up, or null after `limitMs`. */
   | { readonly kind: "omissions"; readonly limitMs: number };
+
+/** The result of each kind of query. Unless noted otherwise, null means that the routing table is being built. */
+export interface EdgeResults {
+  routes: RoutePage;
+  explain: ExplainedRoute;
+  /** Null on an agent. */
+  http3: Http3Status | null;
+  quarantine:
+    | QuarantineListing
+    | Hold
+    | OriginHold
+    | BlamedChangeset
+    | { readonly problem: string };
+  appSettings: SettingsView;
+  appMachines: AppMachines;
+  routeDecision: RouteView;
+  /** The number of each app's machines that can serve, or null if the app is too large to count. */
+  servingCounts: (number | null)[];
+  /** The apps that no row refers to. */
+  absentApps: string[] | null;
+  hosts: readonly HostView[];
+  /** The hosts of the regional cluster that are not up. */
+  downHosts: readonly HostView[];
+  /** The hostname or wildcard that publishes each name, or null if none does. A catch-all is ignored. */
+  publishedNames: (string | null)[];
+  history: History;
+  /** The usage of each machine, for hosts that stop idle machines. */
+  usage: MachineUsage[] | null;
+  /** The requests to a cordoned machine, or with `isRemoved` to a deleted one. Null if the count is unknown. */
+  inFlight: InFlight | null;
+  obstacle: RoutingObstacle | null;
+  globalClaims: GlobalClaims | null;
+  regionConflicts: RegionConflicts | null;
+  /** See `TableSaver.awaitSave`. False while the process does not save its routing table. */
+  save: boolean;
+  /** Null if the routing table has not caught up after `limitMs`. */
+  omissions: TableOmissions | null;
+}
+
+export interface QuarantineListing {
+  readonly holds: readonly Omit<Hold, "previous">[];
+  readonly origins: readonly OriginHold[];
+  readonly changesets: readonly BlamedChangeset[];
+}

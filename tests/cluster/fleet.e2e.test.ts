@@ -3,6 +3,7 @@
  * cluster, and an edge and a worker host in `nrt`. It runs only in `npm run test:full`.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import type { FleetProblem } from "../../proxy/control/problem-schema.ts";
 import type * as Views from "../../proxy/table-builder/views/view-schemas.ts";
 import type * as Api from "../../proxy/control/monitoring/dashboard/api-schemas.ts";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
@@ -26,10 +27,7 @@ describe.runIf(IS_FULL)("a fleet with a cluster per region", () => {
   let ams: TestHost;
   let nrt: TestHost;
   let worker: TestHost;
-  const hasProblem = async (
-    kind: Views.FleetProblem["kind"],
-    subject: string,
-  ): Promise<boolean> => {
+  const hasProblem = async (kind: FleetProblem["kind"], subject: string): Promise<boolean> => {
     const { problems } = await read<Api.Fleet>(ams, "fleet");
     return problems.some((one) => one.kind === kind && one.subject === subject);
   };

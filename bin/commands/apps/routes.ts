@@ -10,7 +10,7 @@ import { adminRequest } from "../admin.ts";
 import { planLines } from "./explained-request.ts";
 import { problemLines } from "../monitor/problem-lines.ts";
 import type { ExplainedRequest } from "../../../replica/types.ts";
-import type { FleetProblem } from "../../../proxy/table-builder/views/view-schemas.ts";
+import type { FleetProblem } from "../../../proxy/control/problem-schema.ts";
 import { readRequest } from "../../../proxy/table-builder/views/typed-request.ts";
 import type { TypedRequest } from "../../../proxy/table-builder/views/view-queries.ts";
 import type { RequestPlan } from "../../../proxy/table-builder/request-explanation.ts";

@@ -6,7 +6,7 @@ import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
 import type { RemovedSummary } from "../../../replica/store/collection/removed-row.ts";
 import type { UplinkSummary } from "../../../proxy/control/hosts/uplink/agent/uplink-status.ts";
 import type { HostSummary } from "../../../proxy/control/hosts/uplink/member/restricted-hosts.ts";
-import type { FleetProblem } from "../../../proxy/table-builder/views/view-schemas.ts";
+import type { FleetProblem } from "../../../proxy/control/problem-schema.ts";
 import type { HostSessions } from "../../../proxy/control/monitoring/dashboard/api-schemas.ts";
 import type { SnapshotProgress } from "../../../replica/snapshots/snapshot-progress.ts";
 import type { GoneHost } from "./gone-hosts.ts";

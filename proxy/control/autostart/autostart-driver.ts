@@ -5,7 +5,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { restrictedHostOf } from "#model/rows/grants.ts";
-import type { EdgeQuery } from "../../table-builder/edge-query.ts";
+import type { QueryEdge } from "../../table-builder/edge-query.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import {
   AutostartClient,
@@ -15,10 +15,7 @@ import {
   type WakeResult,
   type WakeTarget,
 } from "../../../routing/autostart/autostart-client.ts";
-import type {
-  AutostartMessage,
-  MachineUsage,
-} from "../../../routing/autostart/autostart-message.ts";
+import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
 import { attachCells, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import type { RestrictedHosts } from "../hosts/uplink/member/restricted-hosts.ts";
 import { AutostartLink } from "./autostart-link.ts";
@@ -32,7 +29,7 @@ interface AutostartDriverOptions extends HostDriverOptions {
    * The routing table's shared-memory counters. Null on a worker host, which has no routing table.
    */
   readonly cells: SharedTablePlan["cells"] | null;
-  readonly queryTable: (question: EdgeQuery) => Promise<unknown>;
+  readonly queryTable: QueryEdge;
   /** Null on a restricted host. */
   readonly restrictedHosts: Pick<RestrictedHosts, "memberOf" | "forward" | "onAutostart"> | null;
 }
@@ -122,7 +119,7 @@ export class AutostartDriver {
     this.#pendingQueries += 1;
     try {
       const machineIds = polls.map(({ machineId }) => machineId);
-      const usages = (await queryTable({ kind: "usage", machineIds })) as MachineUsage[] | null;
+      const usages = await queryTable({ kind: "usage", machineIds });
       for (const [at, { machineId, round }] of polls.entries()) {
         const usage = usages?.[at];
         if (usage) this.#link.send(host, { kind: "usage", machineId, round, ...usage });

@@ -10,7 +10,7 @@ import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";
 import { TestStack } from "../../testing/test-stack.ts";
-import { answerAdmin } from "../../table-builder/admin-answers.ts";
+import { explainRoute } from "../../table-builder/admin-answers.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
@@ -147,7 +147,7 @@ test("explain names the rule, the filters and the machines of the destination", 
   edge.apply([settingsRow({ route_from: ["a"], ip_allow: ["192.0.2.0/24"] }, "b")]);
   const explain = (target: string): unknown => {
     const request = { method: "GET", scheme: "http", target, clientAddress: "::1", headers: [] };
-    return answerAdmin(edge.table, { kind: "explain", host: "a.test", request }, 0);
+    return explainRoute(edge.table, { kind: "explain", host: "a.test", request }, 0);
   };
   expect(explain("/b/x")).toMatchObject({
     app: "b",
@@ -169,7 +169,9 @@ test("explain shows a rule's request headers only to the blocking rules of the a
   const request = { method: "GET", scheme: "http", target: "/", clientAddress: "", headers: [] };
   const explain = (settings: object): string => {
     edge.apply([settingsRow(settings)]);
-    return JSON.stringify(answerAdmin(edge.table, { kind: "explain", host: "a.test", request }, 0));
+    return JSON.stringify(
+      explainRoute(edge.table, { kind: "explain", host: "a.test", request }, 0),
+    );
   };
   const rule = { request_headers: { "x-key": "1" } };
   const toB = { to: { app: "b" } };
@@ -232,7 +234,7 @@ test.each([
       headers: [],
     };
     const query = { kind: "explain", host: "a.test", request } as const;
-    expect(answerAdmin(edge.table, query, 0, { route_from: ["*"] })).toMatchObject({
+    expect(explainRoute(edge.table, query, 0, { route_from: ["*"] })).toMatchObject({
       plan: { destinations: [{ isForbidden: result === "RULE_FORBIDDEN" }] },
     });
   },

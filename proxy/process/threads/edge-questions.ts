@@ -1,7 +1,7 @@
 /** Sends queries from the replica thread to the edge's main thread, with a timeout. */
 import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
-import type { EdgeQuery } from "../../table-builder/edge-query.ts";
+import type { EdgeQuery, ResultOf } from "../../table-builder/edge-query.ts";
 import type { TableOmissions } from "../../../replica/types.ts";
 import type { ReplicaThreadEvent } from "./messages.ts";
 
@@ -24,8 +24,8 @@ export class EdgeQuestions {
   }
 
   /** Sends a query and resolves with the response. Rejects with `EDGE_SILENT` on timeout. */
-  ask(question: EdgeQuery): Promise<unknown> {
-    return this.#calls.call(question);
+  ask<Query extends EdgeQuery>(question: Query): Promise<ResultOf<Query> | null> {
+    return this.#calls.call(question) as Promise<ResultOf<Query> | null>;
   }
 
   /**
@@ -35,7 +35,7 @@ export class EdgeQuestions {
   async awaitTable(): Promise<TableOmissions | null> {
     try {
       const limitMs = this.#answerMs / 2;
-      return (await this.ask({ kind: "omissions", limitMs })) as TableOmissions | null;
+      return await this.ask({ kind: "omissions", limitMs });
     } catch (error) {
       if (error instanceof PatinaError && error.code === "EDGE_SILENT") return null;
       throw error;

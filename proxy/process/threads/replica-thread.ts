@@ -10,7 +10,7 @@ import { isStorageFailure } from "../../../replica/store/errors.ts";
 import { startReplica, type Replica, type ReplicaOptions } from "../../../replica/replica.ts";
 import type { Statement } from "../../../replica/types.ts";
 import type { InFlight } from "../../../routing/routing-table.ts";
-import type { MachineUsage } from "../../../routing/autostart/autostart-message.ts";
+import type { EdgeQuery, EdgeResults, QueryEdge, QueryOf } from "../../table-builder/edge-query.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
@@ -219,7 +219,8 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
     log,
     metrics: metrics.writer(data.bank),
     shared: { metrics, requestRings, usage, cells, rates },
-    queryEdge: (query) => (query.kind === "usage" ? queryUsage(query) : questions.ask(query)),
+    queryEdge: ((query: EdgeQuery) =>
+      query.kind === "usage" ? queryUsage(query) : questions.ask(query)) as QueryEdge,
     countInFlight: hasTable ? countInFlight : undefined,
     reportCurrent: () => sendToMain({ kind: "synced" }),
     reportHost: sendToMain,
@@ -241,20 +242,16 @@ async function forwardWake(body: unknown): Promise<unknown> {
 }
 
 /** Treats all machines as busy while another process is serving, because its requests are unknown. */
-async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<unknown> {
+async function queryUsage(query: QueryOf<"usage">): Promise<EdgeResults["usage"]> {
   const idleMsMax = await readIdleMsMax();
-  const usages = (await questions.ask(query)) as MachineUsage[] | null;
+  const usages = await questions.ask(query);
   return usages?.map((one) => ({ ...one, idleMs: Math.min(one.idleMs, idleMsMax) })) ?? null;
 }
 
 /** See `ControlContext.countInFlight`. */
 async function countInFlight(machineId: string, isRemoved: boolean): Promise<InFlight | null> {
   if ((await questions.awaitTable()) === null) return null;
-  const count = (await questions.ask({
-    kind: "inFlight",
-    machineId,
-    isRemoved,
-  })) as InFlight | null;
+  const count = await questions.ask({ kind: "inFlight", machineId, isRemoved });
   // This check is last, because the standby may have served while the table thread was stalled.
   return (await hasRetiredProcess()) ? null : count;
 }

@@ -10,12 +10,12 @@ import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
 import { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import type { TableQuery } from "../../table-builder/edge-query.ts";
+import type { ResultOf, TableQuery } from "../../table-builder/edge-query.ts";
 import { attachCells, NextTable } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { lacksSettings } from "../../table-builder/settings-view.ts";
-import { answerAdmin } from "../../table-builder/admin-answers.ts";
-import { type RequestPlan, withLiveFilters } from "../../table-builder/request-explanation.ts";
+import { explainRoute, listRoutes, lookUp } from "../../table-builder/admin-answers.ts";
+import { withLiveFilters } from "../../table-builder/request-explanation.ts";
 import { TableWorker } from "../../table-builder/table-worker.ts";
 import { ROUTING_TABLES } from "../../table-builder/stream/routing-tables.ts";
 import { applyWakeResult } from "../../control/autostart/wake-results.ts";
@@ -151,7 +151,7 @@ async function handleCall(call: TableCall): Promise<unknown> {
   }
 }
 
-async function answer(worker: TableWorker, question: TableQuery): Promise<unknown> {
+async function answer(worker: TableWorker, question: TableQuery): Promise<ResultOf<TableQuery>> {
   const { builder } = worker;
   const { table } = builder;
   const { app_defaults: defaults, require_app_settings: requiresSettings } =
@@ -176,10 +176,7 @@ async function answer(worker: TableWorker, question: TableQuery): Promise<unknow
     }
     case "explain": {
       const { host, request } = question;
-      const plain = answerAdmin(table, question, sharedNowMs(), defaults) as {
-        app: string | null;
-        plan?: RequestPlan;
-      };
+      const plain = explainRoute(table, question, sharedNowMs(), defaults);
       // A routing rule can lead to another app, which needs settings too.
       const apps = requiresSettings ? [table.appOf(host), plain.app] : [];
       const appWithoutSettings = apps.find((app) => app !== null && lacksSettings(table, app));
@@ -190,8 +187,10 @@ async function answer(worker: TableWorker, question: TableQuery): Promise<unknow
         plan: await withLiveFilters(view.plan, { host, request }, data.effective.config),
       };
     }
+    case "routes":
+      return listRoutes(table, question, sharedNowMs(), defaults);
     default:
-      return answerAdmin(table, question, sharedNowMs(), defaults);
+      return lookUp(table, question, sharedNowMs());
   }
 }
 

@@ -10,7 +10,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { EdgeQuery } from "../edge-query.ts";
+import type { EdgeResults, QueryOf } from "../edge-query.ts";
 import {
   heldChangesets,
   Quarantine,
@@ -118,7 +118,7 @@ export class QuarantineStore {
   }
 
   /** Runs a `patina quarantine` command and returns its result as plain data. */
-  answer({ action, id }: Extract<EdgeQuery, { kind: "quarantine" }>): unknown {
+  answer({ action, id }: QueryOf<"quarantine">): EdgeResults["quarantine"] {
     if (action === "list") return listing(this.state);
     if (action === "thaw") return { problem: "the edge is not frozen" };
     const { holds, origins } = this.state;
@@ -299,7 +299,7 @@ function needsRefeed(note: QuarantineEvent): boolean {
  * Returns the output of `patina quarantine list`, which omits the rows' saved values. `waiting` and
  * `frozen` are always empty and exist only for programs that read them.
  */
-export function listing(state: QuarantineState): unknown {
+export function listing(state: QuarantineState) {
   const holds = state.holds.map((hold) => ({ ...hold, previous: undefined }));
   const changesets = heldChangesets(state);
   return { holds, origins: state.origins, waiting: [], frozen: null, changesets };

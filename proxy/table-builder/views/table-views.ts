@@ -3,8 +3,8 @@ import { firstIds } from "#base/text/first-ids.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { MachinesQuery } from "./view-queries.ts";
-import type { AppDetail, AppMachines, RouteExplanation } from "./view-schemas.ts";
-import type { EdgeQuery } from "../edge-query.ts";
+import type { AppMachines, RouteView, SettingsView } from "./view-schemas.ts";
+import type { QueryOf } from "../edge-query.ts";
 import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { type Destination, Split } from "../../../routing/rules/split.ts";
@@ -22,18 +22,6 @@ export interface ViewContext {
   readonly requiresSettings?: boolean;
   readonly nowMs: number;
 }
-
-export interface SettingsView extends Pick<
-  AppDetail,
-  "default_service" | "rules" | "settings" | "warnings"
-> {
-  /** Whether the routing table contains the app. */
-  readonly isKnown: boolean;
-}
-
-export type RouteView = Omit<RouteExplanation, "problems">;
-
-type QueryOf<Kind> = Extract<EdgeQuery, { kind: Kind }>;
 
 export function viewOf(
   context: ViewContext,

@@ -1,29 +1,9 @@
 /**
- * Schemas of the table thread's views of apps, routes and changes, which the dashboard's API returns. Times are
+ * Schemas of the table thread's views of apps, routes and changes, from which the dashboard's API is built. Times are
  * in Unix milliseconds. Only the OpenAPI document loads the schemas. Other code must import only their types.
  */
 import { z } from "zod";
-import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import type { JsonOf } from "../../../replica/api/api-description.ts";
-
-export const AppHostname = z.object({
-  hostname: z.string(),
-  service: z.string().nullable(),
-  certificate: z
-    .object({
-      source: z.enum(["uploaded", "acme"]),
-      validity: z.enum(["valid", "expiring", "expired", "early", "damaged"]),
-      issuer: z.string(),
-      not_after: z.int(),
-    })
-    .nullable()
-    .describe("The preferred stored certificate, or null. Certificates from files are not listed."),
-  acme: z
-    .object({ state: z.string(), reason: z.string() })
-    .nullable()
-    .describe("The progress of ACME, or null if it does not manage the hostname."),
-});
-export type AppHostname = JsonOf<typeof AppHostname>;
 
 export const AppRule = z.object({
   name: z.string().nullable(),
@@ -44,28 +24,14 @@ export const AppSetting = z.object({
 });
 export type AppSetting = JsonOf<typeof AppSetting>;
 
-export const AppDetail = z.object({
-  id: z.string(),
-  name: z.string(),
-  node: z
-    .string()
-    .nullable()
-    .describe("The host that owns the app's row, or null if there is no such row."),
-  default_service: z.string().nullable(),
-  updated_at: z.int().nullable(),
-  hostnames: z.array(AppHostname).describe("The first 100 hostnames in alphabetical order."),
-  has_more_hostnames: z.boolean(),
-  rules: z
-    .array(AppRule)
-    .describe("The `routes` setting, in the order in which the rules are tried."),
-  settings: z
-    .array(AppSetting)
-    .describe("The other settings in effect. Secrets are replaced, and long values are truncated."),
-  warnings: z
-    .array(z.string())
-    .describe("Descriptions of the settings that this edge cannot apply, or that have no effect."),
-});
-export type AppDetail = JsonOf<typeof AppDetail>;
+export interface SettingsView {
+  /** Whether the routing table contains the app. */
+  readonly isKnown: boolean;
+  readonly default_service: string | null;
+  readonly rules: readonly AppRule[];
+  readonly settings: readonly AppSetting[];
+  readonly warnings: readonly string[];
+}
 
 const TrafficShare = z
   .number()
@@ -104,17 +70,7 @@ export const AppMachines = z.object({
 });
 export type AppMachines = JsonOf<typeof AppMachines>;
 
-export const FleetProblem = z.object({
-  kind: z.enum(PROBLEM_KINDS),
-  severity: z.enum(["critical", "warning"]),
-  subject: z.string().describe("The host, hostname or app that the problem is about."),
-  message: z.string().describe("A complete sentence."),
-  code: z.string().optional().describe("The code of a host's condition, as in the runbook."),
-  remedy: z.string().optional(),
-});
-export type FleetProblem = JsonOf<typeof FleetProblem>;
-
-export const RouteExplanation = z.object({
+export const RouteView = z.object({
   host: z.string(),
   app: z.string().nullable().describe("Null if no app has the hostname."),
   rule: z
@@ -152,13 +108,8 @@ export const RouteExplanation = z.object({
   regions: AppMachines.shape.regions,
   total: z.int(),
   warnings: z.array(z.string()),
-  problems: z
-    .array(FleetProblem)
-    .describe(
-      "Up to 20 problems of sources and of the app's settings, which may affect the route.",
-    ),
 });
-export type RouteExplanation = JsonOf<typeof RouteExplanation>;
+export type RouteView = JsonOf<typeof RouteView>;
 
 export const HistoryEntry = z.object({
   id: z.int().describe("Increases with every entry on this edge."),

@@ -6,7 +6,8 @@ import { protect } from "#model/settings/protected-settings.ts";
 import type { DirectMessages } from "../../../../replica/types.ts";
 import { RoutingTable } from "../../../../routing/routing-table.ts";
 import { rowOf, rowsEvent, settingsRow } from "../../../../routing/rows-fixture.ts";
-import { answerAdmin } from "../../../table-builder/admin-answers.ts";
+import type { QueryEdge } from "../../../table-builder/edge-query.ts";
+import { lookUp } from "../../../table-builder/admin-answers.ts";
 import { type Claim, OtherRegions, type OtherRegionsOptions } from "./other-regions.ts";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -161,8 +162,8 @@ class Cluster {
         },
       },
       listEdges: async () => (this.isCatchingUp ? [] : this.edges).map((one) => ({ actorId: one })),
-      queryEdge: async (query) =>
-        query.kind === "globalClaims" && answerAdmin(this.#table, query, 0),
+      queryEdge: (async (query) =>
+        query.kind === "globalClaims" && lookUp(this.#table, query, 0)) as QueryEdge,
       log: createLogger({
         level: "warn",
         write: (line) => void this.logged.push(line),

@@ -11,7 +11,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
-import type { EdgeQuery, GlobalClaims } from "../../../table-builder/edge-query.ts";
+import type { QueryEdge } from "../../../table-builder/edge-query.ts";
 import { pollUntil } from "../../polling.ts";
 import { evenPauses, RequestChannel } from "../../request-channel.ts";
 import { jsonTopic } from "../../request-topic.ts";
@@ -36,7 +36,7 @@ export interface OtherRegionsOptions {
   readonly isCatchingUp: () => boolean;
   readonly direct: DirectMessages;
   readonly listEdges: () => Promise<readonly { readonly actorId: ActorId }[]>;
-  readonly queryEdge: (query: EdgeQuery) => Promise<unknown>;
+  readonly queryEdge: QueryEdge;
   readonly log: Logger;
 }
 
@@ -90,7 +90,7 @@ export class OtherRegions {
     if (role === "single") return "single";
     if (claim.rules !== undefined) return "free";
     try {
-      const found = (await queryEdge({ kind: "globalClaims", ...claim })) as GlobalClaims | null;
+      const found = await queryEdge({ kind: "globalClaims", ...claim });
       if (found === null) return "unsure";
       const isTaken =
         claim.hostname === ""

@@ -5,8 +5,9 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "../../../../replica/api/api-description.ts";
-import { FleetProblem } from "../../../table-builder/views/view-schemas.ts";
 import { optionalNext } from "../../apps/openapi/shared-schemas.ts";
+import { FleetProblem } from "../../problem-schema.ts";
+import { AppRule, AppSetting, RouteView } from "../../../table-builder/views/view-schemas.ts";
 
 export const Whoami = z.object({
   node: z.string(),
@@ -57,6 +58,57 @@ export const AppSearch = z.object({
   is_partial: z.boolean().optional().describe("With `quick`, whether only prefixes were compared."),
 });
 export type AppSearch = JsonOf<typeof AppSearch>;
+
+export const AppHostname = z.object({
+  hostname: z.string(),
+  service: z.string().nullable(),
+  certificate: z
+    .object({
+      source: z.enum(["uploaded", "acme"]),
+      validity: z.enum(["valid", "expiring", "expired", "early", "damaged"]),
+      issuer: z.string(),
+      not_after: z.int(),
+    })
+    .nullable()
+    .describe("The preferred stored certificate, or null. Certificates from files are not listed."),
+  acme: z
+    .object({ state: z.string(), reason: z.string() })
+    .nullable()
+    .describe("The progress of ACME, or null if it does not manage the hostname."),
+});
+export type AppHostname = JsonOf<typeof AppHostname>;
+
+export const AppDetail = z.object({
+  id: z.string(),
+  name: z.string(),
+  node: z
+    .string()
+    .nullable()
+    .describe("The host that owns the app's row, or null if there is no such row."),
+  default_service: z.string().nullable(),
+  updated_at: z.int().nullable(),
+  hostnames: z.array(AppHostname).describe("The first 100 hostnames in alphabetical order."),
+  has_more_hostnames: z.boolean(),
+  rules: z
+    .array(AppRule)
+    .describe("The `routes` setting, in the order in which the rules are tried."),
+  settings: z
+    .array(AppSetting)
+    .describe("The other settings in effect. Secrets are replaced, and long values are truncated."),
+  warnings: z
+    .array(z.string())
+    .describe("Descriptions of the settings that this edge cannot apply, or that have no effect."),
+});
+export type AppDetail = JsonOf<typeof AppDetail>;
+
+export const RouteExplanation = RouteView.extend({
+  problems: z
+    .array(FleetProblem)
+    .describe(
+      "Up to 20 problems of sources and of the app's settings, which may affect the route.",
+    ),
+});
+export type RouteExplanation = JsonOf<typeof RouteExplanation>;
 
 export const AppTraffic = z.object({
   time: z.number(),

@@ -1,15 +1,12 @@
 /** The interface between the dashboard's API routes and the edge, which supplies their data. */
+import type { AppMachines, History } from "../../../table-builder/views/view-schemas.ts";
 import type {
   AppDetail,
-  AppMachines,
-  History,
-  RouteExplanation,
-} from "../../../table-builder/views/view-schemas.ts";
-import type {
   AppSearch,
   AppTraffic,
   Fleet,
   QuarantineList,
+  RouteExplanation,
   Stalls,
   Whoami,
 } from "./api-schemas.ts";

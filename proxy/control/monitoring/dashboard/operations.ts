@@ -1,5 +1,6 @@
 /** Describes the routes that supply the dashboard's data. */
 import { z } from "zod";
+import { FleetProblem } from "../../problem-schema.ts";
 import type { ApiDescription } from "../../../../replica/api/api-description.ts";
 import * as views from "../../../table-builder/views/view-schemas.ts";
 import * as bodies from "./api-schemas.ts";
@@ -13,7 +14,10 @@ import {
 
 const time = z.string().optional().describe("Unix milliseconds, or ISO 8601 with a time zone.");
 
-export const SCHEMAS = { ...bodies, ...views };
+// The API returns a `RouteView` only as a part of `RouteExplanation`.
+const { RouteView: _unnamed, ...namedViews } = views;
+
+export const SCHEMAS = { ...bodies, ...namedViews, FleetProblem };
 
 export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/whoami": {
@@ -43,7 +47,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/apps/{id}/detail": {
     id: "getAppDetail",
     summary: "Read an app's hostnames, rules and effective settings",
-    response: views.AppDetail,
+    response: bodies.AppDetail,
   },
   "GET /v1/apps/{id}/machines": {
     id: "listAppMachines",
@@ -65,7 +69,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
       header: z.array(z.string()).optional().describe("Each has the form `Name: value`."),
       client: z.string().optional().describe("The client's IP address."),
     },
-    response: views.RouteExplanation,
+    response: bodies.RouteExplanation,
   },
   "GET /v1/history": {
     id: "listHistory",

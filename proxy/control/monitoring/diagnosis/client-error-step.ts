@@ -1,7 +1,8 @@
 /** Suggests why an app has 4xx responses but no 2xx response. The edge counts these responses without recording them. */
 import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
 import { appRouteOf } from "../../../../routing/table/app-routes.ts";
-import { type DiagnosedEdge, type ExplainedRoute, type Step, suspected } from "./steps.ts";
+import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
+import { type DiagnosedEdge, type Step, suspected } from "./steps.ts";
 
 export async function clientErrorSteps(
   edge: DiagnosedEdge,

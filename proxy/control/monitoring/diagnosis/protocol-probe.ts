@@ -3,14 +3,8 @@ import { upstreamTlsOf } from "../../../tls/upstream-tls.ts";
 import { isOwnAddress } from "./entrance-probe.ts";
 import { findListeningProcess } from "./local-listeners.ts";
 import { recentFailures } from "./request-failures.ts";
-import {
-  type DiagnosedEdge,
-  type ExplainedCandidate,
-  type ExplainedRoute,
-  failed,
-  type Step,
-  suspected,
-} from "./steps.ts";
+import type { ExplainedCandidate, ExplainedRoute } from "../../../table-builder/route-views.ts";
+import { type DiagnosedEdge, failed, type Step, suspected } from "./steps.ts";
 import { testConnection } from "./test-connection.ts";
 
 /** Returns null, without connecting, unless the app's traffic suggests a wrong protocol. */

@@ -5,7 +5,8 @@ import { Platform } from "../../../../tests/support/enrollment-fixture.ts";
 import { type RelaySetup, setUpRelay } from "../../../relay/relay-fixture.ts";
 import { TEST_SOCKETS } from "../../../testing/test-sockets.ts";
 import type { AppTls } from "../../../tls/upstream-tls.ts";
-import type { DiagnosedEdge, ExplainedRoute } from "./steps.ts";
+import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
+import type { DiagnosedEdge } from "./steps.ts";
 import { probeUpstreams } from "./upstream-probe.ts";
 
 let platform: Platform;

@@ -7,7 +7,8 @@ import { listHostSessions } from "../../../relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../relay/relay-peers.ts";
 import { probeRelay } from "../../../relay/edge/relay-probe.ts";
 import type { UpstreamTls } from "../../../tls/upstream-tls.ts";
-import { type DiagnosedEdge, type ExplainedCandidate, failed, ok, type Step } from "./steps.ts";
+import type { ExplainedCandidate } from "../../../table-builder/route-views.ts";
+import { type DiagnosedEdge, failed, ok, type Step } from "./steps.ts";
 import { testConnection, tlsRemedyOf } from "./test-connection.ts";
 
 export async function probeThroughRelay(

@@ -9,7 +9,8 @@ import { configFile } from "../../../config/config.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
 import { clientErrorSteps } from "./client-error-step.ts";
 import { requestSteps } from "./request-steps.ts";
-import type { DiagnosedEdge, ExplainedCandidate, ExplainedRoute } from "./steps.ts";
+import type { ExplainedCandidate, ExplainedRoute } from "../../../table-builder/route-views.ts";
+import type { DiagnosedEdge } from "./steps.ts";
 import { probeUpstreams } from "./upstream-probe.ts";
 
 const ROUTE: ExplainedRoute = {

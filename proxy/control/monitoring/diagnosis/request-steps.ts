@@ -12,15 +12,8 @@ import { certificateStep } from "./certificate-step.ts";
 import { clientErrorSteps } from "./client-error-step.ts";
 import { probeEntrance } from "./entrance-probe.ts";
 import { failureText, isServerFailure, recentFailures } from "./request-failures.ts";
-import {
-  type DiagnosedEdge,
-  type ExplainedRoute,
-  failed,
-  note,
-  ok,
-  type Step,
-  suspected,
-} from "./steps.ts";
+import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
+import { type DiagnosedEdge, failed, note, ok, type Step, suspected } from "./steps.ts";
 import { probeUpstreams } from "./upstream-probe.ts";
 
 export async function requestSteps(

@@ -3,7 +3,6 @@ import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import { every } from "#base/periodic-task.ts";
 import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
-import type { HostView } from "../../../../routing/table/table-inspector.ts";
 import { FIND_SERVED_CHAIN, NAME_UNMATCHED } from "../../../data-plane/certificate-reports.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
@@ -16,7 +15,8 @@ import { ClockWatch } from "./clock-watch.ts";
 import { DownHosts, isTracked } from "./down-hosts.ts";
 import { FailingApps, hasOnlyStatus, responseCountsOf } from "./failing-apps.ts";
 import { MissingCertificates } from "./missing-certificates.ts";
-import type { DiagnosedEdge, ExplainedRoute, Step } from "./steps.ts";
+import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
+import type { DiagnosedEdge, Step } from "./steps.ts";
 
 export const DIAGNOSIS_SERVICE: ControlService<Diagnosis> = {
   name: "diagnosis",
@@ -76,8 +76,7 @@ class Diagnosis {
     const certificates = new MissingCertificates({
       log,
       findChain,
-      publishersOf: async (names) =>
-        ((await queryEdge({ kind: "publishedNames", names })) ?? []) as (string | null)[],
+      publishersOf: async (names) => (await queryEdge({ kind: "publishedNames", names })) ?? [],
     });
     bus.subscribe(NAME_UNMATCHED, (name) => certificates.add(name));
     this.#repeat(TRAFFIC_PERIOD_MS, () => apps.update(performance.now()));
@@ -96,8 +95,7 @@ class Diagnosis {
       hasOnlyRedirected: (app) => hasOnlyStatus(usage, app, "3xx"),
       hasOnlyRejected: (app) => hasOnlyStatus(usage, app, "4xx"),
       rejectedProxyHeaders: () => shared.metrics.value("patina_http_proxy_headers_refused_total"),
-      routeOf: async (host) =>
-        (await queryEdge({ kind: "explain", host })) as ExplainedRoute | null,
+      routeOf: (host) => queryEdge({ kind: "explain", host }),
     };
   }
 
@@ -106,7 +104,7 @@ class Diagnosis {
     const hosts = new DownHosts(log);
     const removals = new RemovalStore(stateFolder);
     this.#repeat(HOSTS_PERIOD_MS, async () => {
-      const down = ((await queryEdge({ kind: "downHosts" })) ?? []) as HostView[];
+      const down = (await queryEdge({ kind: "downHosts" })) ?? [];
       removals.refresh();
       hosts.update(
         down.filter((host) => isTracked(host, this.#context)),

@@ -3,9 +3,7 @@ import type { Logger } from "#base/logger.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
-import type { RequestPlan } from "../../../table-builder/request-explanation.ts";
-import type { ExplainedSetting } from "../../../table-builder/settings-view.ts";
-import type { Via } from "../../../../routing/types.ts";
+import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
 
 export interface Step {
   readonly step:
@@ -41,36 +39,6 @@ export function suspected(step: Step["step"], message: string, remedy: string): 
 
 export function failed(step: Step["step"], message: string, remedy: string): Step {
   return { step, result: "failed", message, remedy };
-}
-
-export interface ExplainedCandidate {
-  readonly machine: string;
-  readonly address: { readonly host: string; readonly port: number };
-  readonly service?: string;
-  readonly via?: Via & { readonly app: string };
-  readonly node: string;
-  readonly region: string;
-  readonly isRegion: boolean;
-  readonly isTls: boolean;
-  readonly skipsVerification?: true;
-  readonly serverName?: string;
-  readonly avoidedFor: string;
-}
-
-/** The fields of the routing table's explanation that the checks read. */
-export interface ExplainedRoute {
-  readonly app: string | null;
-  readonly service?: { readonly tcp?: string } | null;
-  readonly candidates: readonly ExplainedCandidate[];
-  readonly excluded: readonly { readonly machine: string; readonly reason: string }[];
-  /** The settings of the app that receives the request. */
-  readonly settings: readonly ExplainedSetting[];
-  readonly brokenRules: readonly string[];
-  /** The app because of which `proxy.require_app_settings` denies the request. */
-  readonly appWithoutSettings?: string;
-  readonly plan?: RequestPlan;
-  /** The app that owns the hostname, and its setting `redirect_https`. A rule can lead to another app. */
-  readonly owner: { readonly app: string; readonly redirectsHttps?: boolean | "when_ready" } | null;
 }
 
 export interface DiagnosedEdge {

@@ -18,15 +18,8 @@ import {
 import { isOwnAddress } from "./entrance-probe.ts";
 import { findLoopbackListener } from "./local-listeners.ts";
 import { probeProtocol } from "./protocol-probe.ts";
-import {
-  type DiagnosedEdge,
-  type ExplainedCandidate,
-  type ExplainedRoute,
-  failed,
-  note,
-  ok,
-  type Step,
-} from "./steps.ts";
+import type { ExplainedCandidate, ExplainedRoute } from "../../../table-builder/route-views.ts";
+import { type DiagnosedEdge, failed, note, ok, type Step } from "./steps.ts";
 import { type ConnectionFailure, testConnection, tlsRemedyOf } from "./test-connection.ts";
 import { probeThroughRelay } from "./relay-steps.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";

@@ -1,18 +1,18 @@
 /** Lists the protections that differ between this edge's region and the rest of the platform. */
 import { errorText } from "#base/errors.ts";
 import type { RegionConflicts } from "../../../../routing/regions/region-conflicts.ts";
-import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
+import type { QueryOf } from "../../../table-builder/edge-query.ts";
 import type { Problem } from "../../problem.ts";
 
 /** Never rejects. A failure is reported as a problem. */
 export async function listRegionProblems(
   region: string,
-  queryEdge: (query: EdgeQuery) => Promise<unknown>,
+  queryEdge: (query: QueryOf<"regionConflicts">) => Promise<RegionConflicts | null>,
 ): Promise<Problem[]> {
   const warning = { kind: "setting", severity: "warning", subject: region } as const;
   let found: RegionConflicts | null;
   try {
-    found = (await queryEdge({ kind: "regionConflicts" })) as RegionConflicts | null;
+    found = await queryEdge({ kind: "regionConflicts" });
   } catch (error) {
     const message = `The rules of ${region} cannot be compared with those of other regions: ${errorText(error)}`;
     return [{ ...warning, message }];

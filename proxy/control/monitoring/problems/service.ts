@@ -5,7 +5,6 @@ import { syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import { CertificateAdvice } from "../../../certificates/certificate-advice.ts";
 import { CONFIG_SYNTAX } from "../../../config/config-syntax.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
-import type { GlobalClaims } from "../../../table-builder/edge-query.ts";
 import { readEdges } from "../../apps/objects/drain/machine-drains.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
@@ -45,7 +44,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       async hasElsewhere(app, hostname) {
         if (config.global === undefined) return false;
         const claims = await queryEdge({ kind: "globalClaims", app, hostname });
-        return (claims as GlobalClaims | null)?.hostnameApp === app;
+        return claims?.hostnameApp === app;
       },
     });
     const listEdges = async () => (await readEdges(replica.store)).map(({ actorId }) => actorId);

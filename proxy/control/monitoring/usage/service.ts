@@ -34,7 +34,7 @@ function deletedAppsOf(context: ControlContext): DeletedAppsOptions | undefined 
     nowMs: () => performance.now() - startedMs,
     async absentOf(apps) {
       const unrouted = isSynced ? await queryEdge({ kind: "absentApps", apps }) : null;
-      if (!Array.isArray(unrouted)) return null;
+      if (unrouted === null) return null;
       const rows = await replica.query({ sql: WITHOUT_ROW, params: [JSON.stringify(unrouted)] });
       return rows.map(([app]) => String(app));
     },

@@ -8,7 +8,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { LruCache } from "#base/lru-cache.ts";
 import type { Replica } from "../../../../../replica/replica.ts";
-import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
 import type { ControlContext } from "../../../service.ts";
 import { type Poll, type Report, SAVING } from "./drain-message.ts";
 
@@ -44,7 +43,7 @@ export class EdgeReports {
       return { inFlight: 0 };
     }
     if (goal === "routed") {
-      const obstacle = (await queryEdge({ kind: "obstacle", machineId })) as RoutingObstacle | null;
+      const obstacle = await queryEdge({ kind: "obstacle", machineId });
       return { ...obstacle, inFlight: obstacle && obstacle.reason === undefined ? 0 : null };
     }
     const isRemoved = goal === "removed";

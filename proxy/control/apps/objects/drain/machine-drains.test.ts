@@ -137,7 +137,7 @@ function createCluster(edges: readonly string[], unlisted: readonly string[] = [
       store,
       versions: { wait: () => Promise.resolve({ reached: "table", quarantined: [] }) },
       countInFlight: () => Promise.resolve({ inFlight: host.count(), streams: 0 }),
-      queryEdge: ({ kind }) => Promise.resolve(kind === "save" || host.obstacle),
+      queryEdge: ({ kind }) => Promise.resolve((kind === "save" || host.obstacle) as never),
     });
     const listUnlistedEdges = () => unlisted.map((id) => [id, id] as const);
     const report = (poll: Poll) => reports.report(poll);

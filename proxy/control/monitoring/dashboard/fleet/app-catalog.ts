@@ -5,8 +5,7 @@
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { SearchQuery } from "../dashboard-backend.ts";
-import type { AppDetail } from "../../../../table-builder/views/view-schemas.ts";
-import type { AppMatch, AppSearch } from "../api-schemas.ts";
+import type { AppDetail, AppMatch, AppSearch } from "../api-schemas.ts";
 import { readHostname } from "../../../../../routing/table/table-rows.ts";
 import {
   type Database,

@@ -1,5 +1,5 @@
 /** Describes stored certificates for the dashboard. */
-import type { AppHostname } from "../../../../table-builder/views/view-schemas.ts";
+import type { AppHostname } from "../api-schemas.ts";
 import { certificateBackendOf } from "../../../../certificates/certificate-backend.ts";
 import { CertificateStore } from "../../../../certificates/certificate-store.ts";
 import type { AppRecord } from "./app-catalog.ts";

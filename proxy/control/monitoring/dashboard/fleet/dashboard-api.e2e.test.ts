@@ -9,7 +9,7 @@ import { readTime } from "../../../../../bin/commands/monitor/history.ts";
 import { ApiTokens } from "../../../apps/tokens/api-tokens.ts";
 import { ApiFixture } from "../../../../../replica/api/api-fixture.ts";
 import type { AppSearch } from "../api-schemas.ts";
-import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
+import type { EdgeQuery, QueryEdge } from "../../../../table-builder/edge-query.ts";
 import { RoutingTable } from "../../../../../routing/routing-table.ts";
 import { machineRows, rowsEvent, settingsRow } from "../../../../../routing/rows-fixture.ts";
 import { callPatina } from "../../../../../tests/support/command-fixture.ts";
@@ -82,7 +82,7 @@ beforeAll(async () => {
     },
     metrics: MetricSlots.allocate(PROXY_METRICS, 1),
     problems: { list: none, forRoute: none, ofApp: none },
-    ask: (question) => Promise.try(answer, question),
+    ask: ((question: EdgeQuery) => Promise.try(answer, question)) as QueryEdge,
     log,
   });
   const host = { node: "edge", region: "ams", kind: "edge" } as const;

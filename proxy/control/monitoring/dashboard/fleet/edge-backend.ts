@@ -8,9 +8,7 @@ import type {
 } from "../../../../table-builder/views/view-queries.ts";
 import type * as Views from "../../../../table-builder/views/view-schemas.ts";
 import type * as Api from "../api-schemas.ts";
-import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
-import type { HostView } from "../../../../../routing/table/table-inspector.ts";
-import type { RouteView, SettingsView } from "../../../../table-builder/views/table-views.ts";
+import type { EdgeQuery, ResultOf } from "../../../../table-builder/edge-query.ts";
 import { readRequest } from "../../../../table-builder/views/typed-request.ts";
 import { UsageReader } from "../../../../usage/usage-reader.ts";
 import type { Problem } from "../../../problem.ts";
@@ -27,7 +25,7 @@ import { withCertificates } from "./certificate-views.ts";
 import { FleetCollector } from "./fleet-collector.ts";
 import type { EdgeParts } from "./fleet-member.ts";
 import type { ReportExchange } from "./report-exchange.ts";
-import { quarantineEntries, readStalls, type QuarantineListing } from "./stall-views.ts";
+import { quarantineEntries, readStalls } from "./stall-views.ts";
 import { QUERY_GLOBAL } from "./topics.ts";
 
 export class EdgeBackend implements DashboardBackend {
@@ -59,27 +57,25 @@ export class EdgeBackend implements DashboardBackend {
     const found = await this.#catalog.search(query);
     const apps = found.apps.map(({ id }) => id);
     // The list stays usable while the table thread is stalled.
-    const counts = await this.#view<(number | null)[]>({ kind: "servingCounts", apps }).catch(
-      (error: unknown) => {
-        if (error instanceof PatinaError && error.code === "EDGE_SILENT") return [];
-        throw error;
-      },
-    );
+    const counts = await this.#view({ kind: "servingCounts", apps }).catch((error: unknown) => {
+      if (error instanceof PatinaError && error.code === "EDGE_SILENT") return [];
+      throw error;
+    });
     return {
       ...found,
       apps: found.apps.map((app, at) => ({ ...app, serving: counts[at] ?? null })),
     };
   }
 
-  async detail(app: string): Promise<Views.AppDetail | null> {
+  async detail(app: string): Promise<Api.AppDetail | null> {
     const [{ isKnown, ...settings }, { hostnames, ...row }] = await Promise.all([
-      this.#view<SettingsView>({ kind: "appSettings", app }),
+      this.#view({ kind: "appSettings", app }),
       this.#catalog.read(app, HOSTNAMES_MAX + 1),
     ]);
     if (!isKnown && row.node === null && hostnames.length === 0) return null;
     const listed = hostnames.slice(0, HOSTNAMES_MAX);
     const problems = await this.#parts.problems.ofApp(app);
-    const detail: Views.AppDetail = {
+    const detail: Api.AppDetail = {
       id: app,
       ...row,
       ...settings,
@@ -105,8 +101,8 @@ export class EdgeBackend implements DashboardBackend {
     return this.#usage && readTraffic(this.#usage, app, Date.now());
   }
 
-  async explain(url: string, request: TypedRequest): Promise<Views.RouteExplanation> {
-    const route = await this.#view<RouteView>({
+  async explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
+    const route = await this.#view({
       kind: "routeDecision",
       ...readRequest(url, request),
     });
@@ -142,14 +138,14 @@ export class EdgeBackend implements DashboardBackend {
   }
 
   async quarantine(): Promise<Api.QuarantineList> {
-    const listing = await this.#ask<QuarantineListing>({
+    const listing = await this.#ask({
       kind: "quarantine",
       action: "list",
       id: "",
     });
     const { holds, origins, changesets } = listing;
     if (holds.length + origins.length + changesets.length === 0) return { entries: [] };
-    const hosts = await this.#ask<HostView[]>({ kind: "hosts" });
+    const hosts = await this.#ask({ kind: "hosts" });
     const names = new Map(hosts.map(({ actorId, id }) => [actorId, id]));
     const nameOf = (actorId: string) =>
       actorId === "" ? "unknown" : (names.get(actorId) ?? actorId);
@@ -157,28 +153,28 @@ export class EdgeBackend implements DashboardBackend {
   }
 
   async release(id: string): Promise<boolean> {
-    return !("problem" in (await this.#ask<object>({ kind: "quarantine", action: "release", id })));
+    return !("problem" in (await this.#ask({ kind: "quarantine", action: "release", id })));
   }
 
   /**
    * Runs a query whose cost grows with the size of an app. Such queries run one at a time, with a pause
    * as long as the query after each, so that viewers cannot keep the table thread from applying changes.
    */
-  #view<Answer>(question: EdgeQuery): Promise<Answer> {
+  #view<Asked extends EdgeQuery>(question: Asked): Promise<ResultOf<Asked>> {
     const previous = this.#viewing;
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#viewing = promise;
     return previous.then(() => {
       const startMs = performance.now();
       const pause = () => void setTimeout(resolve, performance.now() - startMs).unref();
-      return this.#ask<Answer>(question).finally(pause);
+      return this.#ask(question).finally(pause);
     });
   }
 
-  async #ask<Answer>(question: EdgeQuery): Promise<Answer> {
+  async #ask<Asked extends EdgeQuery>(question: Asked): Promise<ResultOf<Asked>> {
     const answer = await this.#parts.ask(question);
     if (answer === null) throw new PatinaError("EDGE_SILENT", "the edge is stopping");
-    return answer as Answer;
+    return answer;
   }
 }
 

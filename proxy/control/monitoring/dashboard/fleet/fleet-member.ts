@@ -17,7 +17,7 @@ import type { ProblemBoard } from "../../problems/problem-board.ts";
 import { REGION_FLOWS } from "../../../../data-plane/region-flows.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
-import type { EdgeQuery } from "../../../../table-builder/edge-query.ts";
+import type { QueryEdge } from "../../../../table-builder/edge-query.ts";
 import type { HostSessions } from "../api-schemas.ts";
 import { FLEET_SEND, FLEET_RECEIVED, QUERY_GLOBAL } from "./topics.ts";
 import type { Step } from "../../diagnosis/steps.ts";
@@ -33,7 +33,7 @@ interface FleetMemberOptions {
   readonly checkCertificate?: (host: string) => Promise<Step | undefined>;
   readonly listSessions?: () => Promise<HostSessions[]> | undefined;
   /** Queries the routing table or the quarantine. Resolves with null while the edge is stopping. */
-  readonly ask: (question: EdgeQuery) => Promise<unknown>;
+  readonly ask: QueryEdge;
   readonly log: Logger;
 }
 

@@ -4,20 +4,10 @@
  */
 import { isObject } from "#model/settings/setting-values.ts";
 import type { QuarantineEntry, Stall } from "../api-schemas.ts";
-import type {
-  BlamedChangeset,
-  Hold,
-  OriginHold,
-} from "../../../../../routing/quarantine/quarantine.ts";
+import type { Hold, OriginHold } from "../../../../../routing/quarantine/quarantine.ts";
+import type { QuarantineListing } from "../../../../table-builder/edge-query.ts";
 import { listStalls, readStall } from "../../../../../watchdog/stall-files.ts";
 import type { StallReport } from "../../../../../watchdog/types.ts";
-
-/** The result of the quarantine's `list` action. */
-export interface QuarantineListing {
-  readonly holds: readonly Hold[];
-  readonly origins: readonly OriginHold[];
-  readonly changesets: readonly BlamedChangeset[];
-}
 
 /** Reads all stall reports. A damaged one is skipped here, and the quarantine logs and renames it. */
 export function readStalls(stateFolder: string): Stall[] {
@@ -31,7 +21,10 @@ export function quarantineEntries(
   { holds, origins, changesets }: QuarantineListing,
   nameOf: (actorId: string) => string,
 ): QuarantineEntry[] {
-  const common = ({ id, heldMs, expiresMs }: Hold | OriginHold, actorId: string) => {
+  const common = (
+    { id, heldMs, expiresMs }: Omit<Hold, "previous"> | OriginHold,
+    actorId: string,
+  ) => {
     return { id, writer: nameOf(actorId), since: heldMs, expires_at: expiresMs };
   };
   return [

@@ -1,12 +1,11 @@
 /** One app: its traffic, machines, hostnames, certificates, rules and settings. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
 import type {
-  AppDetail,
-  AppHostname,
   AppMachines,
   AppRule,
   AppSetting,
 } from "../../../../../table-builder/views/view-schemas.ts";
+import type { AppDetail, AppHostname } from "../../api-schemas.ts";
 import {
   badge,
   buttonLink,

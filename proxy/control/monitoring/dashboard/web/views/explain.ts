@@ -1,6 +1,6 @@
 /** Shows the routing decision for a request, step by step, without sending it. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
-import type { RouteExplanation } from "../../../../../table-builder/views/view-schemas.ts";
+import type { RouteExplanation } from "../../api-schemas.ts";
 import {
   appLink,
   badge,

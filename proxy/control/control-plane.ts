@@ -3,7 +3,7 @@ import { assert } from "#base/errors.ts";
 import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import { HttpProblem } from "../../replica/api/server/http-problem.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
-import { awaitMissingRows } from "./missing-rows.ts";
+import { awaitMissingRows } from "./completeness-gate.ts";
 import type { ControlContext, ControlService, ServiceHooks, ServiceRequest } from "./service.ts";
 import { SERVICE_ERRORS } from "./services.ts";
 import { machinesOnlyError } from "./hosts/uplink/agent/restricted-backend.ts";

@@ -10,6 +10,7 @@ import type { ApiRequest } from "../../replica/api/server/api-request.ts";
 import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { ObjectKind } from "../../replica/store/write/objects.ts";
 import type { RateTablePlan } from "../../routing/rates/rate-table.ts";
 import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
 import type { PatinaConfig } from "../config/config.ts";
@@ -45,6 +46,11 @@ export interface ServiceHooks extends Omit<ApiHandlers, "routes"> {
 }
 
 export interface ServiceRoute<State> extends Omit<ApiRoute, "handle"> {
+  /**
+   * By default, any request except a `PUT` waits while this host lacks the cluster's rows. With a kind of
+   * object, it waits only if the object `{id}` is missing. With `false`, it never waits.
+   */
+  readonly needsRows?: ObjectKind | false;
   handle(request: ServiceRequest, state: State): Promise<void> | void;
 }
 

@@ -41,6 +41,7 @@ interface HandoverState {
 const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
   method: "GET",
   path: "/v1/apps/{id}/handover",
+  needsRows: false,
   allow: { read: [], app: [] },
   // The wait must not use up the limit of the other requests for apps.
   pool: "apps/handover",

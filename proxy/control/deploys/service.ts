@@ -31,6 +31,7 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
     {
       method: "POST",
       path: "/v1/apps/{id}/deploy",
+      needsRows: false,
       allow: { app: ["timeout", "drain_timeout"] },
       pool: "apps/deploy",
       handle,

@@ -29,18 +29,21 @@ export const ACTION_ROUTES: readonly ObjectRoute[] = [
   {
     method: "POST",
     path: "/v1/machines/{id}/cordon",
+    needsRows: "machines",
     allow: { app: [] },
     handle: (request) => act(request, "machines", "cordon"),
   },
   {
     method: "POST",
     path: "/v1/machines/{id}/uncordon",
+    needsRows: "machines",
     allow: { app: [] },
     handle: (request) => act(request, "machines", "uncordon"),
   },
   {
     method: "POST",
     path: "/v1/machines/{id}/drain",
+    needsRows: "machines",
     allow: { app: ["timeout"] },
     // Drains take long, so they must not use up the limit of the other requests for machines.
     pool: "machines/drain",
@@ -49,11 +52,13 @@ export const ACTION_ROUTES: readonly ObjectRoute[] = [
   {
     method: "POST",
     path: "/v1/apps/{id}/take-over",
+    needsRows: "apps",
     handle: (request) => act(request, "apps", "take-over"),
   },
   {
     method: "POST",
     path: "/v1/hostnames/{id}/take-over",
+    needsRows: "hostnames",
     handle: (request) => act(request, "hostnames", "take-over"),
   },
 ];

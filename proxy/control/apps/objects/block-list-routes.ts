@@ -24,7 +24,12 @@ export const BLOCK_LIST_ROUTES: readonly ObjectRoute[] = [
     handle: get,
   },
   { method: "PUT", path: "/v1/blocklist", handle: (request) => change(request, true) },
-  { method: "PATCH", path: "/v1/blocklist", handle: (request) => change(request, false) },
+  {
+    method: "PATCH",
+    path: "/v1/blocklist",
+    needsRows: false,
+    handle: (request) => change(request, false),
+  },
 ];
 
 async function change(request: ObjectRequest, isReplacement: boolean): Promise<void> {

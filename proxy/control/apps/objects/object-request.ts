@@ -1,8 +1,7 @@
 /** The request that the object routes receive, and the ID in its path. */
 import { pathParameter } from "../../../../replica/api/server/api-request.ts";
-import type { ApiRoute } from "../../../../replica/api/server/route-table.ts";
 import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
-import type { ServiceRequest } from "../../service.ts";
+import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { readHostnameOrPort } from "./documents/hostname.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 
@@ -11,7 +10,7 @@ export interface ObjectRequest extends Omit<ServiceRequest, "backend"> {
   readonly backend: ObjectBackend;
 }
 
-export interface ObjectRoute extends Omit<ApiRoute, "handle"> {
+export interface ObjectRoute extends Omit<ServiceRoute<never>, "handle"> {
   readonly handle: (request: ObjectRequest) => Promise<void>;
 }
 

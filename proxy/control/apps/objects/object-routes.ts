@@ -54,6 +54,7 @@ export const OBJECT_ROUTES: readonly ObjectRoute[] = [
   {
     method: "PATCH",
     path: "/v1/apps/{id}",
+    needsRows: "apps",
     allow: { app: [] },
     handle: (request) => patchApp(request, objectIdOf(request, "apps")),
   },
@@ -72,7 +73,7 @@ function routesOf(
   kind: ObjectKind,
   allow: Partial<Record<"list" | "get" | "put" | "remove", ObjectRoute["allow"]>>,
 ): ObjectRoute[] {
-  const path = `/v1/${kind}/{id}`;
+  const ofObject = { path: `/v1/${kind}/{id}`, needsRows: kind };
   const withId = (handle: typeof get) => (request: ObjectRequest) =>
     handle(request, kind, objectIdOf(request, kind));
   return [
@@ -83,9 +84,9 @@ function routesOf(
       allow: allow.list ?? {},
       handle: (request) => list(request, kind),
     },
-    { method: "GET", path, allow: allow.get ?? {}, handle: withId(get) },
-    { method: "PUT", path, allow: allow.put ?? {}, handle: withId(put) },
-    { method: "DELETE", path, allow: allow.remove ?? {}, handle: withId(remove) },
+    { method: "GET", ...ofObject, allow: allow.get ?? {}, handle: withId(get) },
+    { method: "PUT", ...ofObject, allow: allow.put ?? {}, handle: withId(put) },
+    { method: "DELETE", ...ofObject, allow: allow.remove ?? {}, handle: withId(remove) },
   ];
 }
 

@@ -10,6 +10,7 @@ export const OPENAPI_SERVICE: ControlService<{ document: Promise<string> | null 
     {
       method: "GET",
       path: "/v1/openapi.json",
+      needsRows: false,
       allow: allowAnyToken(),
       async handle({ response }, state) {
         state.document ??= generateInWorker().catch((error: unknown) => {

@@ -30,6 +30,7 @@ export const TIMEOUT_DEFAULT = "10s";
 export const PURGE_ROUTE: ServiceRoute<PurgeState> = {
   method: "POST",
   path: "/v1/apps/{id}/purge",
+  needsRows: false,
   allow: { app: ["wait", "timeout", "require_all"] },
   // Waits can take long, so they must not use up the limit of the other requests for apps.
   pool: "apps/purge",

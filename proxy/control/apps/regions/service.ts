@@ -11,6 +11,7 @@ export const REGIONS_SERVICE: ControlService<Pick<AppCounts, "read">> = {
     {
       method: "GET",
       path: "/v1/regions",
+      needsRows: false,
       allow: { read: ["after", "limit"] },
       async handle({ response, url }, counts) {
         const order = { keyOf: ({ region }: RegionApps) => region };

@@ -30,18 +30,21 @@ export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
   {
     method: "GET",
     path: "/v1/tokens",
+    needsRows: false,
     acceptsTrailingSlash: true,
     handle: (request, state) => list(request, tokensOf(state)),
   },
   {
     method: "POST",
     path: "/v1/tokens",
+    needsRows: false,
     acceptsTrailingSlash: true,
     handle: (request, state) => create(request, state),
   },
   {
     method: "DELETE",
     path: "/v1/tokens/{name}",
+    needsRows: false,
     handle: (request, state) => revoke(request, tokensOf(state)),
   },
 ];

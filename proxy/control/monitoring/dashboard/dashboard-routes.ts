@@ -30,7 +30,7 @@ interface DataRequest {
 
 type DashboardRoute = ServiceRoute<DashboardState>;
 
-export const DASHBOARD_ROUTES: readonly DashboardRoute[] = [
+const ROUTES: readonly DashboardRoute[] = [
   { method: "GET", path: "/v1/whoami", allow: allowAnyToken(), handle: sendWhoami },
   {
     method: "GET",
@@ -79,6 +79,12 @@ export const DASHBOARD_ROUTES: readonly DashboardRoute[] = [
   },
   { method: "POST", path: "/v1/quarantine/{id}/release", handle: fromEdge(release) },
 ];
+
+/** The dashboard must also show a host that has not caught up with its cluster. */
+export const DASHBOARD_ROUTES = ROUTES.map((route): DashboardRoute => ({
+  ...route,
+  needsRows: false,
+}));
 
 function sendWhoami({ response, token }: ServiceRequest, { data, hasAuth }: DashboardState): void {
   if (data === null) throw new HttpProblem(404, "");

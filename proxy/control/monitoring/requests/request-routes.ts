@@ -17,6 +17,7 @@ export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
   {
     method: "GET",
     path: "/v1/requests",
+    needsRows: false,
     acceptsTrailingSlash: true,
     allow: allowAnyToken("app", "kind", "after", "limit"),
     handle: (request, state) => respond(request, state, null),
@@ -24,6 +25,7 @@ export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
   {
     method: "GET",
     path: "/v1/requests/{id}",
+    needsRows: false,
     allow: allowAnyToken(),
     handle: (request, state) =>
       respond(request, state, pathParameter(request, "id", "the request ID")),

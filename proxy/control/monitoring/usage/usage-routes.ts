@@ -26,12 +26,14 @@ export const USAGE_ROUTES: readonly ServiceRoute<UsageState>[] = [
   {
     method: "GET",
     path: "/v1/usage",
+    needsRows: false,
     allow: allowAnyToken("after", "limit", "app"),
     handle: sendTotals,
   },
   {
     method: "GET",
     path: "/v1/metrics/apps",
+    needsRows: false,
     allow: allowAnyToken("app"),
     pool: "usage",
     handle: sendMetrics,

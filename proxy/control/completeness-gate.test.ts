@@ -1,6 +1,51 @@
 import { expect, test } from "vitest";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
-import { awaitMissingRows } from "./missing-rows.ts";
+import { awaitMissingRows } from "./completeness-gate.ts";
+import { loadServices } from "./services.ts";
+
+const ROUTES = (await loadServices()).flatMap(({ routes = [] }) => routes);
+const OBJECT_REQUESTS = [
+  ...["nodes", "apps", "hostnames", "machines"].flatMap((kind) => [
+    `GET /v1/${kind}/{id}`,
+    `DELETE /v1/${kind}/{id}`,
+  ]),
+  "PATCH /v1/apps/{id}",
+  "POST /v1/apps/{id}/take-over",
+  "POST /v1/hostnames/{id}/take-over",
+  "POST /v1/machines/{id}/cordon",
+  "POST /v1/machines/{id}/uncordon",
+  "POST /v1/machines/{id}/drain",
+];
+
+test("on an incomplete host, exactly the routes that read the cluster's rows wait", async () => {
+  const waiting: string[] = [];
+  for (const { method, path } of ROUTES)
+    if (await waitsFor(method, path, { id: "unknown" })) waiting.push(`${method} ${path}`);
+  expect(new Set(waiting)).toEqual(
+    new Set([
+      ...["nodes", "apps", "hostnames", "machines"].map((kind) => `GET /v1/${kind}`),
+      ...OBJECT_REQUESTS,
+      "GET /v1/blocklist",
+      "GET /v1/grants",
+      "GET /v1/grants/approvals",
+      "GET /v1/grants/hosts/{name}/requests",
+      "DELETE /v1/grants/hosts/{name}",
+      "DELETE /v1/grants/hosts/{name}/approvals/{app}",
+      "DELETE /v1/grants/pools/{name}",
+      "GET /v1/certificates",
+      "GET /v1/certificates/{hostname}",
+      "GET /v1/certificates/-/root",
+      "DELETE /v1/certificates/{hostname}",
+      "POST /v1/certificates/{hostname}/renew",
+      "POST /v1/certificates/-/reseal",
+    ]),
+  );
+});
+
+test.each(OBJECT_REQUESTS)("%s does not wait for an object that the host has", async (line) => {
+  const [method, path] = line.split(" ") as [ApiRoute["method"], string];
+  expect(await waitsFor(method, path, { id: "stored" })).toBe(false);
+});
 
 test.each([
   ["DELETE", "/v1/tokens/{name}", "leaked", false],
@@ -59,6 +104,8 @@ async function waitsFor(
   };
   const request = { url: new URL("http://api.test/"), segments: { id }, token };
   const replica = { completeness: { state, awaitComplete }, store };
-  await awaitMissingRows({ method, path }, request as never, replica as never);
+  const route = ROUTES.find((one) => one.method === method && one.path === path);
+  if (route === undefined) throw new Error(`there is no route ${method} ${path}`);
+  await awaitMissingRows(route, request as never, replica as never);
   return hasWaited;
 }

@@ -1,12 +1,9 @@
 /** Delays the API requests whose response would be wrong on a host that lacks the cluster's data. */
 import { pathParameter } from "../../replica/api/server/api-request.ts";
-import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import type { Replica } from "../../replica/replica.ts";
+import type { ObjectKind } from "../../replica/store/write/objects.ts";
 import { readHostnameOrPort } from "./apps/objects/documents/hostname.ts";
-import type { ServiceRequest } from "./service.ts";
-
-const OBJECT_PATH =
-  /^\/v1\/(nodes|apps|hostnames|machines)(\/\{id\}(?:\/(?:cordon|uncordon|drain|take-over))?)?$/;
+import type { ServiceRequest, ServiceRoute } from "./service.ts";
 
 /**
  * Resolves when the request may run, or rejects with `STORE_INCOMPLETE`. A `PUT`, and a write to an object
@@ -14,27 +11,27 @@ const OBJECT_PATH =
  * exception is an app token's write that the missing rows may forbid.
  */
 export async function awaitMissingRows(
-  { method, path }: Pick<ApiRoute, "method" | "path">,
+  { method, needsRows: kind }: Pick<ServiceRoute<never>, "method" | "needsRows">,
   request: ServiceRequest,
   { completeness, store }: Pick<Replica, "completeness" | "store">,
 ): Promise<void> {
+  if (kind === false) return;
+  const isIncomplete = completeness.state === "incomplete";
   // A host that has only restarted keeps serving reads, which may lag anyway.
-  if (method === "GET" && completeness.state !== "incomplete") return;
-  const [, name, idPart] = OBJECT_PATH.exec(path) ?? [];
-  const kind = name as Parameters<Replica["store"]["getObject"]>[0] | undefined;
+  if (method === "GET" && !isIncomplete) return;
   if (method !== "GET" && mayBeForbidden(request.token, kind, completeness.state))
     return await completeness.awaitComplete();
-  if (method === "PUT" && request.url.searchParams.get("take_over") !== "true") return;
-  if (kind !== undefined && idPart !== undefined) {
-    const id = pathParameter(request, "id", "the id");
-    const stored = kind === "hostnames" ? (readHostnameOrPort(id) ?? id) : id;
-    if (method === "PUT" && completeness.state !== "incomplete") return;
-    if ((await store.getObject(kind, stored)) !== null) return;
-    if (method === "PATCH" && (await isReferenced(stored, store))) return;
-    await completeness.awaitComplete();
-  } else if (kind !== undefined || (method !== "PUT" && readsClusterRows(method, path))) {
-    if (completeness.state === "incomplete") await completeness.awaitComplete();
+  if (kind === undefined) {
+    if (method !== "PUT" && isIncomplete) await completeness.awaitComplete();
+    return;
   }
+  if (method === "PUT" && request.url.searchParams.get("take_over") !== "true") return;
+  const id = pathParameter(request, "id", "the id");
+  const stored = kind === "hostnames" ? (readHostnameOrPort(id) ?? id) : id;
+  if (method === "PUT" && !isIncomplete) return;
+  if ((await store.getObject(kind, stored)) !== null) return;
+  if (method === "PATCH" && (await isReferenced(stored, store))) return;
+  await completeness.awaitComplete();
 }
 
 /**
@@ -43,17 +40,12 @@ export async function awaitMissingRows(
  */
 function mayBeForbidden(
   token: ServiceRequest["token"],
-  kind: string | undefined,
+  kind: ObjectKind | undefined,
   state: Replica["completeness"]["state"],
 ): boolean {
   if (token?.scope !== "app") return false;
   if (state === "incomplete") return kind === "apps" || kind === "hostnames";
   return kind === "hostnames" && token.custom_domains === true;
-}
-
-/** API tokens are stored only on this host, so their routes never wait. */
-function readsClusterRows(method: string, path: string): boolean {
-  return path === "/v1/blocklist" ? method === "GET" : /^\/v1\/(grants|certificates)/.test(path);
 }
 
 /** An app needs no row to exist, if a machine or a hostname refers to it. */

@@ -4,19 +4,16 @@ import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
 import { type AppHandover, type SourceMachine, STARTING } from "../deploys/handover-route.ts";
 import { authAppOf } from "../apps/objects/auth-app.ts";
 import { describeReplacement, type Replacement } from "./source-handovers.ts";
+import type { Review } from "./source-policy.ts";
 import type { SourceError, SourceName, UnreadUnit, Wanted } from "./source-update.ts";
 
 /** The state of a source after a pass of its reconciler. */
-export interface PassResult {
+export interface PassResult extends Pick<Review, "frozen" | "warnings"> {
   /** The declared machines. */
   readonly machines: readonly Wanted[];
   readonly unpublished: ReadonlySet<Wanted>;
-  /** See `StaleEdits`. */
-  readonly frozen: ReadonlySet<string> | undefined;
   readonly kept: ReadonlyMap<string, Replacement>;
-  /** See `SiteWaits.reasons` and `SitesReview.warnings`. */
-  readonly waits: ReadonlyMap<string, () => string>;
-  readonly warnings: ReadonlyMap<string, string> | undefined;
+  readonly waits: NonNullable<Review["waits"]>;
   /** See `RetirementPlan`. */
   readonly weakened: ReadonlySet<string>;
   readonly unread: readonly UnreadUnit[] | null;

@@ -10,15 +10,11 @@ import type {
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey } from "../apps/objects/publisher.ts";
-import {
-  type Replacement,
-  SourceHandovers,
-  type SourceHandoversOptions,
-} from "./source-handovers.ts";
-import type { DeclarationsByUnit } from "./source-policy.ts";
+import { type Replacement, SourceHandovers } from "./source-handovers.ts";
+import type { DeclarationsByUnit, SourceContext } from "./source-policy.ts";
 import type { Wanted } from "./source-update.ts";
 
-interface RetirementOptions extends SourceHandoversOptions {
+interface RetirementOptions extends SourceContext {
   readonly isRestrictedHost: boolean;
 }
 

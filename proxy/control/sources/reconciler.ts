@@ -7,6 +7,7 @@
  * that no longer declares it.
  *
  * An app's access rules are published before its machines and hostnames, and removed after them.
+ * The steps that only one source needs are in its `SourcePolicy`.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
@@ -20,17 +21,14 @@ import { type AppHolds, protectsRoutes, unpublishedApp } from "./app-holds.ts";
 import type { PassResult } from "./handover-state.ts";
 import { hasFieldsOf } from "./document-equality.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
-import { MachineRetirement } from "./machine-retirement.ts";
+import { MachineRetirement, type RetirementPlan } from "./machine-retirement.ts";
 import { mergeUnits } from "./merge-units.ts";
-import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
-import type { SharedSites } from "./sites/coordination/shared-sites.ts";
-import { SiteWaits } from "./sites/coordination/site-waits.ts";
-import { SiteMachines } from "./sites/site-machines.ts";
-import { assertRulesSeen, rejectStaleEdits } from "./sites/stale-edits.ts";
 import type {
   Admission,
   DeclarationsByUnit,
+  PassSteps,
+  Review,
   SourcePolicies,
   SourcePolicy,
   SourceState,
@@ -39,6 +37,7 @@ import {
   appsOf,
   type Declaration,
   type DeclaredKind,
+  machinesOf,
   type PublishedMachine,
   type SourceError,
   type SourceName,
@@ -46,7 +45,6 @@ import {
   type UnreadUnit,
   type Wanted,
 } from "./source-update.ts";
-import { UnusedRuleLog } from "./unused-rule-log.ts";
 
 interface ReconcilerOptions {
   readonly source: SourceName;
@@ -55,8 +53,6 @@ interface ReconcilerOptions {
   readonly holds: AppHolds;
   readonly probes: MachineProbes | null;
   readonly isRestrictedHost: boolean;
-  /** Present for the file source of a cluster member. */
-  readonly sites?: SharedSites | undefined;
   readonly log: Logger;
   /** Called after each pass with the number of declared objects, and the current problems and warnings. */
   readonly onPass?: (result: SourceMessages & { readonly objects: number }) => void;
@@ -72,6 +68,14 @@ interface Deferred {
   retriesLeft: number;
 }
 
+interface PassWrites {
+  readonly wanted: Map<string, Wanted>;
+  readonly obsolete: readonly Origin[];
+  readonly retention: HostnameRetention | undefined;
+  /** Receives the apps that could not be written, before any machine or hostname is published. */
+  readonly onAppsWritten: (failed: readonly Wanted[]) => void;
+}
+
 export class Reconciler {
   /** The result of the last complete pass. */
   lastPass: PassResult | null = null;
@@ -84,7 +88,6 @@ export class Reconciler {
   #sourceProblems: readonly string[] = [];
   #sourceWarnings: readonly string[] = [];
   #appByMessage: ReadonlyMap<string, string> = new Map();
-  readonly #unusedRules: UnusedRuleLog;
   /** Null until the source has reported its unread units. Sources that define no apps never do. */
   #unread: readonly UnreadUnit[] | null = null;
   /** The reasons why objects were neither published nor removed in the current pass. */
@@ -95,10 +98,8 @@ export class Reconciler {
   /** Objects that are known to exist in the database. */
   readonly #verified = new Set<string>();
   readonly #retirement: MachineRetirement;
-  readonly #siteMachines: SiteMachines;
   readonly #policy: SourcePolicy;
-  readonly #audit: ObjectAudit | null;
-  readonly #siteWaits: SiteWaits;
+  readonly #steps: PassSteps | undefined;
   #counts = { published: 0, removed: 0 };
   #running: Promise<void> | null = null;
   #isDirty = false;
@@ -117,11 +118,8 @@ export class Reconciler {
       this.#counts.removed += removed;
       if (!this.#isStopped) void this.#schedule();
     };
-    this.#siteWaits = new SiteWaits({ ...options, warn, onChange });
+    this.#steps = this.#policy.createSteps?.({ ...options, warn, onChange });
     this.#retirement = new MachineRetirement({ ...options, warn, onChange });
-    this.#unusedRules = new UnusedRuleLog(options.publisher.backend, warn);
-    this.#siteMachines = new SiteMachines(options.publisher);
-    this.#audit = this.#policy.isAuthoritative ? new ObjectAudit(options.publisher, warn) : null;
     options.holds.watch((source) => {
       // A pass in progress may be about to hold an object because of the previous state.
       const mayBeWaiting = this.#hasHeldObjects || this.#running !== null;
@@ -184,7 +182,7 @@ export class Reconciler {
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#running;
-    this.#siteWaits.stop();
+    this.#steps?.stop();
     await this.#retirement.handovers.stop();
   }
 
@@ -213,92 +211,111 @@ export class Reconciler {
     const state = this.#describeSource(declared);
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;
-    const parts = { publisher: this.#options.publisher, policy: this.#policy };
-    const { wanted, conflicts, ignoredApps } = mergeUnits(declarations, parts, (one) =>
-      this.#has(one),
-    );
-    conflicts.push(...(await this.#siteMachines.assign(wanted)));
-    const objects = wanted.size;
-    const stale =
-      this.#options.sites &&
-      (await rejectStaleEdits(this.#options.publisher, wanted, this.lastPass?.weakened));
-    conflicts.push(...(stale?.problems ?? []));
-    const machines = [...wanted.values()].filter(({ kind }) => kind === "machines");
-    this.#delays = [...(admission?.problems ?? [])];
-    const shared = { wanted, ambiguous: ignoredApps, unread };
-    const { obsolete, skippedApps, warnings } = await this.#shareSites(shared, () =>
-      this.#obsolete(wanted, declarations, units).filter(
-        ({ kind, id }) => !stale?.frozen.has(objectKey(kind, id)) && !admission?.retained?.has(id),
-      ),
-    );
-    const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
-    for (const key of this.#deferred.keys())
-      if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
-    for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
+    const { publisher } = this.#options;
+    const isPublished = (one: Wanted): boolean => this.#has(one);
+    const parts = { publisher, policy: this.#policy };
+    const { wanted, conflicts, ignoredApps } = mergeUnits(declarations, parts, isPublished);
+    const findObsolete = (): Origin[] =>
+      this.#obsolete(wanted, declarations, units).filter(({ id }) => !admission?.retained?.has(id));
+    const weakened = this.lastPass?.weakened;
+    const review: Review = this.#steps
+      ? await this.#steps.review({
+          wanted,
+          ignoredApps,
+          unread,
+          weakened,
+          isPublished,
+          findObsolete,
+        })
+      : { objects: wanted.size, machines: machinesOf(wanted), obsolete: findObsolete() };
+    const { obsolete, heldApps = [], frozen, waits = new Map(), warnings } = review;
+    this.#delays = [...(admission?.problems ?? []), ...(review.problems ?? [])];
     this.#hasHeldObjects = admission?.isWaiting ?? false;
-    const publish = (all: readonly Wanted[]) => this.#inBatches(all, (one) => this.#publish(one));
-    const changed = (kind: DeclaredKind): Wanted[] =>
-      [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
-    const obsoleteOf = (kind: DeclaredKind) => obsolete.filter((origin) => origin.kind === kind);
-    const remove = (all: readonly Origin[], retention?: HostnameRetention) =>
-      this.#inBatches(all, (origin) => this.#remove(origin, retention));
-    const retention = this.#policy.isAuthoritative
-      ? undefined
-      : new HostnameRetention(this.#options.publisher, { ...state, declarations });
+    this.#forgetOthers(wanted, obsolete);
     const plan = await this.#retirement.begin({
-      machines,
-      apps: obsolete.length > 0 ? changed("apps") : [],
+      machines: review.machines,
+      apps: obsolete.length > 0 ? this.#changed(wanted, "apps") : [],
       declarations: declared,
-      obsolete: obsoleteOf("machines").map(({ id }) => id),
+      obsolete: obsolete.flatMap(({ kind, id }) => (kind === "machines" ? id : [])),
     });
     this.#delays.push(...plan.problems);
-    for (const one of plan.machines) {
-      const key = objectKey("machines", one.document.id);
-      if (wanted.has(key)) wanted.set(key, one);
-    }
-    await remove(obsoleteOf("machines").filter(({ id }) => plan.evicted.has(id)));
-    const undelayed = () =>
-      changed("apps").filter(({ document }) => !plan.delayed.has(document.id));
-    await publish(undelayed().filter((one) => this.#retirement.mayWrite(plan, one)));
-    if (unread !== null) this.#hold([...unread, ...skippedApps], [...undelayed(), ...ignoredApps]);
-    await this.#withdraw(this.#options.holds.closed);
-    // Publish before removing, so that an app keeps a machine while one replaces another.
-    await publish(changed("machines"));
-    await publish(changed("hostnames"));
-    await remove(obsoleteOf("hostnames"), retention);
-    await remove(obsoleteOf("machines").filter(({ id }) => !plan.kept.has(id)));
-    await publish(
-      plan.apps.filter((one) => !this.#has(one) && this.#retirement.mayWrite(plan, one)),
-    );
-    await remove(obsoleteOf("apps"));
-    await this.#options.publisher.settleInherited().catch((error: unknown) => {
-      this.#delays.push(`an expired host's objects could not be checked: ${errorText(error)}`);
+    await this.#write(plan, {
+      wanted,
+      obsolete,
+      retention: this.#policy.isAuthoritative
+        ? undefined
+        : new HostnameRetention(publisher, { ...state, declarations }),
+      onAppsWritten: (failed) => {
+        if (unread !== null) this.#hold([...unread, ...heldApps], [...failed, ...ignoredApps]);
+      },
     });
-    for (const key of this.#audit?.takeDue(wanted) ?? []) this.#verified.delete(key);
-    const unverified = [...wanted].filter(
-      ([key, one]) => !this.#verified.has(key) && this.#has(one),
-    );
-    // Verification gives way to updates, and continues in the next pass.
-    await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
-    if (this.#counts.published + this.#counts.removed > 0)
-      await this.#unusedRules.update(wanted.values());
+    await this.#verifyAll(wanted);
+    if (this.#counts.published + this.#counts.removed > 0) await this.#steps?.afterWrites(wanted);
     if (this.#isStopped) return;
-    // These writes may allow the next step of a site's change.
-    this.#isDirty ||= this.#counts.published > 0 && this.#siteWaits.reasons.size > 0;
-    const messages = this.#report(objects, conflicts, admission);
-    const unpublished = new Set(plan.machines.filter((one) => !this.#has(one)));
+    // These writes may allow the next step of an app's change.
+    this.#isDirty ||= this.#counts.published > 0 && waits.size > 0;
     this.lastPass = {
-      ...messages,
+      ...this.#report(review.objects, [...conflicts, ...(review.conflicts ?? [])], admission),
       machines: plan.machines,
-      unpublished,
-      frozen: stale?.frozen,
+      unpublished: new Set(plan.machines.filter((one) => !this.#has(one))),
+      frozen,
       kept: plan.kept,
-      waits: this.#siteWaits.reasons,
+      waits,
       warnings,
       unread,
       weakened: plan.weakened,
     };
     this.#appliedUpdates = updates;
+  }
+
+  /** Drops the state of the objects on which this pass does not work. */
+  #forgetOthers(wanted: ReadonlyMap<string, Wanted>, obsolete: readonly Origin[]): void {
+    const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
+    for (const key of this.#deferred.keys())
+      if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
+    for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
+  }
+
+  /** Performs the writes of a pass in the order that never leaves an app without its access rules. */
+  async #write(plan: RetirementPlan, pass: PassWrites): Promise<void> {
+    const { wanted, obsolete, retention } = pass;
+    const publish = (all: readonly Wanted[]) => this.#inBatches(all, (one) => this.#publish(one));
+    const obsoleteOf = (kind: DeclaredKind) => obsolete.filter((origin) => origin.kind === kind);
+    const remove = (all: readonly Origin[]) => this.#inBatches(all, (one) => this.#remove(one));
+    const mayWrite = (one: Wanted): boolean => this.#retirement.mayWrite(plan, one);
+    const undelayed = () =>
+      this.#changed(wanted, "apps").filter(({ document }) => !plan.delayed.has(document.id));
+    for (const one of plan.machines) {
+      const key = objectKey("machines", one.document.id);
+      if (wanted.has(key)) wanted.set(key, one);
+    }
+    await remove(obsoleteOf("machines").filter(({ id }) => plan.evicted.has(id)));
+    await publish(undelayed().filter(mayWrite));
+    pass.onAppsWritten(undelayed());
+    await this.#withdraw(this.#options.holds.closed);
+    // Publish before removing, so that an app keeps a machine while one replaces another.
+    await publish(this.#changed(wanted, "machines"));
+    await publish(this.#changed(wanted, "hostnames"));
+    await this.#inBatches(obsoleteOf("hostnames"), (one) => this.#remove(one, retention));
+    await remove(obsoleteOf("machines").filter(({ id }) => !plan.kept.has(id)));
+    await publish(plan.apps.filter((one) => !this.#has(one) && mayWrite(one)));
+    await remove(obsoleteOf("apps"));
+    await this.#options.publisher.settleInherited().catch((error: unknown) => {
+      this.#delays.push(`an expired host's objects could not be checked: ${errorText(error)}`);
+    });
+  }
+
+  /** Verification gives way to updates, and continues in the next pass. */
+  async #verifyAll(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
+    for (const key of this.#steps?.audit.takeDue(wanted) ?? []) this.#verified.delete(key);
+    const unverified = [...wanted].filter(
+      ([key, one]) => !this.#verified.has(key) && this.#has(one),
+    );
+    await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
+  }
+
+  #changed(wanted: ReadonlyMap<string, Wanted>, kind: DeclaredKind): Wanted[] {
+    return [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
   }
 
   #hold(units: readonly UnreadUnit[], rejectedApps: readonly Wanted[]): void {
@@ -315,44 +332,6 @@ export class Reconciler {
       apps: this.#apps,
       addresses: this.#addresses,
     };
-  }
-
-  /** Removes the objects that another host's definition of a site decides from `wanted` and from the obsolete ones. */
-  async #shareSites(
-    pass: {
-      wanted: Map<string, Wanted>;
-      ambiguous: Wanted[];
-      unread: readonly UnreadUnit[] | null;
-    },
-    findObsolete: () => Origin[],
-  ): Promise<{ obsolete: Origin[]; skippedApps: UnreadUnit[]; warnings?: Map<string, string> }> {
-    const [{ sites, publisher }, { wanted, unread }] = [this.#options, pass];
-    if (sites === undefined) return { obsolete: findObsolete(), skippedApps: [] };
-    const isRead = unread?.every(({ apps }) => apps !== null) === true;
-    const waits = this.#siteWaits;
-    waits.sweep();
-    const { skipped, outdated, problems, warnings } = await sites.review({
-      ...pass,
-      isRead,
-      findObsolete,
-      waits,
-    });
-    this.#delays = this.#delays.concat(problems);
-    // The review has claimed the objects that it took over.
-    const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
-    const skippedApps = [...skipped]
-      .flatMap((key) => wanted.get(key) ?? [])
-      .filter((one) => one.kind === "apps" && !this.#has(one))
-      // The owner of a site publishes the machines of a staged change before the app.
-      .flatMap((one) =>
-        unpublishedApp(
-          publisher,
-          one,
-          ({ id, nodeId }) => nodeId !== publisher.nodeId && !outdated.has(id),
-        ),
-      );
-    for (const key of skipped) wanted.delete(key);
-    return { obsolete, skippedApps, warnings };
   }
 
   /** Removes this source's machines of these apps. They are published again once the hold ends. */
@@ -431,11 +410,11 @@ export class Reconciler {
       if ((previous === null || this.#policy.isAuthoritative) && (await this.#isProvided(wanted)))
         return "later";
       if (await this.#isHeld(wanted)) return "waiting";
-      if (kind === "apps" && wanted.site === undefined) await assertRulesSeen(publisher, wanted);
+      await this.#steps?.checkWrite(wanted);
       if (isSuccessor) await publisher.backend.remove(kind, document.id);
       await publisher.putClaimed(kind, document, claim);
       // The audit inspects an app once its hostnames and machines are published.
-      if (kind === "apps" && this.#audit !== null) this.#verified.delete(key);
+      if (kind === "apps" && this.#steps !== undefined) this.#verified.delete(key);
       else this.#verified.add(key);
       this.#counts.published += 1;
       return "done";
@@ -508,7 +487,7 @@ export class Reconciler {
     const key = objectKey(kind, id);
     await this.#attempt({ key, digest, label: `${key} could not be read` }, async () => {
       const stored = await publisher.backend.get(kind, id);
-      if (stored) await this.#audit?.inspect(wanted, stored);
+      if (stored) await this.#steps?.audit.inspect(wanted, stored);
       if (stored && !publisher.expiredHosts.hasExpired(stored.nodeId)) this.#verified.add(key);
       else await publisher.forget(kind, id).then(() => void this.#schedule());
       return "done";
@@ -559,7 +538,7 @@ export class Reconciler {
     this.#counts = { published: 0, removed: 0 };
     const { appByProblem = [], warnings: ofPolicy = [], remedyByMessage } = admission ?? {};
     const appByMessage = new Map([...this.#appByMessage, ...appByProblem]);
-    const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#audit?.warnings ?? [])];
+    const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#steps?.audit.warnings ?? [])];
     onPass?.({ objects, problems: [...problems], warnings, appByMessage, remedyByMessage });
     return {
       errors: [...errors, ...(admission?.problems ?? []).map((text) => ({ text }))],

@@ -9,28 +9,14 @@ import { errorText } from "#base/errors.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
-import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/publisher.ts";
 import type { HandoverRules } from "../deploys/core/handover-machine.ts";
 import type { SourceMachine } from "../deploys/handover-route.ts";
 import { Handover, hasReplaced, type NextMachine } from "../deploys/handover.ts";
-import {
-  addressOf,
-  isServing,
-  type Machine,
-  type MachineProbes,
-  STARTING_CHECK,
-} from "../deploys/machine-health.ts";
+import { addressOf, isServing, type Machine, STARTING_CHECK } from "../deploys/machine-health.ts";
 import { isSiteMachine } from "./sites/site-machines.ts";
-import type { SourceName, Wanted } from "./source-update.ts";
-
-export interface SourceHandoversOptions {
-  readonly source: SourceName;
-  readonly publisher: Publisher;
-  readonly probes: MachineProbes | null;
-  readonly warn: (text: string) => void;
-  /** Requests another pass, after this many machines have been removed. */
-  readonly onChange: (removed?: number) => void;
-}
+import type { SourceContext } from "./source-policy.ts";
+import type { Wanted } from "./source-update.ts";
 
 /** See `RetirementPlan`. */
 interface HandoverPass {
@@ -54,7 +40,7 @@ export interface Replacement {
 type Declared = Wanted & { readonly document: MachineDocument };
 
 export class SourceHandovers {
-  readonly #options: SourceHandoversOptions;
+  readonly #options: SourceContext;
   /** The time at which this process first saw each machine's declaration. */
   #declaredAtMs = new Map<string, number>();
   /** The replacements by their inputs, so that any edit of those starts another handover. */
@@ -62,7 +48,7 @@ export class SourceHandovers {
   /** The new machines that a deploy has tried again after a rollback. */
   #retried = new Set<string>();
 
-  constructor(options: SourceHandoversOptions) {
+  constructor(options: SourceContext) {
     this.#options = options;
   }
 

@@ -6,16 +6,17 @@ import { createDockerPolicy } from "./docker/docker-policy.ts";
 import { LabelApps } from "./docker/label-apps.ts";
 import { createFilesPolicy } from "./files/files-policy.ts";
 import type { MemberApps } from "./restricted/member-apps.ts";
+import type { SharedSites } from "./sites/coordination/shared-sites.ts";
 import type { SourcePolicies } from "./source-policy.ts";
 
 /** Includes the sources that are not configured, because their objects stay published. */
 export function createSourcePolicies(
   publisher: Publisher,
   holds: AppHolds,
-  dashboard?: DashboardSite,
+  { dashboard, sites }: { dashboard?: DashboardSite | undefined; sites: SharedSites | undefined },
 ): SourcePolicies {
   return {
-    files: createFilesPolicy(dashboard),
+    files: createFilesPolicy(dashboard, sites),
     docker: createDockerPolicy(publisher, new LabelApps(publisher, holds)),
     consul: { isAuthoritative: false },
   };

@@ -1,6 +1,18 @@
 /** Defines the rules in which sources differ. The reconciler implements the rules that they share. */
 import type { StoredObject } from "../../../replica/store/write/objects.ts";
-import type { Declaration, DeclaredKind, SourceName, UnitAddress } from "./source-update.ts";
+import type { Origin } from "../../../replica/store/write/origins.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
+import type { MachineProbes } from "../deploys/machine-health.ts";
+import type { ObjectAudit } from "./object-audit.ts";
+import type {
+  Declaration,
+  DeclaredKind,
+  SourceError,
+  SourceName,
+  UnitAddress,
+  UnreadUnit,
+  Wanted,
+} from "./source-update.ts";
 
 export type DeclarationsByUnit = ReadonlyMap<string, readonly Declaration[]>;
 
@@ -33,6 +45,62 @@ export interface Admission {
   readonly isWaiting: boolean;
 }
 
+/** The parts of a reconciler that its steps use. */
+export interface SourceContext {
+  readonly source: SourceName;
+  readonly publisher: Publisher;
+  readonly probes: MachineProbes | null;
+  readonly warn: (text: string) => void;
+  /** Requests another pass, after this many machines have been removed. */
+  readonly onChange: (removed?: number) => void;
+}
+
+/** The objects of a pass before anything is written. */
+export interface PassDraft {
+  /** The declared objects by `objectKey`. The review may replace and remove them. */
+  readonly wanted: Map<string, Wanted>;
+  /** The apps that two units define differently. */
+  readonly ignoredApps: readonly Wanted[];
+  readonly unread: readonly UnreadUnit[] | null;
+  /** The previous pass's `RetirementPlan.weakened`. */
+  readonly weakened: ReadonlySet<string> | undefined;
+  readonly isPublished: (one: Wanted) => boolean;
+  /** Returns the objects that the source has published or taken over, and that are not in `wanted`. */
+  readonly findObsolete: () => Origin[];
+}
+
+export interface Review {
+  /** Number of declared objects, including those that the pass skips. */
+  readonly objects: number;
+  /** The declared machines, including those that the pass skips. */
+  readonly machines: readonly Wanted[];
+  /** The objects to remove. */
+  readonly obsolete: readonly Origin[];
+  readonly conflicts?: readonly SourceError[];
+  /** The reasons why objects are skipped. */
+  readonly problems?: readonly string[];
+  /** The skipped apps whose access rules other objects must wait for. */
+  readonly heldApps?: readonly UnreadUnit[];
+  /** The keys of the objects that stay because an edit was rejected. */
+  readonly frozen?: ReadonlySet<string> | undefined;
+  /** Why each app's change needs another pass. */
+  readonly waits?: ReadonlyMap<string, () => string>;
+  /** A problem that a successful deploy reports, by app. */
+  readonly warnings?: ReadonlyMap<string, string> | undefined;
+}
+
+/** The steps that a source adds to each pass, in their order. A rejection fails the pass or the object's work. */
+export interface PassSteps {
+  review(draft: PassDraft): Promise<Review>;
+  /** Rejects if an object must not replace the stored one. */
+  checkWrite(wanted: Wanted): Promise<void>;
+  /** Inspects each object that the reconciler verifies. */
+  readonly audit: ObjectAudit;
+  /** Runs at the end of a pass that has written something. */
+  afterWrites(wanted: ReadonlyMap<string, Wanted>): Promise<void>;
+  stop(): void;
+}
+
 export interface SourcePolicy {
   /**
    * True if a declaration replaces an object that this host has published another way, and a hostname is
@@ -43,6 +111,8 @@ export interface SourcePolicy {
   readonly managedKinds?: readonly DeclaredKind[];
   /** Runs at the start of each pass, and must not reject. By default, all declarations are admitted. */
   admit?(state: SourceState): Promise<Admission>;
+  /** The reconciler calls it once. By default, it publishes the admitted declarations as they are. */
+  createSteps?(context: SourceContext): PassSteps;
   /** Returns the name of a unit in messages, which is its ID by default. */
   describeUnit?(unit: string, declarations: readonly Declaration[]): string;
   /** Throws if another source's declaration must not replace an object that this source has published. */

@@ -50,6 +50,10 @@ export function appsOf({ document, site }: Declaration): string[] {
   return [app, site ?? app];
 }
 
+export function machinesOf(wanted: ReadonlyMap<string, Wanted>): Wanted[] {
+  return [...wanted.values()].filter(({ kind }) => kind === "machines");
+}
+
 /** A machine that a source has published. */
 export interface PublishedMachine {
   readonly unit: string;

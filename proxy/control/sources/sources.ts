@@ -130,7 +130,6 @@ function startSource(
   const reconciler: Reconciler = new Reconciler({
     source,
     policies: createPolicies(options, { source, holds, onChange: () => void reconciler.retry() }),
-    sites: source === "files" ? createSharedSites(options) : undefined,
     publisher,
     holds,
     probes: options.probes,
@@ -203,10 +202,14 @@ async function readHandover(
 }
 
 function createPolicies(
-  { config, stateFolder, publisher, dashboard, queries }: SourcesOptions,
+  options: SourcesOptions,
   parts: { source: SourceName; holds: AppHolds; onChange: () => void },
 ): SourcePolicies {
-  if (queries === undefined) return createSourcePolicies(publisher, parts.holds, dashboard);
+  const { config, stateFolder, publisher, dashboard, queries } = options;
+  if (queries === undefined) {
+    const sites = createSharedSites(options);
+    return createSourcePolicies(publisher, parts.holds, { dashboard, sites });
+  }
   const host = { node: config.replica.node, stateFolder, queries, nowMs: () => performance.now() };
   return createRestrictedPolicies(publisher, new MemberApps({ ...parts, ...host }));
 }

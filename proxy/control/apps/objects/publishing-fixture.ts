@@ -93,25 +93,24 @@ export class PublishingFixture implements AsyncDisposable {
       });
     const probe = ({ address }: { address: string | null }) =>
       Promise.resolve(this.closed.has(address ?? "") ? "refused" : null);
+    const sites = this.#isRestrictedHost
+      ? undefined
+      : new SharedSites({
+          publisher: this.publisher,
+          store: this.base.store,
+          isCurrent: () => this.isCurrent,
+          nowMs: () => this.nowMs,
+          log: this.#log,
+        });
     const reconciler: Reconciler = new Reconciler({
       source,
       policies: apps
         ? createRestrictedPolicies(this.publisher, apps)
-        : createSourcePolicies(this.publisher, this.#holds),
+        : createSourcePolicies(this.publisher, this.#holds, { sites }),
       publisher: this.publisher,
       holds: this.#holds,
       isRestrictedHost: this.#isRestrictedHost,
       probes: { checkPort: probe, tryCheck: (_app, service) => probe(service) },
-      sites:
-        source === "files" && !this.#isRestrictedHost
-          ? new SharedSites({
-              publisher: this.publisher,
-              store: this.base.store,
-              isCurrent: () => this.isCurrent,
-              nowMs: () => this.nowMs,
-              log: this.#log,
-            })
-          : undefined,
       onPass: ({ warnings, problems }) => {
         this.warnings = warnings;
         this.currentProblems = problems;

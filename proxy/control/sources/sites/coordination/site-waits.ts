@@ -2,7 +2,7 @@
 import type { MachineDocument } from "../../../../../replica/store/write/objects.ts";
 import { EdgeWatch } from "../../../deploys/edge-watch.ts";
 import { Handover } from "../../../deploys/handover.ts";
-import type { SourceHandoversOptions } from "../../source-handovers.ts";
+import type { SourceContext } from "../../source-policy.ts";
 
 interface Wait {
   readonly stop: AbortController;
@@ -13,11 +13,11 @@ interface Wait {
 export class SiteWaits {
   /** Why each site's change is incomplete in the current pass, by the ID of its app. */
   reasons = new Map<string, () => string>();
-  readonly #options: SourceHandoversOptions;
+  readonly #options: SourceContext;
   readonly #waits = new Map<string, Wait>();
   readonly #used = new Set<string>();
 
-  constructor(options: SourceHandoversOptions) {
+  constructor(options: SourceContext) {
     this.#options = options;
   }
 

@@ -1,8 +1,8 @@
 /** Logs new warnings about the hostnames in the rules of a source's apps. The views get theirs from `SettingScan`. */
 import { errorText } from "#base/errors.ts";
-import { ruleHostnamesIn, unusedRuleWarnings } from "../apps/objects/documents/rule-warnings.ts";
-import type { ObjectBackend } from "../apps/objects/object-backend.ts";
-import type { Wanted } from "./source-update.ts";
+import { ruleHostnamesIn, unusedRuleWarnings } from "../../apps/objects/documents/rule-warnings.ts";
+import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
+import type { Wanted } from "../source-update.ts";
 
 export class UnusedRuleLog {
   readonly #backend: ObjectBackend;

@@ -1,0 +1,88 @@
+/** Adds the steps of the file source to each pass of its reconciler: the review of sites, and the audit. */
+import type { StoredObject } from "../../../../replica/store/write/objects.ts";
+import { objectKey } from "../../apps/objects/publisher.ts";
+import { unpublishedApp } from "../app-holds.ts";
+import { ObjectAudit } from "../object-audit.ts";
+import type { SharedSites } from "../sites/coordination/shared-sites.ts";
+import { SiteWaits } from "../sites/coordination/site-waits.ts";
+import { SiteMachines } from "../sites/site-machines.ts";
+import { assertRulesSeen, rejectStaleEdits } from "../sites/stale-edits.ts";
+import type { PassDraft, PassSteps, Review, SourceContext } from "../source-policy.ts";
+import { machinesOf, type Wanted } from "../source-update.ts";
+import { UnusedRuleLog } from "./unused-rule-log.ts";
+
+export class FileSteps implements PassSteps {
+  readonly audit: ObjectAudit;
+  readonly #publisher: SourceContext["publisher"];
+  readonly #sites: SharedSites | undefined;
+  readonly #siteMachines: SiteMachines;
+  readonly #waits: SiteWaits;
+  readonly #unusedRules: UnusedRuleLog;
+
+  /** `sites` is undefined on a restricted host, which publishes only the machines of its sites. */
+  constructor(context: SourceContext, sites: SharedSites | undefined) {
+    const { publisher, warn } = context;
+    this.#publisher = publisher;
+    this.#sites = sites;
+    this.#siteMachines = new SiteMachines(publisher);
+    this.#waits = new SiteWaits(context);
+    this.audit = new ObjectAudit(publisher, warn);
+    this.#unusedRules = new UnusedRuleLog(publisher.backend, warn);
+  }
+
+  /** Skips the outdated edits of sites, and the objects that another host's definition of a site decides. */
+  async review(draft: PassDraft): Promise<Review> {
+    const { wanted, unread } = draft;
+    const publisher = this.#publisher;
+    const conflicts = await this.#siteMachines.assign(wanted);
+    const objects = wanted.size;
+    if (this.#sites === undefined)
+      return { objects, machines: machinesOf(wanted), obsolete: draft.findObsolete(), conflicts };
+    const { frozen, problems: stale } = await rejectStaleEdits(publisher, wanted, draft.weakened);
+    const machines = machinesOf(wanted);
+    const findObsolete = () =>
+      draft.findObsolete().filter(({ kind, id }) => !frozen.has(objectKey(kind, id)));
+    this.#waits.sweep();
+    const { skipped, outdated, problems, warnings } = await this.#sites.review({
+      wanted,
+      findObsolete,
+      ambiguous: draft.ignoredApps,
+      isRead: unread?.every(({ apps }) => apps !== null) === true,
+      waits: this.#waits,
+    });
+    // The review has claimed the objects that it took over.
+    const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
+    // The owner of a site publishes the machines of a staged change before the app.
+    const isBinding = ({ id, nodeId }: StoredObject<"apps">): boolean =>
+      nodeId !== publisher.nodeId && !outdated.has(id);
+    const heldApps = [...skipped]
+      .flatMap((key) => wanted.get(key) ?? [])
+      .filter((one) => one.kind === "apps" && !draft.isPublished(one))
+      .flatMap((one) => unpublishedApp(publisher, one, isBinding));
+    for (const key of skipped) wanted.delete(key);
+    return {
+      objects,
+      machines,
+      obsolete,
+      conflicts: [...conflicts, ...stale],
+      problems,
+      heldApps,
+      frozen,
+      waits: this.#waits.reasons,
+      warnings,
+    };
+  }
+
+  async checkWrite(wanted: Wanted): Promise<void> {
+    if (wanted.kind === "apps" && wanted.site === undefined)
+      await assertRulesSeen(this.#publisher, wanted);
+  }
+
+  afterWrites(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
+    return this.#unusedRules.update(wanted.values());
+  }
+
+  stop(): void {
+    this.#waits.stop();
+  }
+}

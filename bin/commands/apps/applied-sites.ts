@@ -7,12 +7,17 @@ import type { DeployEvent } from "../../../proxy/control/deploys/operations.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import type { FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import type { AppHandover } from "../../../proxy/control/deploys/handover-route.ts";
-import { STARTING_CHECK } from "../../../proxy/control/deploys/machine-health.ts";
-import { changesOnlyHosts } from "../../../proxy/control/sources/machine-retirement.ts";
+import { isStarting } from "../../../proxy/control/deploys/machine-health.ts";
+import {
+  type ChangeOrder,
+  changesOnlyHosts,
+  orderOf,
+} from "../../../proxy/control/sources/machine-retirement.ts";
 import {
   type Backend,
   findPublishedIds,
   isSiteMachine,
+  serviceOf,
   withMachineId,
 } from "../../../proxy/control/sources/sites/site-machines.ts";
 import { compareProtection } from "../../../proxy/filters/protection-changes.ts";
@@ -39,12 +44,7 @@ export interface Handover {
   readonly added: readonly FileObject[];
   /** The hostnames that lead to another app's backends until the new machines serve. */
   readonly moving: readonly FileObject[];
-  /**
-   * `evict` deletes the old machines before anything is written, because neither version of the access rules suits
-   * both backends. `delay` writes the app after they are deleted, because they need its previous settings.
-   * `switch` does so without a drain, because the new origin needs its own `Host` as soon as it serves.
-   */
-  readonly order: "normal" | "evict" | "delay" | "switch";
+  readonly order: ChangeOrder;
 }
 
 export async function matchBackends(
@@ -65,11 +65,7 @@ export async function matchBackends(
     const id = ids.get(object.declaration.document.id);
     return id ? { ...object, declaration: withMachineId(object.declaration, id) } : object;
   });
-  const admitted = new Set(
-    published.flatMap(({ id, checks }) =>
-      checks.some(({ name }) => name === STARTING_CHECK.name) ? [] : id,
-    ),
-  );
+  const admitted = new Set(published.flatMap((one) => (isStarting(one) ? [] : one.id)));
   const declared = matched.flatMap(machineOf);
   const used = new Set(declared.map(({ id }) => id));
   const services = new Set(declared.map(serviceOf));
@@ -100,7 +96,7 @@ export async function matchBackends(
         machineOf(object).some((one) => isChanged(one) && !admitted.has(one.id)),
       ),
       moving,
-      order: chooseOrder(await compareApps(api, objects, { from: app, to: app })),
+      order: (await compareApps(api, objects, { from: app, to: app }))?.order ?? "normal",
     });
   }
   return { objects: matched, handovers };
@@ -172,8 +168,8 @@ async function findMoves(
     const from = (await getIfExists<{ app: string }>(api, objectPath("hostnames", id)))?.app ?? to;
     if (from === to || !apps.from.has(from)) continue;
     remark(`${id} moves from the app ${from}, whose backends are neither drained nor removed`);
-    const isStricter = (await compareApps(api, objects, { from, to }))?.isTightened === true;
-    moves.getOrInsert(to, []).push({ hostname, isStricter });
+    const { tightened = [] } = (await compareApps(api, objects, { from, to })) ?? {};
+    moves.getOrInsert(to, []).push({ hostname, isStricter: tightened.length > 0 });
   }
   return moves;
 }
@@ -189,29 +185,20 @@ async function compareApps(
   );
   const stored = declared && (await getIfExists(api, objectPath("apps", from)));
   if (!declared || !stored) return null;
-  const [before, after] = [stored, printDeclaration(declared.declaration, APP_SETTINGS)].map(
-    (one) => JSON.stringify((one as { settings?: unknown }).settings),
-  );
-  const { tightened, weakened } = compareProtection(before, after, { appId: to });
-  return {
-    isTightened: tightened.length > 0,
-    isWeakened: weakened.length > 0,
-    isSwitched: changesOnlyHosts(before, after),
-  };
+  return comparePrinted(to, stored, printDeclaration(declared.declaration, APP_SETTINGS));
 }
 
-function chooseOrder(change: Awaited<ReturnType<typeof compareApps>>): Handover["order"] {
-  if (change?.isTightened) return change.isWeakened ? "evict" : "normal";
-  if (change?.isSwitched) return "switch";
-  return change?.isWeakened ? "delay" : "normal";
+/** Compares two versions of an app, in the form in which the API returns them. */
+export function comparePrinted(appId: string, ...printed: [stored: unknown, wanted: unknown]) {
+  const [before, after] = printed.map((one) =>
+    JSON.stringify((one as { settings?: unknown }).settings),
+  );
+  const change = compareProtection(before, after, { appId });
+  return { ...change, order: orderOf(change, changesOnlyHosts(before, after)) };
 }
 
 function machineOf({ site, declaration: { kind, document } }: FileObject): MachineDocument[] {
   return site !== undefined && kind === "machines" ? [document as MachineDocument] : [];
-}
-
-function serviceOf({ appId, services }: Backend): string {
-  return `${appId}/${services[0]?.name}`;
 }
 
 async function listSourceMachines(api: ApiOptions, app: string): Promise<string[]> {

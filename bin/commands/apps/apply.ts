@@ -7,7 +7,6 @@ import {
   type SiteDefaults,
   withSiteDefaults,
 } from "../../../proxy/control/sources/sites/site-defaults.ts";
-import { compareProtection } from "../../../proxy/filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import { print, remark } from "../../terminal/output.ts";
@@ -25,6 +24,7 @@ import { CountLine, rowsMax } from "../../terminal/long-output.ts";
 import {
   type AppliedSites,
   awaitReplacement,
+  comparePrinted,
   type Handover,
   handOver,
   matchBackends,
@@ -190,21 +190,15 @@ async function applyObject({ declaration, body }: FileObject, run: Run): Promise
       return { result: isChanged ? "changed" : "unchanged", lines, warnings: [] };
     }
     const warnings = dryRun ? [] : await put(api, { url, body, label });
-    if (!isNew && kind === "apps") warnIfWeakened(document.id, found, wanted);
+    const weakened =
+      !isNew && kind === "apps" ? comparePrinted(document.id, found, wanted).weakened : [];
+    if (weakened.length > 0)
+      remark([`app ${document.id}: this change removes or weakens ${weakened.join(" and ")}`]);
     return { result: isNew ? "created" : "changed", lines, warnings };
   } catch (error) {
     if (!(error instanceof PatinaError)) throw error;
     throw new PatinaError(error.code, `${label}: ${error.message}`, { cause: error });
   }
-}
-
-function warnIfWeakened(appId: string, ...printed: [stored: object, wanted: object]): void {
-  const [before, after] = printed.map((one) =>
-    JSON.stringify((one as { settings?: unknown }).settings),
-  );
-  const { weakened } = compareProtection(before, after, { appId });
-  if (weakened.length > 0)
-    remark([`app ${appId}: this change removes or weakens ${weakened.join(" and ")}`]);
 }
 
 /**

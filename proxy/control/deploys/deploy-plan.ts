@@ -21,7 +21,7 @@ import { useOf } from "../apps/objects/documents/service-use.ts";
 import { assertServicesGranted } from "../apps/tokens/app-limits.ts";
 import { objectKey } from "../apps/objects/publisher.ts";
 import { type Deploy, type DeployPlan, listOwnMachines, rejectedError } from "./deploy.ts";
-import { isServing, type Machine, STARTING_CHECK } from "./machine-health.ts";
+import { isServing, isStarting, type Machine } from "./machine-health.ts";
 import type { DeployRequest } from "./operations.ts";
 
 type AddressRequest = DeployRequest & { readonly to: string };
@@ -201,10 +201,6 @@ function assertReplaceable(old: readonly Machine[], name: string): void {
     throw rejectedError(
       "the old machines have different versions; finish or abort the rollout, and remove its unused machines",
     );
-}
-
-function isStarting({ checks }: Machine): boolean {
-  return checks.some(({ name }) => name === STARTING_CHECK.name);
 }
 
 function rankOf(machine: Machine, service: string): number {

@@ -58,6 +58,11 @@ export function isServing(machine: Machine, name: string): boolean {
   return isUp && !isFailing && services.some((service) => service.name === name);
 }
 
+/** Returns whether a machine has never been admitted by its handover. */
+export function isStarting({ checks }: { readonly checks: readonly { name: string }[] }): boolean {
+  return checks.some(({ name }) => name === STARTING_CHECK.name);
+}
+
 /** Returns the name of a machine in messages. */
 export function addressOf({ id, services }: Pick<MachineDocument, "id" | "services">): string {
   return services[0]?.address ?? id;

@@ -155,6 +155,14 @@ export async function protectsRoutes(
   return (await hasAny(backend, "hostnames", appId)) || hasAny(backend, "machines", appId);
 }
 
+/** Returns the first machines of an app, or of those that one host has published for it. */
+export function sampleMachines(
+  backend: Reader,
+  filter: { readonly appId: string; readonly nodeId?: string },
+): Promise<readonly StoredObject<"machines">[]> {
+  return backend.list("machines", { ...filter, after: "", limit: MACHINES_SAMPLED });
+}
+
 /** Returns whether an app has at least one hostname, or at least one machine. */
 export async function hasAny(
   backend: Reader,
@@ -163,3 +171,5 @@ export async function hasAny(
 ): Promise<boolean> {
   return (await backend.list(kind, { appId, after: "", limit: 1 })).length > 0;
 }
+
+const MACHINES_SAMPLED = 200;

@@ -7,6 +7,7 @@ import { flag } from "#model/settings/setting-values.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import { sampleMachines } from "./app-holds.ts";
 import type { SourceState } from "./source-policy.ts";
 
 /** There is one instance per pass of the reconciler. */
@@ -60,7 +61,7 @@ export class HostnameRetention {
    */
   async #mayBeNeeded(appId: string): Promise<boolean> {
     const { backend, nodeId: own } = this.#publisher;
-    const machines = await backend.list("machines", { appId, after: "", limit: MACHINES_SAMPLED });
+    const machines = await sampleMachines(backend, { appId });
     return machines.some(({ id, nodeId }) => nodeId !== own || this.#isUnread(id));
   }
 
@@ -70,6 +71,3 @@ export class HostnameRetention {
     return unit !== undefined && units?.has(unit) === true && !declarations.has(unit);
   }
 }
-
-/** Number of an app's machines that are checked for one on another host. */
-const MACHINES_SAMPLED = 200;

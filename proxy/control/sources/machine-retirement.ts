@@ -8,6 +8,7 @@ import type {
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
+import type { ProtectionChange } from "../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey } from "../apps/objects/publisher.ts";
 import { type Replacement, SourceHandovers } from "./source-handovers.ts";
@@ -45,6 +46,13 @@ export interface RetirementPlan extends RetirementPass {
   readonly problems: readonly string[];
 }
 
+/**
+ * `evict` deletes the old machines before anything is written, because neither version of the access rules suits
+ * both backends. `delay` writes the app after they are deleted, because they need its previous settings.
+ * `switch` does so without a drain, because the new origin needs its own `Host` as soon as it serves.
+ */
+export type ChangeOrder = "normal" | "evict" | "delay" | "switch";
+
 export class MachineRetirement {
   readonly handovers: SourceHandovers;
   readonly #options: RetirementOptions;
@@ -75,14 +83,11 @@ export class MachineRetirement {
       if (stored?.nodeId !== nodeId) continue;
       const change = this.#options.publisher.compareProtection(id, stored.settings, settings);
       if (change.weakened.length > 0) weakened.add(id);
-      // A stricter rule cannot wait for a handover, because it must precede the new machines and hostnames.
-      if (change.tightened.length > 0) {
-        if (weakened.has(id)) exposed.add(id);
-        continue;
-      }
       const hasOrigin = oldByApp.has(id) && origins.some(({ appId }) => appId === id);
-      if (hasOrigin && changesOnlyHosts(stored.settings, settings)) switched.add(id);
-      if (weakened.has(id) || switched.has(id)) delayed.add(id);
+      const order = orderOf(change, hasOrigin && changesOnlyHosts(stored.settings, settings));
+      if (order === "evict") exposed.add(id);
+      if (order === "switch") switched.add(id);
+      if (order === "switch" || order === "delay") delayed.add(id);
     }
     const evicted = new Set(old.flatMap(({ id, appId }) => (exposed.has(appId) ? id : [])));
     const handovers = await this.handovers.update({
@@ -120,6 +125,16 @@ export class MachineRetirement {
   #originOf(id: string) {
     return this.#options.publisher.origins.get(objectKey("machines", id));
   }
+}
+
+/** A stricter rule cannot wait for a handover, because it must precede the new machines and hostnames. */
+export function orderOf(
+  { tightened, weakened }: ProtectionChange,
+  isSwitched: boolean,
+): ChangeOrder {
+  if (tightened.length > 0) return weakened.length > 0 ? "evict" : "normal";
+  if (isSwitched) return "switch";
+  return weakened.length > 0 ? "delay" : "normal";
 }
 
 /** Returns false if `upstream_tls` changes too, because the new origin cannot pass its check without it. */

@@ -10,7 +10,8 @@ import { HANDOVER_SERVICE } from "../deploys/handover-route.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",
-  async start({ config, stateFolder, cluster, replica, synced, log, metrics, find }) {
+  async start(context) {
+    const { config, cluster, find } = context;
     const { files, docker, consul } = config.sources;
     const objects = find(OBJECTS_SERVICE);
     const board = find(PROBLEMS_SERVICE);
@@ -29,19 +30,14 @@ export const SOURCES_SERVICE: ControlService = {
       : find(UPLINK_SERVICE)?.identity?.ip;
     const probes = find(CHECKS_SERVICE)?.runner ?? null;
     const sources = await startSources({
-      config,
-      stateFolder,
+      ...context,
       addresses,
-      replica,
       dashboard: find(DASHBOARD_SERVICE)?.site,
       certifiedIp,
       queries: find(UPLINK_SERVICE)?.apps,
-      synced,
       publisher,
       probes,
       board,
-      log,
-      metrics,
     });
     const handover = find(HANDOVER_SERVICE);
     if (handover !== null) handover.sources = sources;

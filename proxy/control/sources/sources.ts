@@ -2,8 +2,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import type { Logger } from "#base/logger.ts";
-import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { AppHolds } from "./app-holds.ts";
 import type { AppHandover, HandoverReader } from "../deploys/handover-route.ts";
 import { describeHandover } from "./handover-state.ts";
@@ -15,8 +13,7 @@ import { createRestrictedPolicies, createSourcePolicies } from "./source-policie
 import { superviseSource } from "./source-supervision.ts";
 import type { SourcePolicies } from "./source-policy.ts";
 import type { SourceName } from "./source-update.ts";
-import type { Replica } from "../../../replica/replica.ts";
-import type { PatinaConfig } from "../../config/config.ts";
+import type { ControlContext } from "../service.ts";
 import type { DashboardSite } from "../monitoring/dashboard/dashboard-site.ts";
 import {
   type SourceMessage,
@@ -29,24 +26,20 @@ import type { ProblemBoard } from "../monitoring/problems/problem-board.ts";
 import type { AddressGuard } from "../apps/tokens/address-limits.ts";
 import type { AppQueries } from "../hosts/uplink/agent/app-queries.ts";
 
-export interface SourcesOptions {
-  readonly config: PatinaConfig;
-  readonly stateFolder: string;
+export interface SourcesOptions extends Pick<
+  ControlContext,
+  "config" | "stateFolder" | "replica" | "synced" | "log" | "metrics"
+> {
   readonly addresses: Pick<AddressGuard, "setContainers">;
-  readonly replica: Pick<Replica, "gossipAddress" | "store" | "completeness">;
   /** Present on an edge whose API requires a token. */
   readonly dashboard?: DashboardSite | undefined;
   /** The IP address of a restricted host, which has no gossip address. */
   readonly certifiedIp?: string | undefined;
   /** Present on a restricted host. */
   readonly queries?: AppQueries | undefined;
-  /** Resolves when the replica has first caught up with its peers. */
-  readonly synced: Promise<void>;
   readonly publisher: Publisher;
   readonly probes: MachineProbes | null;
   readonly board: Pick<ProblemBoard, "setSource">;
-  readonly log: Logger;
-  readonly metrics: MetricWriter;
 }
 
 export interface RunningSources extends HandoverReader {

@@ -10,14 +10,19 @@
  * the Lease immediately, because the holder's writes reach no other edge.
  */
 import { type ApiClient, hasStatus } from "./api-client.ts";
+import { SingleObject } from "./single-object.ts";
 
 interface LeaseObject {
   readonly metadata: {
-    readonly name: string;
     readonly resourceVersion?: string;
     readonly annotations?: Readonly<Record<string, string | undefined>>;
   };
-  readonly spec?: { readonly holderIdentity?: string; readonly acquireTime?: string };
+  readonly spec?: {
+    readonly holderIdentity?: string;
+    readonly acquireTime?: string | undefined;
+    readonly renewTime?: string;
+    readonly leaseDurationSeconds?: number;
+  };
 }
 
 interface LeaseOptions {
@@ -39,16 +44,13 @@ export const LEASE_POLL_MS = 2_000;
 
 export class Lease {
   readonly #options: LeaseOptions;
-  readonly #collection: string;
-  readonly #name: string;
+  readonly #object: SingleObject<LeaseObject>;
   #heldUntilMs = -Infinity;
   #observed: { readonly version: string | undefined; readonly sinceMs: number } | null = null;
 
   constructor(options: LeaseOptions) {
-    const [namespace, name = ""] = options.key.split("/");
     this.#options = options;
-    this.#collection = `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases`;
-    this.#name = name;
+    this.#object = new SingleObject(options.client, "leases", options.key, REQUEST_TIMEOUT_MS);
   }
 
   get isHeld(): boolean {
@@ -92,13 +94,7 @@ export class Lease {
   }
 
   async #read(): Promise<LeaseObject> {
-    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-    try {
-      return await this.#options.client.call(`${this.#collection}/${this.#name}`, { signal });
-    } catch (error) {
-      if (hasStatus(error, 404)) return { metadata: { name: this.#name } };
-      throw error;
-    }
+    return (await this.#object.read()) ?? { metadata: {} };
   }
 
   /** The version in the metadata makes the write fail with 409 if another host was faster. */
@@ -106,20 +102,12 @@ export class Lease {
     const renewTime = new Date().toISOString().replace("Z", "000Z");
     const acquireTime = spec?.holderIdentity === holderIdentity ? spec.acquireTime : renewTime;
     const leaseDurationSeconds = DURATION_MS / 1_000;
-    const isNew = metadata.resourceVersion === undefined;
     const isolated = this.#options.isIsolated() ? holderIdentity : undefined;
     const annotations = { ...metadata.annotations, [ISOLATED]: isolated };
-    await this.#options.client.call(
-      isNew ? this.#collection : `${this.#collection}/${this.#name}`,
-      {
-        method: isNew ? "POST" : "PUT",
-        body: {
-          metadata: { ...metadata, annotations },
-          spec: { holderIdentity, acquireTime, renewTime, leaseDurationSeconds },
-        },
-        signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
-      },
-    );
+    await this.#object.write({
+      metadata: { ...metadata, annotations },
+      spec: { holderIdentity, acquireTime, renewTime, leaseDurationSeconds },
+    });
   }
 }
 

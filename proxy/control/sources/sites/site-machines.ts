@@ -18,12 +18,17 @@ export interface Backend {
   readonly services: readonly { readonly name: string; readonly address: string }[];
 }
 
+/** Returns the key of a backend's service, as in `shop/web`. */
+export function serviceOf({ appId, services }: Backend): string {
+  return `${appId}/${services[0]?.name}`;
+}
+
 /** Returns the ID under which each of the `declared` machines is already published, if that is another ID. */
 export function findPublishedIds(
   declared: readonly Backend[],
   published: readonly Backend[],
 ): Map<string, string> {
-  const keyOf = ({ appId, services: [one] }: Backend) => `${appId}/${one?.name}/${one?.address}`;
+  const keyOf = (one: Backend) => `${serviceOf(one)}/${one.services[0]?.address}`;
   const except = (all: readonly Backend[], others: readonly Backend[]): Backend[] => {
     const ids = new Set(others.map(({ id }) => id));
     return all.filter(({ id }) => !ids.has(id));

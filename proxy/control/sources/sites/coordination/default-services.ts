@@ -6,10 +6,9 @@
 import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
-import type { Machine } from "../../../deploys/machine-health.ts";
+import { sampleMachines } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
-import { MACHINES_SAMPLED } from "./needed-machines.ts";
 import type { SitesReview } from "./site-states.ts";
 
 export class DefaultServices {
@@ -32,9 +31,8 @@ export class DefaultServices {
       const defaultService = (await this.#publisher.backend.get("apps", next.id))?.defaultService;
       if (!defaultService || servicesOf(machinesIn(wanted, next.id)).join() !== defaultService)
         continue;
-      const ofSites = (await this.#listMachines(next.id)).filter(({ id }) =>
-        isSiteMachine({ kind: "machines", id }),
-      );
+      const machines = await sampleMachines(this.#publisher.backend, { appId: next.id });
+      const ofSites = machines.filter(({ id }) => isSiteMachine({ kind: "machines", id }));
       const named = ofSites.filter((one) =>
         servicesOf([one]).some((name) => name !== defaultService),
       );
@@ -65,7 +63,8 @@ export class DefaultServices {
       // The reconciler must check whether the site may replace another source's app.
       if (this.#publisher.origins.get(key)?.claim?.source !== "files") continue;
       if (servicesOf(machinesIn(wanted, id)).every((name) => name === defaultService)) continue;
-      if (servicesOf(await this.#listMachines(id)).join() !== defaultService) continue;
+      if (servicesOf(await sampleMachines(backend, { appId: id })).join() !== defaultService)
+        continue;
       await this.#publisher.putClaimed(
         "apps",
         { ...stored, defaultService },
@@ -87,10 +86,6 @@ export class DefaultServices {
       ([key, { kind, site, digest }]) =>
         kind === "apps" && site !== undefined && origins.get(key)?.claim?.digest !== digest,
     );
-  }
-
-  #listMachines(appId: string): Promise<readonly Machine[]> {
-    return this.#publisher.backend.list("machines", { appId, after: "", limit: MACHINES_SAMPLED });
   }
 }
 

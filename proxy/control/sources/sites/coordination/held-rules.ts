@@ -3,11 +3,11 @@
  * hosts' old backends still depend on the rule. The site's owner weakens it once every host has made the edit.
  */
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import type { Wanted } from "../../source-update.ts";
-import { isSiteMachine } from "../site-machines.ts";
+import { isSiteMachine, serviceOf } from "../site-machines.ts";
 import { isDeclaring } from "./site-role.ts";
 import { readSiteStates, settingsDigestOf, type SitesReview } from "./site-states.ts";
 import { withStricterSettings } from "./stricter-settings.ts";
@@ -36,7 +36,11 @@ export class HeldRules {
       if (kind === "apps" && claim?.digest.endsWith(HELD)) this.sites.add(id);
     const old = obsolete.filter(isSiteMachine);
     const declared = new Set(
-      old.length > 0 ? wanted.values().map(({ document }) => serviceOf(document)) : [],
+      old.length > 0
+        ? wanted
+            .values()
+            .flatMap(({ document }) => ("services" in document ? [serviceOf(document)] : []))
+        : [],
     );
     const awaited = new Set<string>();
     for (const { id } of old) {
@@ -84,11 +88,6 @@ export class HeldRules {
       hosts: lacking.map(({ host }) => host).filter((host) => host !== this.#publisher.nodeId),
     };
   }
-}
-
-function serviceOf(document: Wanted["document"]): string {
-  const { appId, services = [] } = document as Partial<MachineDocument>;
-  return `${appId}/${services[0]?.name}`;
 }
 
 /** Ends the digest of an app that is published with a rule which its definition has dropped. */

@@ -9,8 +9,8 @@ import { useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import { addressOf, isServing } from "../../../deploys/machine-health.ts";
+import { sampleMachines } from "../../app-holds.ts";
 import { appIdOf, type Wanted } from "../../source-update.ts";
-import { MACHINES_SAMPLED } from "./needed-machines.ts";
 import { usesAuthServer } from "./service-use.ts";
 import type { SiteDefinition, SitesReview } from "./site-states.ts";
 import { withStricterSettings } from "./stricter-settings.ts";
@@ -100,10 +100,9 @@ export class StagedChanges {
     for (const appId of new Set(frozenApps)) {
       // An app that only loses a hostname keeps its backends and its own rules.
       const isReplaced = appId === next.id || isDeleted(appId);
-      const query = { appId, nodeId: publisher.nodeId, after: "", limit: MACHINES_SAMPLED };
-      for (const old of appId !== next.id && isReplaced
-        ? await publisher.backend.list("machines", query)
-        : []) {
+      const own = { appId, nodeId: publisher.nodeId };
+      const isMoved = appId !== next.id && isReplaced;
+      for (const old of isMoved ? await sampleMachines(publisher.backend, own) : []) {
         if (addresses.includes(addressOf(old)) || !isServing(old, old.services[0]?.name ?? ""))
           continue;
         publisher.noteRemoval({ ...old, appId: next.id });

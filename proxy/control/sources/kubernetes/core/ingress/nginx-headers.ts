@@ -59,7 +59,7 @@ export function translateHeaders(
       (settings[`computed_${side}_headers`] ??= {})[name] = template;
       delete settings[`${side}_headers`]?.[name];
       const isCredential = followsAuth && (name === "authorization" || name === "cookie");
-      // An edge that predates computed headers must not forward the client's value instead.
+      // An edge ignores invalid computed headers, and must not forward the client's value instead.
       if (side === "request" && !isProxyHeader(name) && !isCredential)
         (fields["request_headers"] ??= {})[name] = null;
     } else if (directive === "add_header" || (side === "response" && name === "vary")) {

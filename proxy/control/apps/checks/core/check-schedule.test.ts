@@ -90,6 +90,22 @@ test("1,000 checks of running machines are spread evenly over their interval", (
   expect(Math.min(...counts)).toBeGreaterThanOrEqual(8);
 });
 
+test("100 checks of running machines run in ten batches, at least half a second apart", () => {
+  const all = Array.from({ length: 100 }, (_, at) => ({
+    ...known(String(at), {}),
+    status: "passing",
+  }));
+  const checks = new Bench(all);
+  const times = all.map(() => {
+    checks.give(checks.nextProbe(), true);
+    return checks.nowMs;
+  });
+  const batches = [...new Set(times)];
+  expect(batches).toHaveLength(10);
+  for (const [at, timeMs] of batches.slice(1).entries())
+    expect(timeMs - batches[at]!).toBeGreaterThanOrEqual(499);
+});
+
 test("health checks that exceed the app's own and the shared concurrency slots are queued in due order", () => {
   const all = ["a", "b", "c", "d"].map((id) => known(id, {}));
   const checks = new Bench(all, { perApp: 1, shared: 1 });

@@ -10,9 +10,8 @@
  * process may have written it. An unchanged status is therefore never rewritten, even after a
  * restart.
  *
- * Each check runs at a fixed phase within its interval. Phases are assigned in golden ratio steps,
- * which keeps them evenly spread as checks are added and removed. `check-slots.ts` limits how many
- * checks run concurrently.
+ * Each check runs at a fixed phase within its interval. A batch of checks shares a phase, and successive
+ * batches are spread evenly. `check-slots.ts` limits how many checks run concurrently.
  */
 import { DelayQueue } from "#base/delay-queue.ts";
 import type { StateMachine } from "#base/state-machine.ts";
@@ -171,13 +170,14 @@ export class CheckSchedule implements StateMachine<CheckInput, CheckOutput> {
   }
 
   #add(known: KnownCheck): Check {
+    const batch = Math.floor(this.#added / BATCH_CHECKS) + 1;
     this.#added += 1;
     return {
       known: { ...known, isStarted: false },
       status: known.status,
       isBeingWritten: false,
       startedMs: Number.NaN,
-      phase: (Math.floor(((this.#added * GOLDEN_RATIO) % 1) * PHASES) + 0.5) / PHASES,
+      phase: (((batch * PHASE_STEP) % PHASES) + 0.5) / PHASES,
       streak: 0,
       dueMs: Number.POSITIVE_INFINITY,
       probeNumber: 0,
@@ -294,10 +294,11 @@ function nextPhaseAfter({ known, phase }: Check, fromMs: number): number {
   return fromMs + intervalMs - (passed < 0 ? passed + intervalMs : passed);
 }
 
-/** Fractional part of the golden ratio, whose multiples spread evenly over the range 0 to 1. */
-const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
-/** Checks share this many phases, because waking the thread costs about as much CPU time as a probe. */
+/** Number of checks that run together, because waking the thread costs about as much CPU time as a probe. */
+const BATCH_CHECKS = 10;
 const PHASES = 100;
+/** Divides `PHASES` in the golden ratio and is coprime to it, so its multiples use all phases evenly. */
+const PHASE_STEP = 61;
 /**
  * With the default timeout and interval, an app's own concurrency slots suffice for 80 hanging
  * checks, and the shared ones for 1,280 more.

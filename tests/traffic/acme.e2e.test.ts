@@ -174,7 +174,8 @@ describe("with Pebble", needs("pebble"), () => {
   test("both sides of a partition order a certificate, and serve the same one after it heals", async () => {
     const hostname = orderedBy("ams", "split");
     await pebble.dns("add-a", { host: hostname, addresses: ["127.0.0.9"] });
-    await worker.put(`/v1/hostnames/${hostname}`, { app: "one" });
+    // With only the default, nrt would wait until an edge of the hostname's region confirms the order.
+    await worker.put(`/v1/hostnames/${hostname}`, { app: "one", tls: "auto" });
     await becomes(hostname, "waiting-for-dns");
     await until(
       "nrt has the status",

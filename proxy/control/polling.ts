@@ -14,12 +14,12 @@ export async function pollUntil<Result>(
     const { promise: woken, resolve } = Promise.withResolvers<void>();
     const result = await poll(resolve);
     if (result !== undefined) return result;
-    await pause(backoffMs(polls, backoff), woken);
+    await pauseUnreferenced(backoffMs(polls, backoff), woken);
   }
 }
 
 /** Waits for `ms` or until `response` resolves. The timer does not keep a stopped thread alive. */
-export function pause<Response>(
+export function pauseUnreferenced<Response>(
   ms: number,
   response?: Promise<Response>,
 ): Promise<Response | undefined> {

@@ -12,7 +12,7 @@ import {
   type DirectMessages,
 } from "../../replica/types.ts";
 import type { RequestTopic } from "./request-topic.ts";
-import { pause } from "./polling.ts";
+import { pauseUnreferenced } from "./polling.ts";
 
 interface ChannelOptions<Request, Response> {
   readonly direct: Pick<DirectMessages, "send" | "listen">;
@@ -165,7 +165,7 @@ export class RequestChannel<Request extends object, Response extends object> {
     try {
       for (const [attempt, pauseMs] of pausesMs.entries()) {
         if (this.#isClosed || !send(attempt)) break;
-        const response = await pause(pauseMs, final.promise);
+        const response = await pauseUnreferenced(pauseMs, final.promise);
         if (response !== undefined) return response ?? undefined;
       }
       return undefined;

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "../../../../replica/types.ts";
+import { DirectNetwork } from "../../direct-network-fixture.ts";
 import { EdgeSurvey } from "./edge-survey.ts";
 import { PurgeWaiter } from "./purge-waiter.ts";
 
@@ -37,7 +37,7 @@ test("edges that lack the purge or do not understand the poll stay pending", asy
     if (++polls === 4) ending.abort();
     return false;
   });
-  network.join("old");
+  network.direct.join("old");
   expect(await network.worker().wait(ID, ending.signal)).toEqual({
     isConfirmed: false,
     edges: [
@@ -55,47 +55,24 @@ test("a worker host that reaches no edge does not report success", async () => {
   });
 });
 
-/** Delivers direct messages between hosts, whose actor IDs are their names. */
+/** Starts hosts whose actor IDs are their names. */
 class Network {
-  readonly #handlersByHost = new Map<
-    string,
-    Map<string, Parameters<DirectMessages["listen"]>[1]>
-  >();
+  readonly direct = new DirectNetwork();
   readonly #listEdges;
-  readonly #lossPeriod: number;
-  #sent = 0;
 
   constructor(edges: readonly string[], { lossPeriod = Infinity } = {}) {
     this.#listEdges = () => Promise.resolve(edges.map((id) => ({ id, actorId: id })));
-    this.#lossPeriod = lossPeriod;
-  }
-
-  join(self: string): DirectMessages {
-    const handlers = this.#handlersByHost.getOrInsert(self, new Map());
-    return {
-      members: () => [...this.#handlersByHost.keys()].filter((host) => host !== self),
-      listen(topic, handler) {
-        handlers.set(topic, handler);
-        return () => void handlers.delete(topic);
-      },
-      send: (target, topic, payload) => {
-        expect(payload.length).toBeLessThanOrEqual(DIRECT_PAYLOAD_BYTES_MAX);
-        const receiver = this.#handlersByHost.get(target);
-        if (++this.#sent % this.#lossPeriod !== 0)
-          queueMicrotask(() => receiver?.get(topic)?.(self, payload));
-        return receiver !== undefined;
-      },
-    };
+    this.direct.isLost = () => this.direct.sent.length % lossPeriod === 0;
   }
 
   startEdge(id: string, hasApplied: () => boolean): PurgeWaiter {
-    const parts = { direct: this.join(id), listEdges: this.#listEdges };
+    const parts = { direct: this.direct.join(id), listEdges: this.#listEdges };
     const survey = new EdgeSurvey({ ...parts, self: { id, actorId: id }, hasApplied });
     return new PurgeWaiter({ ...parts, pollEdges: (purge) => survey.poll(purge), log });
   }
 
   worker(): PurgeWaiter {
-    const direct = this.join("worker");
+    const direct = this.direct.join("worker");
     return new PurgeWaiter({ direct, listEdges: this.#listEdges, pollEdges: null, log });
   }
 }

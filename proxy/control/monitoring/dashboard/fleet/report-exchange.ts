@@ -8,7 +8,7 @@ import { LruCache } from "#base/lru-cache.ts";
 import { withinLimit } from "#base/time-limit.ts";
 import type { ActorId } from "../../../../../replica/types.ts";
 import type { Cluster } from "../../../../config/host-role.ts";
-import { pause } from "../../../polling.ts";
+import { pauseUnreferenced } from "../../../polling.ts";
 import { RequestChannel } from "../../../request-channel.ts";
 import type { Frame } from "../../../large-responses.ts";
 import { type EdgeReport, FLEET_TOPIC, splitReport } from "./edge-report.ts";
@@ -88,7 +88,7 @@ export class ReportExchange {
 
   /** Requests are sent in batches, so that the responses do not overflow the socket's buffer. */
   async #collectOne(key: string, batch: number): Promise<void> {
-    if (batch > 0) await pause(batch * BATCH_GAP_MS);
+    if (batch > 0) await pauseUnreferenced(batch * BATCH_GAP_MS);
     const remote = this.#remotes.getOrInsert(key, { report: null, hasResponded: true });
     if (!remote.hasResponded) return void this.#fetch(key, remote, [LATE_MS]);
     remote.hasResponded = false;

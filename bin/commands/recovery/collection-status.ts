@@ -102,7 +102,7 @@ function durationText(ms: number): string {
 const SEE_LOG = "look for peer-refused and bootstrap-unresolved in the log";
 const REASONS: Readonly<Record<CollectionReport["blockers"][number]["reason"], string>> = {
   unsupported:
-    "runs Corrosion or Patina 0.1, which cannot collect tombstones; upgrade or remove it",
+    "runs Corrosion or an unsupported Patina, which cannot collect tombstones; upgrade or remove it",
   off: "has replica.tombstone_retention_secs = 0",
   unconfirmed: "has not yet confirmed that it can collect tombstones",
   unreached: `is in gossip.bootstrap, but no member has this address; ${SEE_LOG}, or run patina collect enable if that host no longer exists`,

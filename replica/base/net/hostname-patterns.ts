@@ -2,7 +2,7 @@
  * Defines the hostnames that stand for many names. In order of priority, `*.example.com` matches one label,
  * the deep wildcard `**.example.com` matches one or more, and the catch-all `*` matches any host.
  *
- * The last two are the broad patterns. Releases before 0.3 treat them as ordinary names that no client uses.
+ * The last two are the broad patterns.
  */
 
 export const CATCH_ALL = "*";

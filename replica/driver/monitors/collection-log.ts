@@ -8,12 +8,12 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
       return log.info?.(
         "collection-started",
         "automatic tombstone collection has started; this host no longer replicates with" +
-          " Corrosion nodes or Patina 0.1",
+          " Corrosion nodes",
       );
     case "peerRejected":
       return log.error(
         "collection-peer-rejected",
-        `the member ${event.address} runs Corrosion or Patina 0.1, which could bring back` +
+        `the member ${event.address} runs Corrosion or an unsupported Patina, which could bring back` +
           " deleted rows in a cluster that collects tombstones, so replication with it is" +
           " rejected; upgrade it to this version of Patina, or remove it from the cluster",
         { peer: event.peer, address: event.address },

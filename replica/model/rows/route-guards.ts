@@ -7,7 +7,7 @@
  * docs/internals/decisions/0048-route-guards.md has the alternatives.
  *
  * A guard is a row of `apps` with the ID `settings/@guard/APP/KIND/ID/RULE`. Its `settings` column holds
- * only a `needs:` marker of `protected-settings.ts`. Edges of 0.1 treat it as an app without routes.
+ * only a `needs:` marker of `protected-settings.ts`.
  * Each rule has a separate row, because sync omits a row that a later transaction has changed or deleted.
  * With a shared row, removing one rule would unguard the others on an edge that is catching up. For the same
  * reason, the guard of a machine's later address ends in `RULE@SERVICE`.

@@ -1,7 +1,7 @@
 /**
  * The CA for private names, which all edges share. It is unrelated to the CA that certifies hosts.
  *
- * Its certificates are stored like those from ACME, so edges of version 0.5 serve them too. The first edge
+ * Its certificates are stored like those from ACME. The first edge
  * that needs the CA creates it. If two do so concurrently, both are stored and the older one is used, so
  * an edge that lacks data can never replace a root that clients trust.
  */

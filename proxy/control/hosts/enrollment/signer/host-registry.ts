@@ -1,6 +1,6 @@
 /**
  * The hosts that have joined, stored in the signer's `hosts` directory. `ID.json` is a host's record,
- * or `ID.restricted` for a restricted host, which a signer of 0.2 must not read. `ID.removed` marks
+ * or `ID.restricted` for a restricted host. `ID.removed` marks
  * the host as removed. The `removals` directory has the statements that cannot be derived from those
  * files: revocations, take-overs, and removals of hosts that this signer has no record of.
  *

@@ -44,7 +44,7 @@ const REPORT = z.object({
   isStale: z.boolean(),
   connections: amount,
   problems: z.array(problem).max(REPORT_ITEMS_MAX),
-  /** The problems of sources and app settings in the sender's cluster. Version 0.2 omits them. */
+  /** The problems of sources and app settings in the sender's cluster. */
   declared: z.array(declaredProblem).max(REPORT_ITEMS_MAX).optional(),
   /** Requests per second to each region. */
   flows: byRegion,

@@ -2,6 +2,7 @@
  * Polls the other edges about a purge, and responds to their polls. It uses the cluster that contains all
  * edges. A confirmation is final, so lost or reordered messages do no harm.
  */
+import { evictOldest } from "#base/bounded-map.ts";
 import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
 import { RequestChannel } from "../../request-channel.ts";
@@ -35,10 +36,7 @@ export class EdgeSurvey {
     const { self, listEdges, hasApplied } = this.#options;
     const others = (await listEdges()).filter((edge) => edge.id !== self.id);
     const confirmed = this.#confirmedByPurge.getOrInsert(idText(id), new Set());
-    for (const oldest of this.#confirmedByPurge.keys()) {
-      if (this.#confirmedByPurge.size <= PURGES_MAX) break;
-      this.#confirmedByPurge.delete(oldest);
-    }
+    evictOldest(this.#confirmedByPurge, PURGES_MAX);
     const stateOf = (actorId: ActorId): EdgeConfirmation["state"] => {
       if (confirmed.has(actorId)) return "confirmed";
       return this.#channel.send(actorId, { kind: "poll", id }) ? "pending" : "down";

@@ -93,15 +93,6 @@ export async function readBody(response: IncomingMessage): Promise<string> {
   return body;
 }
 
-/** Returns undefined for invalid JSON, which no schema accepts. */
-export function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
-
 const BODY_LENGTH_MAX = 262_144;
 /** One week, which is the longest period of Let's Encrypt's limits. */
 const RETRY_AFTER_MAX_MS = 7 * 86_400_000;

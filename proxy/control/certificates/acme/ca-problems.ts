@@ -5,9 +5,10 @@
  * distinguishes them. The patterns come from Boulder (Let's Encrypt), Pebble and Google's CA.
  */
 import { z } from "zod";
+import { tryParseJson } from "#base/text/json.ts";
 import { withoutAccountDetails, withoutQueries } from "../../../certificates/status-reason.ts";
 import { AcmeError, unavailable } from "./acme-error.ts";
-import { type CaResponse, parseJson, readRetryAfter } from "./ca-connection.ts";
+import { type CaResponse, readRetryAfter } from "./ca-connection.ts";
 import type { OrderFailure } from "./core/types.ts";
 
 interface Problem {
@@ -32,7 +33,7 @@ export const problemSchema = z
 /** Returns the error that a response reports, or null if it was successful. */
 export function errorOf({ status, body, retryAfterMs }: CaResponse): AcmeError | null {
   if (status >= 200 && status < 300) return null;
-  const problem = problemSchema.safeParse(parseJson(body)).data ?? { type: "", detail: "" };
+  const problem = problemSchema.safeParse(tryParseJson(body)).data ?? { type: "", detail: "" };
   return errorOfProblem(problem, status, retryAfterMs);
 }
 
@@ -44,7 +45,7 @@ export function readJson<Value>(
 ): Value {
   const error = errorOf(response);
   if (error !== null) throw error;
-  const parsed = schema.safeParse(parseJson(response.body));
+  const parsed = schema.safeParse(tryParseJson(response.body));
   if (!parsed.success) throw unavailable(`the CA's response is not an ACME ${what}`);
   return parsed.data;
 }

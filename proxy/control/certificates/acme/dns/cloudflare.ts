@@ -4,7 +4,8 @@ import { z } from "zod";
 import { errorText } from "#base/errors.ts";
 import { createOutboundAgent, transportFor } from "#base/net/outbound.ts";
 import { isWithin } from "#base/net/public-names.ts";
-import { parseJson, readBody, retryAfterOf } from "../ca-connection.ts";
+import { tryParseJson } from "#base/text/json.ts";
+import { readBody, retryAfterOf } from "../ca-connection.ts";
 import type { DnsProvider, TxtRecord } from "./dns-provider.ts";
 
 /** An error response of the API. */
@@ -109,7 +110,7 @@ export class Cloudflare implements DnsProvider {
 
   async #call(call: Call): Promise<z.infer<typeof envelopeSchema>> {
     const { status, text, retryAfterMs } = await this.#send(call);
-    const envelope = envelopeSchema.safeParse(parseJson(text)).data;
+    const envelope = envelopeSchema.safeParse(tryParseJson(text)).data;
     const errors = envelope?.errors ?? [];
     const isTolerated = errors.some(({ code }) => call.tolerated?.includes(code));
     if (envelope !== undefined && (envelope.success || isTolerated)) return envelope;

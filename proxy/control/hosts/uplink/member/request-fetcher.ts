@@ -6,6 +6,7 @@
  */
 import { randomInt } from "node:crypto";
 import { z } from "zod";
+import { evictOldest } from "#base/bounded-map.ts";
 import { failure, type Result } from "#base/result.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
@@ -84,8 +85,7 @@ export class RequestFetcher {
         splitBytes(Buffer.from(JSON.stringify(result)), PART_BYTES);
       this.#results.set(id, this.#options.describe(host, app).then(split));
       setTimeout(() => this.#results.delete(id), RESULT_MS).unref();
-      const [oldest = id] = this.#results.keys();
-      if (this.#results.size > RESULTS_MAX) this.#results.delete(oldest);
+      evictOldest(this.#results, RESULTS_MAX);
     }
     const parts = (await this.#results.get(id)) ?? [];
     const data = parts[part]?.toString("base64");

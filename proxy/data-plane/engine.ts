@@ -33,7 +33,7 @@ import { MachineSessions } from "../http2/machine-sessions.ts";
 import { OutputScheduler } from "../http2/output-scheduler.ts";
 import { StreamTools } from "../http2/stream-tools.ts";
 import { ClientConnection } from "../http1/client-connection.ts";
-import { handOver, readIntoOf, useSocket } from "../sockets/client-socket.ts";
+import { transferSocket, readIntoOf, useSocket } from "../sockets/client-socket.ts";
 import { bytesOf } from "../http/core/bytes.ts";
 import { createListenerBlock } from "../http/core/forwarding-lines.ts";
 import { refuseSocket } from "../http1/refused-socket.ts";
@@ -183,7 +183,7 @@ export class Engine implements ListenerEngine {
       const target = readTunnelRequest(head, window);
       if (target === null) return false;
       const connection = this.#openTcp(share, { socket, client, target });
-      handOver(socket, connection);
+      transferSocket(socket, connection);
       connection.startWith(head, window);
       return true;
     };

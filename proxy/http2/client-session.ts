@@ -4,7 +4,7 @@
  *   open ─► leaving (no new streams, open streams continue) ─► closing ─► closed
  */
 import type { ClientSocket } from "../sockets/types.ts";
-import { handOver, type SocketUser, useSocket } from "../sockets/client-socket.ts";
+import { transferSocket, type SocketUser, useSocket } from "../sockets/client-socket.ts";
 import { Deadlines } from "../sockets/core/deadlines.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
@@ -103,7 +103,7 @@ export class ClientSession
     this.deadlineMs = this.#idleUntilMs = share.parts.deadlines.nowMs + times.requestHeadMs;
     this.#activeAtMs = share.parts.deadlines.nowMs;
     if (isNew) useSocket(socket, this);
-    else handOver(socket, this);
+    else transferSocket(socket, this);
     this.session.start();
   }
 

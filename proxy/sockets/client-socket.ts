@@ -29,7 +29,7 @@ export function useSocket(socket: ClientSocket, user: SocketUser): void {
 }
 
 /** Transfers a socket that already has an owner to `user`. */
-export function handOver(socket: ClientSocket, user: SocketUser): void {
+export function transferSocket(socket: ClientSocket, user: SocketUser): void {
   (socket as UsedSocket)[USER] = user;
 }
 

@@ -676,7 +676,7 @@ export class Store {
       limit: this.#limit,
       sharedSqlMs: this.#sharedSqlMs,
       onSqlVersion: (local, isUpsert) => this.early.rowsWritten(local, isUpsert),
-      guardRepeats: (local, statements) => this.early.guardRepeats(local, statements),
+      protectRepeats: (local, statements) => this.early.protectRepeats(local, statements),
       owner: this.#hasOwnerRule ? this.nodeId : null,
     });
     this.#applyStats.push(parts.applier.stats);

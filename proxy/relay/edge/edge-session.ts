@@ -7,7 +7,7 @@ import { HubConnection, type HubRoute } from "../outbound/hub-connection.ts";
 import { rejectionOf, requestTextOf, sendRequest, STOPPING_CODE } from "../protocol.ts";
 import { RelayConnection, type RelayRoute, type SessionStart } from "./relay-connection.ts";
 import { RelaySession, SENDING, type SessionPeer, type SessionShare } from "../relay-session.ts";
-import { handOver, isTunnelLane, patienceMsOf, type ServiceDial } from "./service-dial.ts";
+import { completeDial, isTunnelLane, patienceMsOf, type ServiceDial } from "./service-dial.ts";
 import type { StreamHandle } from "../stream-handle.ts";
 
 export interface EdgeSessionOwner {
@@ -200,7 +200,7 @@ export class EdgeSession {
     });
     socket.readsAfterReset = true;
     socket.on("close", () => this.#remove(dial));
-    onread = handOver(dial, { socket, rttMs, path: this.#pathOf(dial) });
+    onread = completeDial(dial, { socket, rttMs, path: this.#pathOf(dial) });
     if (this.#isRetired) dial.events.onRetired();
     if (this.#stopNoticedAtMs > -Infinity) dial.events.onDraining();
     this.#owner.dialEnded(dial, "OK");

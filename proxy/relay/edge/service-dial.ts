@@ -30,7 +30,7 @@ export function patienceMsOf({ upstream }: ServiceDial): number {
 }
 
 /** Passes a connected socket to the dial's owner, and returns the receiver of its bytes. */
-export function handOver(
+export function completeDial(
   { options, events }: ServiceDial,
   outer: { readonly socket: UpstreamSocket; readonly rttMs: number; readonly path?: SharedPath },
 ): DialOptions["onread"] {

@@ -185,7 +185,7 @@ export class EarlyWrites {
    * Runs the statements of an SQL transaction. Throws `STORE_INCOMPLETE` if they leave an older value in a
    * row whose early write is still to be repeated. They may have set that value, and repeating would undo it.
    */
-  guardRepeats<Value>(local: number, statements: () => Value): Value {
+  protectRepeats<Value>(local: number, statements: () => Value): Value {
     const rows = this.#journal?.rows;
     const tables = rows?.savedTables ?? [];
     if (rows === undefined || tables.length === 0) return statements();

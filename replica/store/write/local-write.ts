@@ -55,8 +55,8 @@ export interface WriterContext {
   readonly nowMs: () => number;
   /** Called inside the transaction of SQL statements that change rows, with its local `db_version`. */
   readonly onSqlVersion: (local: number, isUpsert: boolean) => void;
-  /** See `EarlyWrites.guardRepeats`. */
-  readonly guardRepeats: (local: number, statements: () => VersionRows) => VersionRows;
+  /** See `EarlyWrites.protectRepeats`. */
+  readonly protectRepeats: (local: number, statements: () => VersionRows) => VersionRows;
 }
 
 /**
@@ -140,7 +140,7 @@ export class LocalWriter {
       return written;
     };
     const commit = this.#write(ts, (local) =>
-      isCatchingUp ? this.#context.guardRepeats(local, () => writeRows(local)) : writeRows(local),
+      isCatchingUp ? this.#context.protectRepeats(local, () => writeRows(local)) : writeRows(local),
     );
     return { results, timeMs: nowMs() - startedMs, commit };
   }

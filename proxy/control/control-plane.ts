@@ -6,7 +6,7 @@ import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import { awaitMissingRows } from "./completeness-gate.ts";
 import type { ControlContext, ControlService, ServiceHooks, ServiceRequest } from "./service.ts";
 import { SERVICE_ERRORS } from "./services.ts";
-import { machinesOnlyError } from "./hosts/uplink/agent/restricted-backend.ts";
+import { machinesOnlyError } from "./apps/objects/restricted-backend.ts";
 
 export class ControlPlane {
   /** The instance of each service that has been started, or null if it does not run on this host. */

@@ -9,7 +9,7 @@ import { Reconciler } from "../../sources/reconciler.ts";
 import { MemberApps, type MemberAppsOptions } from "../../sources/restricted/member-apps.ts";
 import { SharedSites } from "../../sources/sites/coordination/shared-sites.ts";
 import { createRestrictedPolicies, createSourcePolicies } from "../../sources/source-policies.ts";
-import { restrictToMachines } from "../../hosts/uplink/agent/restricted-backend.ts";
+import { restrictToMachines } from "./restricted-backend.ts";
 import type { Uplink } from "../../hosts/uplink/agent/uplink.ts";
 import type { DeclaredKind, SourceName } from "../../sources/source-update.ts";
 

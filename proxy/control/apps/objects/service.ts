@@ -19,7 +19,7 @@ import { warnAboutTokens } from "../tokens/app-deletion.ts";
 import { TOKENS_SERVICE } from "../tokens/service.ts";
 import { chargeForSettings } from "../tokens/write-quota.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
-import { awaitMember, restrictToMachines } from "../../hosts/uplink/agent/restricted-backend.ts";
+import { awaitMember, restrictToMachines } from "./restricted-backend.ts";
 import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";

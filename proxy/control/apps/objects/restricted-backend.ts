@@ -3,10 +3,10 @@
  * the uplink.
  */
 import { PatinaError } from "#base/errors.ts";
-import type { MachineDocument, ObjectKind } from "../../../../../replica/store/write/objects.ts";
-import { REMOVED_TEXT } from "../../../../removals/own-removal.ts";
-import type { ObjectBackend, ObjectWriteResult } from "../../../apps/objects/object-backend.ts";
-import type { Uplink } from "./uplink.ts";
+import type { MachineDocument, ObjectKind } from "../../../../replica/store/write/objects.ts";
+import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
+import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
+import type { Uplink } from "../../hosts/uplink/agent/uplink.ts";
 
 export function machinesOnlyError(): PatinaError {
   const text = "a restricted host publishes only machines; use an edge or another member for this";

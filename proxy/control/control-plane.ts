@@ -4,13 +4,15 @@ import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import { HttpProblem } from "../../replica/api/server/http-problem.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import { awaitMissingRows } from "./completeness-gate.ts";
-import type { ControlContext, ControlService, ServiceHooks, ServiceRequest } from "./service.ts";
+import type { ControlContext, ControlService, ServiceHooks, ServiceKey, ServiceRequest } from "./service.ts";
 import { SERVICE_ERRORS } from "./services.ts";
 import { machinesOnlyError } from "./apps/objects/restricted-backend.ts";
 
 export class ControlPlane {
   /** The instance of each service that has been started, or null if it does not run on this host. */
   readonly #instances = new Map<ControlService, ServiceHooks | null>();
+  /** The same instances, by their services and by the roles of those. */
+  readonly #instancesByKey = new Map<ServiceKey<object>, object | null>();
 
   /**
    * Starts the services in order. After the last service that has routes, the API starts to listen and
@@ -23,7 +25,11 @@ export class ControlPlane {
   ): Promise<void> {
     const context: ControlContext = { ...host, find: (service) => this.find(service) };
     const startAll = async (some: readonly ControlService[]): Promise<void> => {
-      for (const service of some) this.#instances.set(service, await service.start(context));
+      for (const service of some) {
+const instance = await service.start(context);
+this.#instances.set(service, instance);
+for (const key of [service, ...(service.roles ?? [])]) this.#instancesByKey.set(key, instance);
+}
     };
     const apiCount = services.findLastIndex(({ routes }) => routes !== undefined) + 1;
     try {
@@ -38,9 +44,9 @@ export class ControlPlane {
   }
 
   /** Returns a service's instance, or null if it does not run on this host. */
-  find<State extends object>(service: ControlService<State>): State | null {
-    const instance = this.#instances.get(service);
-    assert(instance !== undefined, `the service ${service.name} must be earlier in the list`);
+  find<State extends object>(key: ServiceKey<State>): State | null {
+    const instance = this.#instancesByKey.get(key);
+    assert(instance !== undefined, `the service ${key.name} must be earlier in the list`);
     return instance as State | null;
   }
 

@@ -24,6 +24,8 @@ import type { TokenInfo } from "./token-info.ts";
 /** `State` is the service's running instance, which its routes and later services receive. */
 export interface ControlService<State extends object = object> {
   readonly name: string;
+  /** The roles through which lower layers find this service. */
+  readonly roles?: readonly ServiceRole<State>[];
   /** The service's API routes. They respond with 404 on a host that does not run the service. */
   readonly routes?: readonly ServiceRoute<State>[];
   /** Whether the routes write cluster-wide data, so that a restricted host must reject them. */
@@ -35,6 +37,19 @@ export interface ControlService<State extends object = object> {
     context: ControlContext,
   ): Promise<(State & ServiceHooks) | null> | (State & ServiceHooks) | null;
 }
+
+/**
+ * The part of a service that a lower layer needs. That layer cannot import the service, so it declares a role and
+ * passes it to `find`. The service lists the role in `roles`.
+ */
+export interface ServiceRole<Part extends object> {
+  readonly name: string;
+  /** Never set. It makes the compiler compare the service's instance with `Part`. */
+  accept?(instance: Part): void;
+}
+
+/** Identifies a service for `find`. */
+export type ServiceKey<State extends object> = ControlService<State> | ServiceRole<State>;
 
 /** The optional members of a running service. Only one service may supply each of the API's hooks. */
 export interface ServiceHooks extends Omit<ApiHandlers, "routes"> {
@@ -95,7 +110,7 @@ export interface ControlContext {
   /** Passes the status or round-trip time of a host that is not a member to the routing table. */
   readonly reportHost: (update: HostUpdate) => void;
   /** Returns the instance of a service that is earlier in the list, or null if it does not run here. */
-  readonly find: <State extends object>(service: ControlService<State>) => State | null;
+  readonly find: <State extends object>(service: ServiceKey<State>) => State | null;
 }
 
 /** Memory that the replica's thread shares with the threads that proxy requests. */

@@ -134,6 +134,20 @@ test("within proxy, only the process imports the control plane", () => {
   expect(new Set(importers)).toEqual(new Set(["control", "process"]));
 });
 
+test("every group of control services has a position in the import order", () => {
+  const layers = new Set(product.flatMap(({ path }) => controlLayerOf(path) ?? []));
+  expect([...layers].toSorted(byText)).toEqual(CONTROL_ORDER.toSorted(byText));
+});
+
+test("groups of control services import each other in one direction only", () => {
+  const found = productImports.filter(({ from, target }) => {
+    const [source, other] = [controlLayerOf(from), controlLayerOf(target ?? "")];
+    if (source === null || other === null) return false;
+    return CONTROL_ORDER.indexOf(source) < CONTROL_ORDER.indexOf(other);
+  });
+  expect(shown(found)).toEqual([]);
+});
+
 test("the list of control services loads only their declarations, which load nothing", () => {
   const files = product.filter(({ path }) =>
     /^proxy\/control\/(?:services|.+\/declarations)\.ts$/.test(path),
@@ -361,6 +375,13 @@ function proxyRankOf(path: string): number {
   return directory === null ? PROXY_ORDER.length : PROXY_ORDER.indexOf(directory);
 }
 
+/** Returns the entry of `CONTROL_ORDER` that a path belongs to, or null outside `proxy/control/`. */
+function controlLayerOf(path: string): string | null {
+  const name = /^proxy\/control\/([^/]+)/.exec(path)?.[1];
+  if (name === undefined) return null;
+  return name.endsWith(".ts") && !CONTROL_ORDER.includes(name) ? "shared files" : name;
+}
+
 /** Returns the name of the filter that a path belongs to, or null if it is not part of a filter. */
 function filterOf(path: string): string | null {
   return /^proxy\/filters\/([^/]+)\//.exec(path)?.[1] ?? null;
@@ -491,6 +512,21 @@ const PROXY_ORDER: readonly string[] = [
   "table-builder",
   "control",
   "process",
+];
+
+/** The layers of `proxy/control/`. Each may import only from those before it, even for types. */
+const CONTROL_ORDER: readonly string[] = [
+  "shared files",
+  "apps",
+  "certificates",
+  "monitoring",
+  "hosts",
+  "autostart",
+  "deploys",
+  "sources",
+  "services.ts",
+  "completeness-gate.ts",
+  "control-plane.ts",
 ];
 
 /** Path prefixes that a filter may import from outside its own directory. */

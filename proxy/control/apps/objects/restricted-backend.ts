@@ -6,7 +6,7 @@ import { PatinaError } from "#base/errors.ts";
 import type { MachineDocument, ObjectKind } from "../../../../replica/store/write/objects.ts";
 import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
-import type { Uplink } from "../../hosts/uplink/agent/uplink.ts";
+import type { MachineUplink } from "./host-roles.ts";
 
 export function machinesOnlyError(): PatinaError {
   const text = "a restricted host publishes only machines; use an edge or another member for this";
@@ -17,7 +17,7 @@ export function machinesOnlyError(): PatinaError {
  * Rejects writes of other objects, which would have no effect. Objects from before the host became
  * restricted can still be deleted.
  */
-export function restrictToMachines(backend: ObjectBackend, uplink: Uplink): ObjectBackend {
+export function restrictToMachines(backend: ObjectBackend, uplink: MachineUplink): ObjectBackend {
   const deny = (): Promise<never> => Promise.reject(machinesOnlyError());
   const exists = async (kind: ObjectKind, id: string) => (await backend.get(kind, id)) !== null;
   return {
@@ -40,7 +40,7 @@ export function restrictToMachines(backend: ObjectBackend, uplink: Uplink): Obje
  * Makes each write of a machine wait for the member's result. A rejected put, and any write on a
  * removed host, fails with `UPLINK_REJECTED`.
  */
-export function awaitMember(backend: ObjectBackend, uplink: Uplink): ObjectBackend {
+export function awaitMember(backend: ObjectBackend, uplink: MachineUplink): ObjectBackend {
   const confirmed = async (id: string, written: ObjectWriteResult): Promise<ObjectWriteResult> => {
     const reason = written.existed ? await uplink.confirm(id) : null;
     if (reason === null) return written;

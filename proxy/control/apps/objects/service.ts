@@ -5,7 +5,6 @@ import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
-import { EXPIRY_SERVICE } from "../../hosts/expiry/service.ts";
 import type {
   ControlContext,
   ControlService,
@@ -20,7 +19,7 @@ import { TOKENS_SERVICE } from "../tokens/service.ts";
 import { chargeForSettings } from "../tokens/write-quota.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
 import { awaitMember, restrictToMachines } from "./restricted-backend.ts";
-import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
+import { ABSENT_HOSTS_ROLE, MACHINE_UPLINK_ROLE } from "./host-roles.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
 import { EdgeReports } from "./drain/edge-reports.ts";
@@ -59,7 +58,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     const [routing, dns] = [config.routing, config.sources.dns];
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
     const drains = openDrains(context);
-    const uplink = find(UPLINK_SERVICE);
+    const uplink = find(MACHINE_UPLINK_ROLE);
     const machineListeners = new Set<MachineListener>();
     const local = createObjectBackend({
       settings: APP_SETTINGS,
@@ -83,8 +82,8 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       appDefaults: config.proxy.app_defaults,
       local: new LocalServices(config, targets),
       expiredHosts: {
-        hasExpired: (name) => find(EXPIRY_SERVICE)?.hosts.hasExpired(name) === true,
-        isTurnToSucceed: (name) => find(EXPIRY_SERVICE)?.hosts.isTurnToSucceed(name) === true,
+        hasExpired: (name) => find(ABSENT_HOSTS_ROLE)?.hosts.hasExpired(name) === true,
+        isTurnToSucceed: (name) => find(ABSENT_HOSTS_ROLE)?.hosts.isTurnToSucceed(name) === true,
       },
       resolver: new NameResolver({
         lookup: createLookup(dns.servers),
@@ -141,7 +140,7 @@ function openDrains({
   return new MachineDrains({
     store,
     direct,
-    listUnlistedEdges: () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [],
+    listUnlistedEdges: () => find(ABSENT_HOSTS_ROLE)?.hosts.unlistedEdges ?? [],
     report: reports && ((poll) => reports.report(poll)),
     log,
   });

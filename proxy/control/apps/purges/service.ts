@@ -1,7 +1,7 @@
 /** Accepts cache purges on every host, and applies the replicated ones on edges. */
 import type { ActorId } from "../../../../replica/types.ts";
 import type { PurgeId } from "../../../filters/cache/purge-messages.ts";
-import { EXPIRY_SERVICE } from "../../hosts/expiry/service.ts";
+import { ABSENT_HOSTS_ROLE } from "../objects/host-roles.ts";
 import type { ControlService } from "../../service.ts";
 import { createAppDirectory } from "./app-directory.ts";
 import { cacheEdgeList, type ListEdges, withoutGoneEdges } from "./edge-list.ts";
@@ -18,7 +18,7 @@ export const PURGES_SERVICE: ControlService<PurgeState> = {
   async start(context) {
     const { config, mode, replica, log } = context;
     const { direct, store } = replica;
-    const [allEdges, hosts] = [cacheEdgeList(store), context.find(EXPIRY_SERVICE)?.hosts];
+    const [allEdges, hosts] = [cacheEdgeList(store), context.find(ABSENT_HOSTS_ROLE)?.hosts];
     const isGone = (actorId: ActorId): boolean => hosts?.isGone(actorId) === true;
     const listEdges: ListEdges = async () =>
       (await allEdges()).filter(({ actorId }) => !isGone(actorId));

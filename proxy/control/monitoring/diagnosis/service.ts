@@ -10,6 +10,7 @@ import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { UsageReader } from "../../../usage/usage-reader.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
 import { REQUESTS_SERVICE } from "../requests/service.ts";
+import { CLOCK_CHECK_ROLE } from "../../certificates/internal-ca/service.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { ClockWatch } from "./clock-watch.ts";
 import { DownHosts, isTracked } from "./down-hosts.ts";
@@ -20,6 +21,7 @@ import type { DiagnosedEdge, Step } from "./steps.ts";
 
 export const DIAGNOSIS_SERVICE: ControlService<Diagnosis> = {
   name: "diagnosis",
+  roles: [CLOCK_CHECK_ROLE],
   start: (context) => new Diagnosis(context),
 };
 

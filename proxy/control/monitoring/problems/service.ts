@@ -12,8 +12,8 @@ import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
 import { TOKENS_SERVICE } from "../../apps/tokens/service.ts";
 import type { TokenState } from "../../apps/tokens/token-routes.ts";
-import { UPLINK_SERVICE } from "../../hosts/uplink/agent/service.ts";
 import { AddressScan } from "./address-scan.ts";
+import { PROBLEM_UPLINK_ROLE } from "./host-roles.ts";
 import { watchLocalUsers } from "./local-user-scan.ts";
 import type { Problem } from "../../problem.ts";
 import { ProblemBoard } from "./problem-board.ts";
@@ -48,7 +48,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       },
     });
     const listEdges = async () => (await readEdges(replica.store)).map(({ actorId }) => actorId);
-    const uplink = find(UPLINK_SERVICE);
+    const uplink = find(PROBLEM_UPLINK_ROLE);
     const board = new ProblemBoard({
       node,
       isEdge,

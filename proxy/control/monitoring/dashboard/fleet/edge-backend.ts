@@ -23,7 +23,7 @@ import { AppCatalog } from "./app-catalog.ts";
 import type { Query } from "./app-search.ts";
 import { withCertificates } from "./certificate-views.ts";
 import { FleetCollector } from "./fleet-collector.ts";
-import type { EdgeParts } from "./fleet-member.ts";
+import type { EdgeParts } from "./edge-parts.ts";
 import type { ReportExchange } from "./report-exchange.ts";
 import { quarantineEntries, readStalls } from "./stall-views.ts";
 import { QUERY_GLOBAL } from "./topics.ts";

@@ -5,7 +5,7 @@ import type { HostView } from "../../../../../routing/table/table-inspector.ts";
 import { truncate } from "../../../../table-builder/views/setting-text.ts";
 import { firstProblems, type Problem, shortened, withoutApp } from "../../../problem.ts";
 import { DECLARED_LENGTH_MAX, TEXT_LENGTH_MAX, type EdgeReport } from "./edge-report.ts";
-import type { EdgeParts } from "./fleet-member.ts";
+import type { EdgeParts } from "./edge-parts.ts";
 import { createOverview, declaredElsewhere, type ReportedEdge } from "./fleet-overview.ts";
 import { createReport } from "./own-report.ts";
 import { ReportExchange } from "./report-exchange.ts";

@@ -5,44 +5,16 @@
  */
 import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
-import type { Logger } from "#base/logger.ts";
-import type { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import type { DashboardBackend } from "../dashboard-backend.ts";
 import type { Replica } from "../../../../../replica/replica.ts";
 import { ThreadBus } from "../../../../threads/thread-bus.ts";
 import type { PatinaConfig } from "../../../../config/config.ts";
-import type { UsagePlan } from "../../../../usage/usage-layout.ts";
 import type { Problem } from "../../../problem.ts";
-import type { ProblemBoard } from "../../problems/problem-board.ts";
 import { REGION_FLOWS } from "../../../../data-plane/region-flows.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
-import type { QueryEdge } from "../../../../table-builder/edge-query.ts";
-import type { HostSessions } from "../api-schemas.ts";
+import type { EdgeParts, FleetMemberOptions } from "./edge-parts.ts";
 import { FLEET_SEND, FLEET_RECEIVED, QUERY_GLOBAL } from "./topics.ts";
-import type { Step } from "../../diagnosis/steps.ts";
-
-interface FleetMemberOptions {
-  readonly config: PatinaConfig;
-  readonly stateFolder: string;
-  readonly replica: Pick<Replica, "actorId" | "direct" | "query">;
-  readonly metrics: MetricSlots;
-  /** Undefined if the edge does not count usage. */
-  readonly usage?: UsagePlan | undefined;
-  readonly problems: Pick<ProblemBoard, "list" | "forRoute" | "ofApp">;
-  readonly checkCertificate?: (host: string) => Promise<Step | undefined>;
-  readonly listSessions?: () => Promise<HostSessions[]> | undefined;
-  /** Queries the routing table or the quarantine. Resolves with null while the edge is stopping. */
-  readonly ask: QueryEdge;
-  readonly log: Logger;
-}
-
-/** Everything that the lazily loaded code needs. */
-export interface EdgeParts extends FleetMemberOptions {
-  readonly sampler: TrafficSampler;
-  readonly bus: ThreadBus;
-  readonly send: (peer: Peer, payload: Uint8Array) => void;
-}
 
 export class FleetMember {
   readonly #parts: EdgeParts;

@@ -4,7 +4,13 @@ import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import { HttpProblem } from "../../replica/api/server/http-problem.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import { awaitMissingRows } from "./completeness-gate.ts";
-import type { ControlContext, ControlService, ServiceHooks, ServiceKey, ServiceRequest } from "./service.ts";
+import type {
+  ControlContext,
+  ControlService,
+  ServiceHooks,
+  ServiceKey,
+  ServiceRequest,
+} from "./service.ts";
 import { SERVICE_ERRORS } from "./services.ts";
 import { machinesOnlyError } from "./apps/objects/restricted-backend.ts";
 
@@ -26,10 +32,11 @@ export class ControlPlane {
     const context: ControlContext = { ...host, find: (service) => this.find(service) };
     const startAll = async (some: readonly ControlService[]): Promise<void> => {
       for (const service of some) {
-const instance = await service.start(context);
-this.#instances.set(service, instance);
-for (const key of [service, ...(service.roles ?? [])]) this.#instancesByKey.set(key, instance);
-}
+        const instance = await service.start(context);
+        this.#instances.set(service, instance);
+        for (const key of [service, ...(service.roles ?? [])])
+          this.#instancesByKey.set(key, instance);
+      }
     };
     const apiCount = services.findLastIndex(({ routes }) => routes !== undefined) + 1;
     try {

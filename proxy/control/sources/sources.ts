@@ -23,14 +23,14 @@ import {
 } from "./source-worker.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import type { ProblemBoard } from "../monitoring/problems/problem-board.ts";
-import type { AddressGuard } from "../apps/tokens/address-limits.ts";
+import type { AddressLimits } from "../apps/tokens/address-limits.ts";
 import type { AppQueries } from "../hosts/uplink/agent/app-queries.ts";
 
 export interface SourcesOptions extends Pick<
   ControlContext,
   "config" | "stateFolder" | "replica" | "synced" | "log" | "metrics"
 > {
-  readonly addresses: Pick<AddressGuard, "setContainers">;
+  readonly addresses: Pick<AddressLimits, "setContainers">;
   /** Present on an edge whose API requires a token. */
   readonly dashboard?: DashboardSite | undefined;
   /** The IP address of a restricted host, which has no gossip address. */

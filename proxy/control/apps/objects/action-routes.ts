@@ -24,6 +24,7 @@ import {
   withTimeout,
 } from "../../../../replica/api/routes/wait-route.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
+import { readFlag } from "../../list-pages.ts";
 
 export const ACTION_ROUTES: readonly ObjectRoute[] = [
   {
@@ -101,11 +102,7 @@ export function takeOverParameter(
   kind: ObjectKind,
   id: string,
 ): Promise<WriteConditions> | WriteConditions {
-  const text = request.url.searchParams.get("take_over");
-  if (text === null || text === "false") return {};
-  if (text !== "true") {
-    throw new HttpProblem(400, `take_over: found ${JSON.stringify(text)}; allowed: true or false`);
-  }
+  if (readFlag(request.url.searchParams, "take_over") !== true) return {};
   if (request.message.method === "PUT" && (kind === "machines" || kind === "nodes")) {
     throw new HttpProblem(
       400,

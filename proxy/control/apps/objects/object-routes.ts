@@ -37,9 +37,7 @@ import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
 import { type ObjectBody, readObjectBody } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 import { isLong, runSettingsTask, SETTINGS_PACER } from "./settings-runner.ts";
-
-/** Object kinds, as they appear in API paths. */
-export const OBJECT_KINDS: readonly ObjectKind[] = ["nodes", "apps", "hostnames", "machines"];
+import { limitOf } from "../../list-pages.ts";
 
 export const OBJECT_ROUTES: readonly ObjectRoute[] = [
   ...routesOf("nodes", {
@@ -239,10 +237,7 @@ async function remove(request: ObjectRequest, kind: ObjectKind, id: string): Pro
  */
 async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
   const { backend, response, url } = request;
-  const limitText = url.searchParams.get("limit") ?? String(LIST_DEFAULT);
-  if (!/^\d{1,6}$/.test(limitText) || Number(limitText) < 1 || Number(limitText) > LIST_MAX) {
-    throw new HttpProblem(400, `limit: found ${limitText}; allowed: 1 to ${LIST_MAX}`);
-  }
+  let left = limitOf(url.searchParams, LIST_DEFAULT, LIST_MAX);
   const appId = url.searchParams.get("app");
   if (appId !== null && kind !== "machines" && kind !== "hostnames") {
     throw new HttpProblem(400, "app: applies only to machines and hostnames");
@@ -253,7 +248,6 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
     ...(nodeId !== null && { nodeId }),
   };
   let next: string | null = url.searchParams.get("after") ?? "";
-  let left = Number(limitText);
   let sliceMax = SLICE_FIRST;
   while (left > 0 && next !== null && !response.destroyed) {
     const limit = Math.min(left, sliceMax);

@@ -11,7 +11,7 @@ import type {
   ServiceRequest,
   ServiceRoute,
 } from "../../service.ts";
-import { AddressGuard } from "../tokens/address-limits.ts";
+import { AddressLimits } from "../tokens/address-limits.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import type { ApiTokens } from "../tokens/api-tokens.ts";
 import { warnAboutTokens } from "../tokens/app-deletion.ts";
@@ -42,7 +42,7 @@ export interface Objects {
   readonly backend: ObjectBackend;
   readonly regions: OtherRegions;
   readonly machineListeners: Set<MachineListener>;
-  readonly addresses: AddressGuard;
+  readonly addresses: AddressLimits;
   readonly reservedDomains: readonly string[];
   /** Returns the scoped tokens, whose service starts after this one but before the API. */
   readonly findTokens: () => ApiTokens | null;
@@ -99,7 +99,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       log,
     });
     const listTokens = () => find(TOKENS_SERVICE)?.tokens?.appTokens ?? [];
-    const addresses = new AddressGuard({ config, targets, store, publisher, listTokens, log });
+    const addresses = new AddressLimits({ config, targets, store, publisher, listTokens, log });
     machineListeners.add(addresses.machineWritten);
     const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });

@@ -8,7 +8,7 @@ import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { Publisher } from "../objects/publisher.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
 import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.ts";
-import { AddressGuard } from "./address-limits.ts";
+import { AddressLimits } from "./address-limits.ts";
 import { confineToApp } from "./app-backend.ts";
 import { containerWarningOf, portWarningOf } from "./port-warning.ts";
 import type { AppGrant } from "../../token-info.ts";
@@ -51,8 +51,8 @@ test.each([
 ] as const)(
   "a token's service at %s, with token_ports %s, is: %s",
   async (address, ports, expected) => {
-    const { guard, put } = start(ports);
-    guard.setContainers([
+    const { limits, put } = start(ports);
+    limits.setContainers([
       { app: "other", ips: ["198.51.100.2"], ports: [{ host: "", port: 8001 }] },
       { app: "mine", ips: ["198.51.100.3"], ports: [] },
     ]);
@@ -75,7 +75,7 @@ test("a token cannot give a TCP service's visitors the rights of a local user", 
 });
 
 test("a token's machine is cordoned when another app's container receives its address", async () => {
-  const { guard, put } = start("granted");
+  const { limits, put } = start("granted");
   const [labelled, declared, innocent] = [2, 3, 4].map((last) =>
     machineOf("mine", `198.51.100.${last}:80`),
   ) as [MachineDocument, MachineDocument, MachineDocument];
@@ -85,11 +85,11 @@ test("a token's machine is cordoned when another app's container receives its ad
   await host.publisher.backend.put("machines", ofOperator);
   const isCordoned = async ({ id }: MachineDocument) =>
     (await host.machine(id))?.cordonedAtMs !== undefined;
-  guard.setContainers([{ app: "other", ips: ["198.51.100.2"], ports: [] }]);
+  limits.setContainers([{ app: "other", ips: ["198.51.100.2"], ports: [] }]);
   await until("the first machine is cordoned", () => isCordoned(labelled));
   const other = machineOf("other", "198.51.100.3:80");
   await host.publisher.backend.put("machines", other);
-  guard.machineWritten(other.services);
+  limits.machineWritten(other.services);
   await until("the second machine is cordoned", () => isCordoned(declared));
   for (const machine of [innocent, ofOperator, other])
     expect(await isCordoned(machine)).toBe(false);
@@ -107,15 +107,15 @@ test("the condition of a machine whose address was reused ends when it is uncord
     store: host.base.store,
     write: () => Promise.reject(new Error("no machine has a DNS name")),
   });
-  const { guard, put } = start("granted", configOf("granted"), conditions.log);
+  const { limits, put } = start("granted", configOf("granted"), conditions.log);
   const [first, second] = [
     machineOf("mine", "198.51.100.2:80"),
     machineOf("mine", "198.51.100.2:81"),
   ];
   for (const machine of [first, second]) await put(machine);
-  guard.setContainers([{ app: "other", ips: ["198.51.100.2"], ports: [] }]);
+  limits.setContainers([{ app: "other", ips: ["198.51.100.2"], ports: [] }]);
   await until("both machines are listed", () => conditions.messages().length === 2);
-  guard.setContainers([{ app: "mine", ips: ["198.51.100.2"], ports: [] }]);
+  limits.setContainers([{ app: "mine", ips: ["198.51.100.2"], ports: [] }]);
   await publisher.backend.act({ kind: "cordon", id: first.id, isCordoned: false });
   expect(conditions.messages()).toEqual([expect.stringContaining(second.id)]);
   await publisher.backend.remove("machines", second.id);
@@ -138,7 +138,7 @@ test("a token's machine is in service only while a container of its app has the 
   const docker = await DockerSourceFixture.open();
   onTestFinished(() => docker.close());
   const { socket } = docker.engine;
-  const { guard, put } = start("granted", strictConfig({ docker: { socket } }));
+  const { limits, put } = start("granted", strictConfig({ docker: { socket } }));
   const run = (last: number, labels = {}, imageLabels = {}) =>
     docker.engine.run(`c${last}`, {
       labels,
@@ -147,7 +147,7 @@ test("a token's machine is in service only while a container of its app has the 
     });
   const label = { "patina.owner": "mine" };
   run(2);
-  docker.start({ reportContainers: (all) => guard.setContainers(all) });
+  docker.start({ reportContainers: (all) => limits.setContainers(all) });
   await docker.processEvents();
   run(3);
   run(4, {}, label);
@@ -183,10 +183,10 @@ test("a token's machine is in service only while a container of its app has the 
 });
 
 test("without the Docker source, a token can publish only the single bridge addresses that it lists", async () => {
-  const { guard, put } = start("granted", strictConfig({}));
+  const { limits, put } = start("granted", strictConfig({}));
   const machine = machineOf("mine", "198.51.100.2:80");
   expect(await put(machine)).toContain("enable sources.docker");
-  expect(await guard.admit({ ...GRANT, networks: ["198.51.100.2"] }, machine)).toEqual(machine);
+  expect(await limits.admit({ ...GRANT, networks: ["198.51.100.2"] }, machine)).toEqual(machine);
   expect(await put(machineOf("mine", "192.0.2.7:80"))).toBe("published");
 });
 
@@ -220,7 +220,7 @@ function start(
   config = configOf(ports),
   log = new ConditionsFixture().log,
 ) {
-  const guard = new AddressGuard({
+  const limits = new AddressLimits({
     config,
     targets: targetsOf(config),
     store: host.base.store,
@@ -229,13 +229,13 @@ function start(
     log,
   });
   onTestFinished(async () => {
-    guard.stop();
+    limits.stop();
     for (const id of await host.ids()) await host.publisher.backend.remove("machines", id);
   });
-  const backend = confineToApp(host.publisher.backend, GRANT, undefined, guard);
+  const backend = confineToApp(host.publisher.backend, GRANT, undefined, limits);
   const put = (machine: MachineDocument) =>
     backend.put("machines", machine).then(() => "published", String);
-  return { guard, put };
+  return { limits, put };
 }
 
 /** Describes a host with a relay, whose public address 192.0.2.99 is behind NAT. */

@@ -33,12 +33,12 @@ export interface AppContainer {
   readonly isUnconfirmed?: boolean;
 }
 
-interface AddressGuardOptions {
+interface AddressLimitsOptions {
   readonly config: PatinaConfig;
   readonly targets: LocalTargets;
   readonly store: Pick<StoreClient, "select">;
   readonly publisher: Pick<Publisher, "backend" | "origins">;
-  /** Returns the stored app tokens. Their service starts after this guard. */
+  /** Returns the stored app tokens. Their service starts after this class is constructed. */
   readonly listTokens: () => readonly AppGrant[];
   readonly log: Logger;
 }
@@ -48,8 +48,8 @@ interface StartedService extends Place {
   readonly app: string;
 }
 
-export class AddressGuard {
-  readonly #options: AddressGuardOptions;
+export class AddressLimits {
+  readonly #options: AddressLimitsOptions;
   readonly #review = pacedScan(() => this.#checkMachines());
   /** The containers that have an app. */
   #containers: readonly AppContainer[] = [];
@@ -58,7 +58,7 @@ export class AddressGuard {
   #timer: NodeJS.Timeout | undefined;
   #isStopped = false;
 
-  constructor(options: AddressGuardOptions) {
+  constructor(options: AddressLimitsOptions) {
     this.#options = options;
     this.#reviewLater();
   }

@@ -22,7 +22,7 @@ import type {
 } from "../../../../replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import { runSettingsTask } from "../objects/settings-runner.ts";
-import type { AddressGuard } from "./address-limits.ts";
+import type { AddressLimits } from "./address-limits.ts";
 import {
   APP_TOKEN_RULES,
   assertHostnameGranted,
@@ -44,7 +44,7 @@ export function confineToApp(
   backend: ObjectBackend,
   grant: AppGrant,
   regions?: Regions,
-  addresses?: Pick<AddressGuard, "admit">,
+  addresses?: Pick<AddressLimits, "admit">,
   reserved: Reservations = { domains: [], tokens: [] },
 ): ObjectBackend {
   const scope = new AppScope(backend, grant, regions, reserved);

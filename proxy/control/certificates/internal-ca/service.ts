@@ -4,7 +4,9 @@ import type { RenewalClock } from "#base/net/renewal-rule.ts";
 import type { ControlService, ServiceRole } from "../../service.ts";
 
 /** Compares this host's clock with those of the other members. */
-export const CLOCK_CHECK_ROLE: ServiceRole<Pick<RenewalClock, "isClockDisputed">> = { name: "diagnosis" };
+export const CLOCK_CHECK_ROLE: ServiceRole<Pick<RenewalClock, "isClockDisputed">> = {
+  name: "diagnosis",
+};
 
 export const INTERNAL_CA_SERVICE: ControlService = {
   name: "internal-ca",

@@ -15,6 +15,7 @@ import { sendJson, writeText } from "../../../../replica/api/server/api-request.
 import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
 import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
+import { limitOf } from "../../list-pages.ts";
 
 export interface UsageState {
   /** Null if the host does not count usage. */
@@ -47,7 +48,8 @@ async function sendTotals(
   const backend = await backendOf(state);
   const apps = selectedApps(url, token);
   const after = url.searchParams.get("after") ?? "";
-  sendJson(response, 200, await backend.list({ apps, after, limit: limitOf(url) }));
+  const limit = limitOf(url.searchParams, LIMIT_DEFAULT, LIMIT_MAX);
+  sendJson(response, 200, await backend.list({ apps, after, limit }));
 }
 
 async function sendMetrics(request: ServiceRequest, state: UsageState): Promise<void> {
@@ -76,13 +78,6 @@ function selectedApps(url: URL, token: TokenInfo | null): readonly string[] | nu
     throw new HttpProblem(400, `app: found ${named.length} apps; allowed: up to ${APPS_MAX}`);
   if (token?.scope !== "app") return named.length === 0 ? null : named;
   return named.length === 0 || named.includes(token.app) ? [token.app] : [];
-}
-
-function limitOf(url: URL): number {
-  const text = url.searchParams.get("limit") ?? String(LIMIT_DEFAULT);
-  const limit = Number(text);
-  if (/^\d+$/.test(text) && limit >= 1 && limit <= LIMIT_MAX) return limit;
-  throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIMIT_MAX}`);
 }
 
 /** Maximum number of apps that one request may select. */

@@ -4,7 +4,6 @@ import { HOST_MARKS } from "#base/net/host-port.ts";
 import { parseJson, printSqlValue } from "../../../../../replica/api/body/api-json.ts";
 import { readDocument } from "./documents.ts";
 import { readHostname } from "./hostname.ts";
-import { OBJECT_KINDS } from "../object-routes.ts";
 import { readStatement, readStatements } from "../../../../../replica/api/body/statements.ts";
 
 /** Generates arbitrary JSON values as the API parses them, with integers as bigint. */
@@ -25,7 +24,7 @@ const nearlyRight = fc.letrec((tie) => ({
 })).value;
 
 test("readDocument does not throw on arbitrary JSON", () => {
-  const kinds = fc.constantFrom(...OBJECT_KINDS);
+  const kinds = fc.constantFrom("nodes", "apps", "hostnames", "machines");
   fc.assert(
     fc.property(kinds, fc.string(), nearlyRight, (kind, id, body) => {
       const read = readDocument(kind, id, body);

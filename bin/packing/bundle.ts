@@ -16,7 +16,7 @@ import { compactChunk } from "./compact-chunk.ts";
 
 /** The library runs in the caller's process, on Node 18 or newer. */
 const LIBRARY = "bin/library/library.ts";
-const ENTRIES = ["bin/setup/launch.js", LIBRARY, "proxy/control/apps/openapi/openapi-document.ts"];
+const ENTRIES = ["bin/setup/launch.js", LIBRARY, "proxy/control/openapi/openapi-document.ts"];
 /**
  * Matches the files that remain separate modules. Setup runs on older versions of Node and hashes its build
  * recipes, and the dashboard's modules are served to browsers.

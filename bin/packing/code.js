@@ -11,7 +11,7 @@ import { pinnedNodePath, rootFolder } from "../setup/paths.js";
 import { SetupError } from "../setup/report.js";
 
 const LIBRARY_TYPES = "bin/library/library.d.ts";
-const OPENAPI_GENERATOR = "proxy/control/apps/openapi/openapi-document.js";
+const OPENAPI_GENERATOR = "proxy/control/openapi/openapi-document.js";
 
 /** Files and directories that are copied unchanged. */
 const ASSETS = [

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { Validator } from "@seriousme/openapi-schema-validator";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { printOpenApiDocument } from "../../proxy/control/apps/openapi/openapi-document.ts";
+import { printOpenApiDocument } from "../../proxy/control/openapi/openapi-document.ts";
 import { SimulatedHost } from "../../proxy/control/hosts/uplink/host-fixture.ts";
 import { loadServices } from "../../proxy/control/services.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";

@@ -1,7 +1,7 @@
 /** Defines the request and the response lines of a deploy. */
 import { z } from "zod";
 import type { ApiDescription, JsonOf } from "../../../replica/api/api-description.ts";
-import { timeoutParameter } from "../apps/openapi/shared-schemas.ts";
+import { timeoutParameter } from "../shared-schemas.ts";
 
 const text = z.string().min(1).max(1024).optional();
 

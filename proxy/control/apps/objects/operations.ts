@@ -12,7 +12,7 @@ import {
   timeoutParameter,
   version,
   WRITE_HEADERS,
-} from "../openapi/shared-schemas.ts";
+} from "../../shared-schemas.ts";
 import { PATCH, SCHEMAS as DOCUMENTS } from "./documents/documents.ts";
 import { LIST_DEFAULT, LIST_MAX } from "./object-routes.ts";
 

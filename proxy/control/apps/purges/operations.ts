@@ -1,7 +1,7 @@
 /** Describes the purge route. */
 import { z } from "zod";
 import type { ApiDescription } from "../../../../replica/api/api-description.ts";
-import { ApiError, timeoutParameter } from "../openapi/shared-schemas.ts";
+import { ApiError, timeoutParameter } from "../../shared-schemas.ts";
 import { PurgeRequest } from "./purge-request.ts";
 import { TIMEOUT_DEFAULT } from "./purge-route.ts";
 

@@ -1,7 +1,7 @@
 /** Describes the route that counts each region's apps. */
 import { z } from "zod";
 import type { ApiDescription } from "../../../../replica/api/api-description.ts";
-import { optionalPage } from "../openapi/shared-schemas.ts";
+import { optionalPage } from "../../shared-schemas.ts";
 
 const RegionList = z.object({
   regions: z.array(

@@ -1,7 +1,7 @@
 /** Describes the token routes, using the schemas that validate new and stored tokens. */
 import { z } from "zod";
 import type { ApiDescription } from "../../../../replica/api/api-description.ts";
-import { appFilter, emptyObject, optionalNext, optionalPage } from "../openapi/shared-schemas.ts";
+import { appFilter, emptyObject, optionalNext, optionalPage } from "../../shared-schemas.ts";
 import { REQUEST, TOKENS } from "./token-documents.ts";
 
 const listed = TOKENS.element.options.map(({ shape: { sha256: _sha256, ...fields } }) =>

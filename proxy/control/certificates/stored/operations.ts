@@ -11,7 +11,7 @@ import {
   appFilter,
   emptyObject,
   limitParameter,
-} from "../../apps/openapi/shared-schemas.ts";
+} from "../../shared-schemas.ts";
 import { LIST_MAX, STATES } from "./certificate-routes.ts";
 
 const file = z.string().describe("PEM text, or the base64 of a DER or PKCS #12 file.");

@@ -7,7 +7,7 @@ import {
   optionalPage,
   version,
   WRITE_HEADERS,
-} from "../../apps/openapi/shared-schemas.ts";
+} from "../../shared-schemas.ts";
 import { approvalDocument, listedApproval } from "./approval-documents.ts";
 import { grantDocument } from "./grant-documents.ts";
 

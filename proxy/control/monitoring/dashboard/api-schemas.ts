@@ -5,7 +5,7 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "../../../../replica/api/api-description.ts";
-import { optionalNext } from "../../apps/openapi/shared-schemas.ts";
+import { optionalNext } from "../../shared-schemas.ts";
 import { FleetProblem } from "../../problem-schema.ts";
 import { AppRule, AppSetting, RouteView } from "../../../table-builder/views/view-schemas.ts";
 

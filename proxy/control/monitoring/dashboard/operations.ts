@@ -10,7 +10,7 @@ import {
   emptyObject,
   limitParameter,
   optionalPage,
-} from "../../apps/openapi/shared-schemas.ts";
+} from "../../shared-schemas.ts";
 
 const time = z.string().optional().describe("Unix milliseconds, or ISO 8601 with a time zone.");
 

@@ -7,7 +7,7 @@ import {
   RecordedRequest,
   RequestKind,
 } from "../../../data-plane/request-types.ts";
-import { after, limitParameter } from "../../apps/openapi/shared-schemas.ts";
+import { after, limitParameter } from "../../shared-schemas.ts";
 import { DEFAULT_LIMIT } from "./request-routes.ts";
 import { REQUESTS_MAX } from "./request-store.ts";
 

@@ -2,7 +2,7 @@
 import { z } from "zod";
 import type { ApiDescription } from "../../../../replica/api/api-description.ts";
 import { UsagePage, UsageTotals } from "../../../usage/usage-types.ts";
-import { after, limitParameter } from "../../apps/openapi/shared-schemas.ts";
+import { after, limitParameter } from "../../shared-schemas.ts";
 import { APPS_MAX, LIMIT_DEFAULT, LIMIT_MAX } from "./usage-routes.ts";
 
 const app = z.array(z.string()).max(APPS_MAX).optional().describe("Selects apps.");

@@ -1,7 +1,7 @@
 /** Describes the replica's own routes, most of which follow Corrosion's API. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
-import { ApiError, timeoutParameter, version, WRITE_HEADERS } from "./shared-schemas.ts";
+import type { ApiDescription } from "../../../replica/api/api-description.ts";
+import { ApiError, timeoutParameter, version, WRITE_HEADERS } from "../shared-schemas.ts";
 
 const SqlValue = z
   .union([z.null(), z.boolean(), z.number(), z.string(), z.array(z.int().min(0).max(255))])

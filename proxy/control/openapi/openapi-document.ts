@@ -5,12 +5,12 @@
 import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { assert } from "#base/errors.ts";
-import type { ApiDescription, Operation } from "../../../../replica/api/api-description.ts";
-import { REPLICA_ROUTES } from "../../../../replica/api/routes/replica-routes.ts";
-import type { ApiRoute } from "../../../../replica/api/server/route-table.ts";
-import type { ControlService } from "../../service.ts";
-import { loadServices } from "../../services.ts";
-import { ApiError } from "./shared-schemas.ts";
+import type { ApiDescription, Operation } from "../../../replica/api/api-description.ts";
+import { REPLICA_ROUTES } from "../../../replica/api/routes/replica-routes.ts";
+import type { ApiRoute } from "../../../replica/api/server/route-table.ts";
+import type { ControlService } from "../service.ts";
+import { loadServices } from "../services.ts";
+import { ApiError } from "../shared-schemas.ts";
 import { convertSchemas, type JsonSchemas } from "./json-schemas.ts";
 import * as replicaDescription from "./replica-operations.ts";
 
@@ -122,7 +122,7 @@ function contentOf(response: Operation["response"], schemas: JsonSchemas): objec
 }
 
 function infoObject(): object {
-  const text = readFileSync(new URL("../../../../package.json", import.meta.url), "utf8");
+  const text = readFileSync(new URL("../../../package.json", import.meta.url), "utf8");
   const { version, license } = JSON.parse(text) as { version: string; license: string };
   return {
     title: "Patina API",

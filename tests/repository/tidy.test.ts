@@ -379,7 +379,8 @@ function proxyRankOf(path: string): number {
 function controlLayerOf(path: string): string | null {
   const name = /^proxy\/control\/([^/]+)/.exec(path)?.[1];
   if (name === undefined) return null;
-  return name.endsWith(".ts") && !CONTROL_ORDER.includes(name) ? "shared files" : name;
+  if (CONTROL_ASSEMBLY.includes(name)) return "assembly";
+  return name.endsWith(".ts") ? "shared files" : name;
 }
 
 /** Returns the name of the filter that a path belongs to, or null if it is not part of a filter. */
@@ -524,10 +525,10 @@ const CONTROL_ORDER: readonly string[] = [
   "autostart",
   "deploys",
   "sources",
-  "services.ts",
-  "completeness-gate.ts",
-  "control-plane.ts",
+  "assembly",
 ];
+/** The top layer of `proxy/control/`, which lists, starts and describes the services of all groups. */
+const CONTROL_ASSEMBLY = ["control-plane.ts", "completeness-gate.ts", "services.ts", "openapi"];
 
 /** Path prefixes that a filter may import from outside its own directory. */
 const FILTER_IMPORTS = [

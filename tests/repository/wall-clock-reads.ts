@@ -38,7 +38,6 @@ export const REVIEWED_READS = {
     "proxy/control/hosts/enrollment/signer/ca-directory.ts": 1,
     "proxy/control/hosts/enrollment/enrollment.ts": 3,
     "proxy/control/hosts/enrollment/signer/host-registry.ts": 1,
-    "proxy/control/hosts/enrollment/signer/restricted-certificate.ts": 1,
     "proxy/control/hosts/enrollment/signer/signer-certificates.ts": 3,
     "proxy/control/hosts/enrollment/signer/signer-host.ts": 2,
     "proxy/control/hosts/expiry/start-expiry.ts": 1,

@@ -6,12 +6,7 @@ import {
   HostnameView,
   InternalRootView,
 } from "../../../certificates/certificate-types.ts";
-import {
-  after,
-  appFilter,
-  emptyObject,
-  limitParameter,
-} from "../../shared-schemas.ts";
+import { after, appFilter, emptyObject, limitParameter } from "../../shared-schemas.ts";
 import { LIST_MAX, STATES } from "./certificate-routes.ts";
 
 const file = z.string().describe("PEM text, or the base64 of a DER or PKCS #12 file.");

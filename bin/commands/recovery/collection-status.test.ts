@@ -31,7 +31,7 @@ test("the status names at most five members that block collection or are rejecte
   const blockers = Array.from({ length: 7 }, () => OLD);
   const lines = collectionText({ ...OFF, state: "waiting", blockers }, names);
   expect(lines[1]).toMatch(
-    /^BLOCKED {2}10\.0\.0\.7:8787 worker-7 \(ams\) runs Corrosion or Patina 0\.1/,
+    /^BLOCKED {2}10\.0\.0\.7:8787 worker-7 \(ams\) runs Corrosion or an unsupported Patina/,
   );
   expect(lines.slice(6)).toEqual(["BLOCKED  2 more members; see patina status --json"]);
   expect(collectionText({ ...OFF, state: "on", epoch: 1, blockers: [OLD] }, names)).toEqual([

@@ -11,6 +11,7 @@ import type {
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { type ServiceUse, useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { sampleMachines } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { siteIdOf, usesAuthServer } from "./service-use.ts";
@@ -96,13 +97,12 @@ export class NeededMachines {
         ? others.some(({ declared }) => declared === published)
         : others.some(({ settings }) => settings === settingsDigestOf(site));
     if (use !== "unused" && !isComplete) {
-      const query = { appId: machine.appId, after: "", limit: MACHINES_SAMPLED };
       const isSubstitute = ({ nodeId: owner, services }: StoredObject<"machines">): boolean =>
         others.some(({ host }) => host === owner) &&
         services.some(({ name }) =>
           use === "fallback" ? useOf(site, name) === use : name === service,
         );
-      if (!(await backend.list("machines", query)).some(isSubstitute))
+      if (!(await sampleMachines(backend, { appId: machine.appId })).some(isSubstitute))
         return { kind: "needed", siteId };
     }
     return use === "fallback"
@@ -115,6 +115,3 @@ function serviceKeysOf({ document }: Pick<Wanted, "document">): string[] {
   const { appId, services = [] } = document as Partial<MachineDocument>;
   return services.map(({ name }) => `${appId}/${name}`);
 }
-
-/** Number of an app's machines that are checked for a service. */
-export const MACHINES_SAMPLED = 200;

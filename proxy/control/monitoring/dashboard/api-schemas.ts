@@ -5,9 +5,15 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "../../../../replica/api/api-description.ts";
-import { optionalNext } from "../../shared-schemas.ts";
 import { FleetProblem } from "../../problem-schema.ts";
 import { AppRule, AppSetting, RouteView } from "../../../table-builder/views/view-schemas.ts";
+
+/** `shared-schemas.ts` has the same field, but would add Node's types to the browser's type check. */
+const optionalNext = z
+  .string()
+  .nullable()
+  .optional()
+  .describe("The `after` of the next page, if the request was paged.");
 
 export const Whoami = z.object({
   node: z.string(),

@@ -66,6 +66,7 @@ export function findDrainCause(context: Context): Fault | undefined {
   const edges = [visit.edge, ...receipts.map(({ host }) => history.gateways[host])];
   return history.faults.find((fault) => {
     const { kind, host, startMs } = fault;
+    if (kind === "freeze-main") return wasClosedByStandby(context, fault);
     if (!overlaps({ startMs, endMs: appliedBy(fault, limits) + limits.closeMs }, visit))
       return false;
     const isStop = kind === "stop" || kind === "wipe";
@@ -112,6 +113,14 @@ export function explainNoMachine(
 /** Returns whether a request's failure is a complete response, rather than a broken connection. */
 export function hasStatus({ failure }: Visit): boolean {
   return /^\d{3}\b/.test(failure ?? "");
+}
+
+/** Returns whether a WebSocket has opened during a freeze, and was closed when the standby drained after it. */
+function wasClosedByStandby({ limits, visit }: Context, freeze: Fault): boolean {
+  if (visit.failure !== "closed with 1001" || visit.edge !== freeze.host) return false;
+  const wasAccepted =
+    visit.startMs >= freeze.startMs && visit.startMs <= freeze.endMs + limits.closeMs;
+  return wasAccepted && visit.endMs >= freeze.endMs;
 }
 
 /** Only an outage between the edge and the backend can make a response take as long as a drain. */

@@ -289,6 +289,17 @@ describe("promise 4", () => {
     expect(findingsOf({ requests, faults })).toEqual(["in flight", 4]);
   });
 
+  test("the standby may close the WebSockets that it has accepted, once the frozen process has recovered", () => {
+    const faults = [fault("freeze-main", "edge-1", 20, 27)];
+    const requests = [
+      { at: 22, until: 28, ...CLOSED },
+      { at: 23, until: 26, ...CLOSED },
+      { at: 24, until: 28, ...CLOSED, edge: "edge-2" },
+      { at: 29, ...CLOSED },
+    ];
+    expect(findingsOf({ requests, faults })).toEqual(["outlasted a drain", 4, 4, 4]);
+  });
+
   test("only a long outage may lose a request, and only until the edge must have noticed it", () => {
     const requests = [21, 31].map((at) => ({ at, ...RESET }));
     const until = (end: number) => [fault("interrupt", "worker-1", 20, end)];

@@ -89,7 +89,7 @@ test.each(Object.keys(WINNERS).flatMap((name) => ["a", "z"].map((host) => [name,
     const owner = stores[0].objects.get("apps", "shop")?.nodeId;
     for (const store of stores)
       expect(lostRulesOf(store)).toEqual([
-        { app: "shop", rule: "ip_allow", owner, isClosed: true },
+        { app: "shop", rule: "ip_allow", owner, isClosed: true, isLocal: store === stores[0] },
       ]);
     PUBLIC(stores[1], "shop");
     expect([settle(stores, "shop"), stores.flatMap(lostRulesOf)]).toEqual(["open", []]);

@@ -10,6 +10,8 @@ export interface LostRule {
   readonly owner: string;
   /** Whether guards deny the app's requests. */
   readonly isClosed: boolean;
+  /** Whether this host has added the rule. */
+  readonly isLocal: boolean;
 }
 
 /** A change that has weakened an app's protection. */

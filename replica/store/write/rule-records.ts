@@ -113,7 +113,8 @@ export class RuleRecords {
     const guard = rule === "routes" ? routesGuardOf(this.lacksBlocks(appId)) : guardColumn([rule]);
     const isClosed =
       isRecord && this.#prepare(ANY_GUARD).get(`${prefix}/`, `${prefix}0`, guard) !== undefined;
-    return { app: appId, rule, owner, isClosed };
+    const isLocal = isRecord && this.#clocks.of(rowId, "name").isLocal;
+    return { app: appId, rule, owner, isClosed, isLocal };
   }
 }
 

@@ -44,7 +44,7 @@ test.each([
   async (code, isClosed) => {
     const { act, host, lost } = start(() => true);
     for (const rule of ["ip_allow", "basic_auth"])
-      lost.push({ app: "shop", rule, owner: "one", isClosed });
+      lost.push({ app: "shop", rule, owner: "one", isClosed, isLocal: false });
     await sweepsWithin(3, act);
     expect([host.codes(), host.events]).toEqual([[code], [code]]);
     expect(host.messages()[0]).toMatch(/on one, .*"patina apps unset shop basic_auth ip_allow"/);
@@ -57,7 +57,7 @@ test.each([
 test("the status names every closed app, although it shows only three conflicts", async () => {
   const { act, host, lost } = start(() => true);
   for (const app of ["a", "b", "c", "d", "e"])
-    lost.push({ app, rule: "ip_allow", owner: "one", isClosed: true });
+    lost.push({ app, rule: "ip_allow", owner: "one", isClosed: true, isLocal: false });
   await sweepsWithin(1, act);
   expect(host.messages().join()).toContain("also closed: b, c, d, e");
   lost.shift();

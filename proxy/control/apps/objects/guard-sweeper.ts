@@ -82,7 +82,7 @@ export class GuardSweeper {
 }
 
 function describeLoss(
-  loss: Omit<LostRule, "rule"> & { readonly rules: readonly string[] },
+  loss: Omit<LostRule, "rule" | "isLocal"> & { readonly rules: readonly string[] },
 ): string {
   const { app, rules, owner, isClosed } = loss;
   const names = rules.join(" and ");

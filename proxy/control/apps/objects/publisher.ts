@@ -170,7 +170,7 @@ export class Publisher {
     evictOldest(this.removedMachines, REMOVED_MACHINES_MAX);
   }
 
-  /** Publishes an object for a source. Rejects like `ObjectBackend.put`. */
+  /** Publishes an object for a source. Rejects like `ObjectBackend.put`, or with a `staleFileError`. */
   async putClaimed(kind: ObjectKind, document: Document, claim: Claim): Promise<void> {
     const backend = withSuccession(this.#options.backend, this.expiredHosts, (owner) => {
       const key = objectKey(kind, document.id);
@@ -181,10 +181,14 @@ export class Publisher {
     const before = kind === "apps" ? await backend.get("apps", document.id) : null;
     const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
     const column = "settings" in document ? document.settings : null;
-    const { rules: declared = [] } = this.#origins.get(objectKey(kind, document.id))?.claim ?? {};
+    const previous = this.#origins.get(objectKey(kind, document.id))?.claim;
+    if (before !== null && claim.digest !== "") this.#assertNoLateRule(before, column, previous);
     // A source has not seen a rule that a merge has dropped, unless it has declared that rule itself.
     const conditions = before
-      ? { seenRules: [...guardedRulesOf(before.settings), ...declared] }
+      ? {
+          seenRules: [...guardedRulesOf(before.settings), ...(previous?.rules ?? [])],
+          expected: { settings: before.settings ?? null },
+        }
       : {};
     const isApp = kind === "apps" && !document.id.includes("/");
     const recorded = isApp ? { ...claim, ...this.#describeRules(document.id, column) } : claim;
@@ -198,6 +202,21 @@ export class Publisher {
     const { weakened: rules } = this.compareProtection(document.id, before.settings, column);
     const loss = { app: document.id, rules, column, node: this.nodeId, detail: claim.unit };
     logRuleLoss(this.#options.log, loss);
+  }
+
+  /**
+   * Throws if a change to a site would weaken a rule that has arrived since the change was accepted. From then
+   * until its write, the app's claim has no digest, and has the entries that the change may weaken.
+   */
+  #assertNoLateRule(stored: StoredObject<"apps">, next: AppVersion, claim?: Claim | null): void {
+    if (claim?.source !== "files" || claim.digest !== "" || !claim.accessEntries) return;
+    const { weakened } = this.compareProtection(
+      stored.id,
+      stored.settings,
+      next,
+      claim.accessEntries,
+    );
+    if (weakened.length > 0 && stored.nodeId === this.nodeId) throw staleFileError(weakened);
   }
 
   #describeRules(id: string, column: AppVersion): Pick<Claim, "accessEntries" | "rules"> {
@@ -425,6 +444,14 @@ export class Publisher {
 /** Returns a key that identifies an object among all kinds. */
 export function objectKey(kind: ObjectKind, id: string): string {
   return `${kind}/${id}`;
+}
+
+/** Returns the error for a file that lacks these access rules of its published app. */
+export function staleFileError(names: readonly string[]): Error {
+  return new Error(
+    `this file lacks the published ${names.join(" and ")}; copy that into the file, or apply the file` +
+      " without it with patina apply",
+  );
 }
 
 /** Returns the services of a document whose address is a DNS name. */

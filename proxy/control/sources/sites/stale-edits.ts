@@ -5,7 +5,7 @@
 import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { objectKey, type Publisher, staleFileError } from "../../apps/objects/publisher.ts";
 import { lackedRules } from "../app-holds.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";
@@ -104,11 +104,7 @@ export async function assertRulesSeen(publisher: Publisher, { document }: Wanted
   const names = edited
     ? publisher.compareProtection(id, stored.settings, settings, edited).weakened
     : lackedRules(publisher, id, stored.settings, settings);
-  if (names.length === 0) return;
-  throw new Error(
-    `this file lacks the published ${names.join(" and ")}; copy that into the file, or apply the file` +
-      " without it with patina apply",
-  );
+  if (names.length > 0) throw staleFileError(names);
 }
 
 function recordClaimOf({ origins, nodeId }: Publisher, appId: string) {

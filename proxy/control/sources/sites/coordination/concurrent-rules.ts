@@ -1,8 +1,11 @@
 /** Makes the definition with an access rule win, when two hosts have created or edited a site concurrently. */
 import type { LostRule } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf, missingRules, ruleRowId } from "#model/rows/route-guards.ts";
+import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
+import { HELD } from "./held-rules.ts";
 import type { SiteDefinition, SiteState } from "./site-states.ts";
 
 /** Returns whether a definition has every rule that a merge has dropped from its app, and weakens no other. */
@@ -12,11 +15,14 @@ export async function restoresRules(
   { app, digest }: SiteDefinition,
 ): Promise<boolean> {
   const { id, settings } = app.document as AppDocument;
-  const rules: string[] = [];
-  for (const { rule } of lostRules.filter((one) => one.app === id))
-    if (await hasRecord(publisher, id, rule)) rules.push(rule);
+  const lost: LostRule[] = [];
+  for (const loss of lostRules.filter((one) => one.app === id))
+    if (await hasRecord(publisher, id, loss.rule)) lost.push(loss);
+  const rules = lost.map(({ rule }) => rule);
   if (rules.length === 0 || findMissing(publisher, rules, app.document).length > 0) return false;
-  if (records.some(({ host, former }) => host === owner && former.includes(digest))) return false;
+  // The owner also lists a definition as outdated if it has received only that definition's record.
+  const isOutdated = records.some(({ host, former }) => host === owner && former.includes(digest));
+  if (isOutdated && !lost.every(({ isLocal }) => isLocal)) return false;
   const stored = await publisher.backend.get("apps", id);
   return publisher.compareProtection(id, stored?.settings, settings).weakened.length === 0;
 }
@@ -33,6 +39,24 @@ export async function hasUnseenRule(
   for (const rule of findMissing(publisher, guardedRulesOf(stored?.settings), app.document))
     if (await hasRecord(publisher, id, rule)) return true;
   return false;
+}
+
+/**
+ * Returns the digests of the access rules that a changed definition may weaken. The write of the app checks them
+ * again, because another host's rule can arrive after the change has been accepted.
+ */
+export async function findSeenEntries(
+  { backend, origins, nodeId, appDefaults }: Publisher,
+  { app, digest }: SiteDefinition,
+): Promise<readonly string[] | undefined> {
+  const { id } = app.document;
+  const written = origins.get(objectKey("apps", id))?.claim;
+  const isUnfinished = written?.digest === "" || written?.digest.endsWith(HELD);
+  if (isUnfinished && written?.accessEntries) return written.accessEntries;
+  const previous = origins.get(objectKey("apps", siteRecordId(id, nodeId)))?.claim;
+  // A new file is compared with the published app, because it has no previous copy.
+  if (!previous) return protectionDigestsOf((await backend.get("apps", id))?.settings, appDefaults);
+  return previous.digest === "" || previous.digest === digest ? undefined : previous.accessEntries;
 }
 
 /** Returns the rules that an app lacks. It has `routes` only if they keep a request out. */

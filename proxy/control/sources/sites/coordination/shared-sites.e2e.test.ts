@@ -272,6 +272,62 @@ test.each(
 );
 
 test.each([
+  ["a", "b", 2],
+  ["a", "b", 3],
+  ["b", "a", 1],
+  ...[2, 3, 4, 5, 6, 7].map((step) => ["c", "ab", step] as const),
+  ...[2, 3].map((step) => ["a", "", step] as const),
+] as const)(
+  "a change to a site of %s and '%s' does not remove a rule that arrives after its read number %i",
+  async (first, others, step) => {
+    const open = { ip_allow: undefined };
+    for (const name of first + others) {
+      hosts["abc".indexOf(name)]!.write(1, open);
+      await settle();
+    }
+    a.write(2);
+    await a.run();
+    b.write(3, open);
+    const { backend } = b.fixture.base;
+    const get = backend.get.bind(backend);
+    let stepsLeft = step;
+    const spy = vi.spyOn(backend, "get").mockImplementation(async (kind, id) => {
+      const stored = await get(kind, id);
+      if (kind === "apps" && id === app() && (stepsLeft -= 1) === 0) await replicate();
+      return stored;
+    });
+    await b.run();
+    spy.mockRestore();
+    await replicate();
+    for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
+    await settle();
+    expect((await a.servingApp())?.settings).toContain("10.2.0.0/16");
+    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+    expect(b.fixture.currentProblems).not.toEqual([]);
+  },
+);
+
+test.each([{}, { via: true }])(
+  "a site keeps its rule if an edit with %j follows the record of the rule's copy, but precedes the rule",
+  async (other) => {
+    const open = { ip_allow: undefined };
+    for (const host of [a, b]) {
+      host.write(1, open);
+      await settle();
+    }
+    a.write(2);
+    await a.run();
+    await replicate(1);
+    b.write(3, { ...open, ...other });
+    await b.run();
+    await replicate();
+    for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
+    expect(await settle()).toBe("2 2");
+    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+  },
+);
+
+test.each([
   ["backends", {}],
   ["only a redirect", { backends: undefined, redirect: "example.com" }],
 ])("a site with %s stays published until its last copy is deleted", async (_name, fields) => {
@@ -694,11 +750,11 @@ async function settle(running = hosts): Promise<string> {
   return [...versions].join(" or ");
 }
 
-/** Delivers all new commits to the other hosts, and returns their number. */
-async function replicate(): Promise<number> {
+/** Delivers each host's new commits to the other hosts, and returns their number. */
+async function replicate(commitsMax = Infinity): Promise<number> {
   let count = 0;
   for (const from of hosts) {
-    const commits = from.fixture.base.commits.slice(from.sent);
+    const commits = from.fixture.base.commits.slice(from.sent, from.sent + commitsMax);
     from.sent += commits.length;
     count += commits.length;
     for (const { changesets } of commits)

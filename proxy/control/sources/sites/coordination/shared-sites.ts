@@ -25,7 +25,7 @@ import { isRestricted, lackedRules } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { findApiConflict } from "./api-apps.ts";
-import { hasUnseenRule, restoresRules } from "./concurrent-rules.ts";
+import { findSeenEntries, hasUnseenRule, restoresRules } from "./concurrent-rules.ts";
 import { DefaultServices } from "./default-services.ts";
 import { HeldRules } from "./held-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
@@ -78,6 +78,8 @@ interface Site extends SiteState {
   /** The rules that any app has lost. */
   readonly lostRules: readonly LostRule[];
   readonly review: SitesReview;
+  /** The result of `findSeenEntries`. */
+  readonly seenEntries?: readonly string[] | undefined;
 }
 
 export class SharedSites {
@@ -257,10 +259,11 @@ export class SharedSites {
 
   /** Handles a site that this host's files declare. */
   async #declare(
-    site: Site,
+    state: Site,
     definition: SiteDefinition,
     { isAmbiguous }: { readonly isAmbiguous: boolean },
   ): Promise<void> {
+    const site = { ...state, seenEntries: await findSeenEntries(this.#publisher, definition) };
     const { appId, owner, records } = site;
     const { digest } = definition;
     const isRepair = !isAmbiguous && (await restoresRules(this.#publisher, site, definition));
@@ -450,6 +453,8 @@ export class SharedSites {
     for (const { id } of definition?.hostnames.map(({ document }) => document) ?? []) {
       const stored = hostnames.get(id) ?? (await backend.get("hostnames", id));
       if (stored !== null) hostnames.set(id, stored);
+      // A concurrent owner may have removed the hostname, so the reconciler must write it again.
+      else await this.#publisher.forget("hostnames", id);
     }
     for (const { id, nodeId: takeOverFrom } of hostnames.values()) {
       const record = site.others.find(({ host }) => host === takeOverFrom);
@@ -535,8 +540,9 @@ export class SharedSites {
   }
 
   /** Makes the reconciler write an object if it is declared, and remove it otherwise. */
-  #claim({ unit }: Site, kind: Wanted["kind"], id: string): Promise<void> {
-    const claim = { source: SOURCE, unit, digest: "" };
+  #claim({ unit, seenEntries }: Site, kind: Wanted["kind"], id: string): Promise<void> {
+    const accessEntries = kind === "apps" ? seenEntries : undefined;
+    const claim = { source: SOURCE, unit, digest: "", accessEntries };
     return this.#publisher.saveOrigin({ kind, id, claim, names: [] });
   }
 

@@ -2,7 +2,6 @@
  * Reads the log of a supervisor and its edge process, for the library and for `patina proxy`. It finds the
  * listeners' addresses, the end of startup and the reason for an exit.
  */
-import { tryParseJson } from "#base/text/json.ts";
 import { EXIT, type ExitMeaning } from "../../watchdog/supervisor/exit-codes.ts";
 
 /** One parsed log line. A line that is not JSON has the event `text`. */
@@ -166,9 +165,13 @@ export class LogFollower {
 }
 
 function parseLine(text: string): LogLine {
-  // A line is truncated if its process exits while writing it.
-  const line = text.startsWith("{") ? tryParseJson(text) : null;
-  if (typeof line === "object" && line !== null && "event" in line) return line as LogLine;
+  try {
+    const line: unknown = text.startsWith("{") ? JSON.parse(text) : null;
+    if (typeof line === "object" && line !== null && "event" in line) return line as LogLine;
+  } catch (error) {
+    // The line was truncated when its process exited.
+    if (!(error instanceof SyntaxError)) throw error;
+  }
   return { level: "info", event: "text", msg: text };
 }
 

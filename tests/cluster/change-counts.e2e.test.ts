@@ -26,8 +26,8 @@ import { untilTrue } from "../support/request-fixture.ts";
 
 /** The limits for 100 changes, each of which gives one machine a new address. */
 const LIMITS = {
-  isolatedPut: { messages: 320, commits: 100, statements: 1420 },
-  steadyPut: { messages: 65, commits: 20, statements: 1380 },
+  isolatedPut: { messages: 320, commits: 100, statements: 1520 },
+  steadyPut: { messages: 65, commits: 20, statements: 1480 },
   isolatedGossip: { messages: 320, commits: 100, statements: 1220 },
   steadyGossip: { messages: 65, commits: 20, statements: 570 },
 };

@@ -102,6 +102,15 @@ describe.each([
   });
 });
 
+test("a stop sends no GOAWAY while the edge still accepts connections", async () => {
+  const { proxy, client, lastIds } = await startRequest(requestFields("GET", "/"));
+  proxy.engine.startDraining();
+  client.send(headersFrames(3, requestFields("GET", "/"), true));
+  expect(await lastIds()).toEqual([]);
+  void proxy.engine.drain(600_000);
+  expect(await lastIds()).toContain(2 ** 31 - 1);
+});
+
 test("a stop immediately sends a GOAWAY to an idle Chromium", async () => {
   const { proxy, client, responses, lastIds, advance } = await startRequest(FROM_CHROMIUM);
   responses[0]?.end();

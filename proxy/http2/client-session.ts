@@ -187,7 +187,7 @@ export class ClientSession
   // ------------------------------------------------------------ session
 
   opened(stream: Stream, fields: FieldBlock, isLast: boolean): void {
-    const { isDraining, settings } = this.share.parts;
+    const { isClosing, isDraining, keepsIdle, settings } = this.share.parts;
     const request = this.share.last.keep(new ClientStream(this, stream));
     stream.receiver = request;
     this.#streams.add(request);
@@ -200,7 +200,9 @@ export class ClientSession
       this.deadlineMoved(this.#saturatedUntilMs);
     }
     request.start(fields, isLast);
-    if (isDraining || this.#requestCount >= settings.sizes.requestsPerConnectionMax) this.#retire();
+    // While a stopping edge still accepts connections, a GOAWAY would only make the client return to it.
+    const mustLeave = isClosing || (isDraining && keepsIdle);
+    if (mustLeave || this.#requestCount >= settings.sizes.requestsPerConnectionMax) this.#retire();
   }
 
   closed(stream: Stream): void {

@@ -340,9 +340,12 @@ export class DataPlane {
     const timer = setTimeout(() => this.#engine.keepIdle(false), keptMs);
     const abortedCount = await this.#engine.drain(leftMs, this.#awaitHandshakes(leftMs));
     clearTimeout(timer);
-    this.#http3?.close();
     for (const listener of this.#listeners) await listener.close();
     this.#tcpListeners?.close();
+    // The kernel still directs new clients to this thread's UDP socket while the other threads drain.
+    await this.#http3?.closeAfter(
+      () => this.#limits.connections.count === 0 || performance.now() >= endMs,
+    );
     this.#blockList.stop();
     this.#certificateReports?.close();
     this.#gatewayPeers?.close();

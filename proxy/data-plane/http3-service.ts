@@ -1,4 +1,5 @@
 /** Runs the HTTP/3 listener of one thread, and records whether responses may advertise it. */
+import { setTimeout as sleep } from "node:timers/promises";
 import { BROWSER_LAG_MS_MAX } from "../http2/core/goaway-schedule.ts";
 import type { Http3Listener, Http3ListenerOptions } from "../http3/http3-listener.ts";
 
@@ -17,6 +18,7 @@ export class Http3Service {
   isTakingOver = false;
   #listener: Http3Listener | null = null;
   #isStopped = false;
+  #isRefusing = false;
 
   /**
    * Starts the listener, unless `stop` is called first. `steer` runs just before that, and must
@@ -51,15 +53,19 @@ export class Http3Service {
   stop({ refuses }: { readonly refuses: boolean }): void {
     this.#isStopped = true;
     this.isListening = false;
+    this.#isRefusing = refuses;
     if (refuses) this.#listener?.refuse();
     else this.#listener?.stop();
   }
 
-  /** Closes the remaining connections. Call it after the engine has drained. */
-  close(): void {
-    this.#listener?.close();
+  /** Closes the listener. One that refuses clients first waits for `isOver`. Call it after the engine has drained. */
+  async closeAfter(isOver: () => boolean): Promise<void> {
+    if (this.#listener === null) return;
+    while (this.#isRefusing && !isOver()) await sleep(POLL_MS);
+    this.#listener.close();
   }
 }
 
 /** Longer than both phases of the previous process's `GoAwaySchedule`. */
 const TAKEOVER_MS = BROWSER_LAG_MS_MAX + 3_000;
+const POLL_MS = 20;

@@ -228,6 +228,28 @@ test("a new edge and a stopping edge refuse HTTP/3 connections", needs("quic-go"
   expect(String((await download.read()).body)).toBe("begun and ended");
 });
 
+test(
+  "a stopping edge refuses HTTP/3 connections on the threads that have finished their drain",
+  needs("quic-go"),
+  async () => {
+    const proxy = { threads: 3, drain_wait_ms: 0, drain_timeout_ms: 600_000 };
+    await using edge = await Http3Edge.start({ proxy });
+    using client = new Http3Client("quic-go");
+    const download = await (await client.connect(edge.target)).open({ path: "/slow" });
+    await download.response();
+    edge.host.signal("SIGTERM");
+    const connect = () => client.connect(edge.target).catch(String);
+    await expect
+      .poll(connect, { timeout: 120_000 })
+      .toEqual(expect.stringContaining("CONNECTION_REFUSED"));
+    for (let count = 0; count < 40; count += 1)
+      expect(await connect()).toContain("CONNECTION_REFUSED");
+    edge.finishSlowResponses();
+    expect(String((await download.read()).body)).toBe("begun and ended");
+    await edge.host.logged("supervisor-ends");
+  },
+);
+
 // Runs only in the full suite, because the standby starts to serve after a silence of 15 s.
 test.runIf(IS_FULL)(
   "a standby covers all threads of a frozen process, and serves HTTP/3 on them once it is active",

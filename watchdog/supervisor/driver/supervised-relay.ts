@@ -191,7 +191,8 @@ export class SupervisedRelay {
 }
 
 const IMMEDIATE_RESTARTS = 3;
-const BACKOFF = { firstMs: 250, maxMs: 5_000 };
+/** The maximum leaves a new relay time to start within the five seconds for which edges wait for it. */
+const BACKOFF = { firstMs: 250, maxMs: 2_000 };
 /** A process that has run for this long resets the backoff. */
 const STABLE_MS = 60_000;
 const BOOT_MS = 30_000;

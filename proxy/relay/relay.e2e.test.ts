@@ -3,6 +3,7 @@ import { randomBytes, X509Certificate } from "node:crypto";
 import { createServer } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import type { Logger } from "#base/logger.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
@@ -141,11 +142,19 @@ test("the relay rejects a request that differs from the published service, or wh
   expect(counts.app).toBe(0);
 });
 
-test("a drain that times out logs a warning", async () => {
+test("a drain that times out logs a warning with the connections that it resets", async () => {
   const { open, relay, conditions } = await setUp(TEST_SOCKETS);
+  const warn = vi.spyOn(conditions.log as Required<Logger>, "warn");
   await open();
-  await relay.drain(0);
-  expect(conditions.events).toContain("relay-drain-timeout");
+  const timeouts = vi.spyOn(globalThis, "setTimeout");
+  const drained = relay.drain(600_000);
+  const expire = timeouts.mock.calls.find(([, ms]) => ms === 600_000)?.[0];
+  timeouts.mockRestore();
+  expect((await open()).result).toBe("connected");
+  expire?.();
+  await drained;
+  const [, , fields] = warn.mock.calls.find(([event]) => event === "relay-drain-timeout") ?? [];
+  expect(Object.values(fields?.["connectionsByApp"] ?? {})).toEqual([1]);
 });
 
 test("a further connection to a host in use needs no new TCP connection", async () => {

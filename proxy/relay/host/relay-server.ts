@@ -72,6 +72,7 @@ export class RelayServer {
   /** Every open connection and stream. */
   readonly #leaveBySocket = new Map<HandleSocket, Leave>();
   readonly #countByApp = new Map<string, number>();
+  readonly #appBySocket = new Map<HandleSocket, string>();
   readonly #tlsByTrust = new WeakMap<TlsTrust, [TlsServer, TlsCertificate[]]>();
   readonly #outboundTlsByTrust = new WeakMap<TlsTrust, [TlsServer, TlsCertificate[]]>();
   readonly #rejections = new Repeats();
@@ -139,7 +140,7 @@ export class RelayServer {
     const sockets = [...this.#leaveBySocket.keys()];
     const closes = sockets.map((one) => new Promise<void>((done) => one.on("close", () => done())));
     const timer = setTimeout(() => {
-      this.#reportDrainTimeout();
+      this.#reportDrainTimeout(sockets);
       for (const socket of sockets) socket.resetAndDestroy();
     }, deadlineMs);
     for (const leave of this.#leaveBySocket.values()) leave(isStopping);
@@ -147,11 +148,14 @@ export class RelayServer {
     clearTimeout(timer);
   }
 
-  #reportDrainTimeout(): void {
-    if (this.#countByApp.size === 0) return;
+  #reportDrainTimeout(sockets: readonly HandleSocket[]): void {
+    const apps = sockets.flatMap((socket) => this.#appBySocket.get(socket) ?? []);
+    if (apps.length === 0) return;
     const text =
       "the relay has reset the connections that were still open at the end of its drain; proxy.drain_timeout_ms sets that limit";
-    const connectionsByApp = Object.fromEntries(this.#countByApp.entries().take(LOGGED_APPS_MAX));
+    const groups = Map.groupBy(apps, (app) => app).entries();
+    const counts = groups.take(LOGGED_APPS_MAX).map(([app, { length }]) => [app, length] as const);
+    const connectionsByApp = Object.fromEntries(counts);
     this.#options.log.warn?.("relay-drain-timeout", text, { connectionsByApp });
   }
 
@@ -324,8 +328,7 @@ export class RelayServer {
     // An app may have only as many connections as remain free, so it always leaves some for the others.
     if ((this.#countByApp.get(appId) ?? 0) > connectionsMax - this.#authenticated)
       return this.#reject(request, this.#reportFull(`the app ${appId}`));
-    this.#count(appId, 1);
-    request.socket.on("close", () => this.#count(appId, -1));
+    this.#count(request.socket, appId);
     void new SocketPipe(request.socket, {
       sockets,
       place,
@@ -346,10 +349,16 @@ export class RelayServer {
     socket.on("close", () => gauge.set((this.#authenticated -= 1)));
   }
 
-  #count(appId: string, change: number): void {
-    const count = (this.#countByApp.get(appId) ?? 0) + change;
-    if (count === 0) this.#countByApp.delete(appId);
-    else this.#countByApp.set(appId, count);
+  /** Counts a connection towards its app until it closes. */
+  #count(socket: HandleSocket, appId: string): void {
+    this.#appBySocket.set(socket, appId);
+    this.#countByApp.set(appId, (this.#countByApp.get(appId) ?? 0) + 1);
+    socket.on("close", () => {
+      this.#appBySocket.delete(socket);
+      const count = (this.#countByApp.get(appId) ?? 0) - 1;
+      if (count === 0) this.#countByApp.delete(appId);
+      else this.#countByApp.set(appId, count);
+    });
   }
 
   #reportFull(subject: string): "RELAY_FULL" {

@@ -91,6 +91,8 @@ test("a host gets new keys if a removal of its key could have expired", async ()
   expect(await platform.signer("first").hosts.isRemoved(key)).toBe(true);
   const listed = await platform.succeed("first", "hosts", "list");
   expect(listed.match(/^w .*/gm)).toEqual([expect.stringContaining("joined")]);
+  const records = await platform.succeed("first", "hosts", "list", "--json");
+  expect(records.match(/"name": ?"w"/g)).toHaveLength(2);
 });
 
 test("a readmission that the cluster postpones removes nothing, and works later with the same token", async () => {

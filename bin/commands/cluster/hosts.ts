@@ -25,12 +25,7 @@ import { printFirst } from "../../terminal/long-output.ts";
 export async function list(options: GlobalOptions & { readonly json?: boolean }): Promise<void> {
   const { hosts, removed } = await (await openSigningHost(options)).hosts.list();
   const removedIds = new Set(removed);
-  // A host that has been readmitted with new keys also has a record for its former keys.
-  const current = [...Map.groupBy(hosts, ({ name }) => name).values()].flatMap((namesakes) => {
-    const active = namesakes.filter(({ id }) => !removedIds.has(id));
-    return active.length > 0 ? active : namesakes.slice(-1);
-  });
-  const views = current.map(({ id, name, role, region, pool, cluster, joinedAtMs }) => ({
+  const views = hosts.map(({ id, name, role, region, pool, cluster, joinedAtMs }) => ({
     name,
     role,
     region,
@@ -41,7 +36,12 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
   }));
   if (options.json === true) return printJson(views);
   const hasPools = views.some(({ pool }) => pool !== undefined);
-  const rows = views.map(({ name, role, region, address, state, pool = "-" }) => {
+  // A host that has been readmitted with new keys also has a record for its former keys.
+  const current = [...Map.groupBy(views, ({ name }) => name).values()].flatMap((namesakes) => {
+    const active = namesakes.filter(({ state }) => state === "joined");
+    return active.length > 0 ? active : namesakes.slice(-1);
+  });
+  const rows = current.map(({ name, role, region, address, state, pool = "-" }) => {
     const shown = isOutboundOnly({ ip: address }) ? "outbound-only" : address;
     return [name, role, region, shown, state, ...(hasPools ? [pool] : [])];
   });

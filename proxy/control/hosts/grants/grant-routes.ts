@@ -104,7 +104,7 @@ async function write(
 ): Promise<void> {
   const version = await grants.write(key, grant);
   const { store, versions } = grants.replica;
-  const unenforced_by = await grants.edges.unconfirmed();
+  const unenforced_by = await grants.findUnresponsiveEdges();
   response.setHeader(
     VERSION_HEADER,
     versionHeader({ backend: { actorId: store.actorId, versions } }, version),

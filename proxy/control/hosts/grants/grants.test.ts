@@ -21,6 +21,14 @@ test("a member admits a known outbound-only host although an edge does not suppo
   expect(await grants.admit({ ...HOST, ip: NO_ADDRESS })).toBeNull();
 });
 
+test("a member logs the edges that do not respond after a grant has changed", async () => {
+  const { grants, edge, lines } = memberWith({ isKnown: true });
+  expect(await grants.findUnresponsiveEdges()).toEqual(["edge-2"]);
+  edge.hasRelay = true;
+  expect(await grants.findUnresponsiveEdges()).toEqual([]);
+  expect(lines).toEqual([expect.stringMatching(/grants-not-enforced.*edge-2/)]);
+});
+
 function memberWith({ isKnown }: { readonly isKnown: boolean }) {
   const edge = { hasRelay: false };
   type Handler = (sender: string, payload: Uint8Array) => void;
@@ -49,12 +57,17 @@ function memberWith({ isKnown }: { readonly isKnown: boolean }) {
               : [],
           ),
   };
-  const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });
+  const lines: string[] = [];
+  const log = createLogger({
+    level: "error",
+    nowMs: () => 0,
+    write: (line) => void lines.push(line),
+  });
   const grants = new Grants({
     replica: { direct, store } as never,
     synced: Promise.resolve(),
     log,
   });
   onTestFinished(() => grants.stop());
-  return { grants, edge };
+  return { grants, edge, lines };
 }

@@ -30,7 +30,7 @@ interface GrantsOptions {
 
 export class Grants {
   readonly replica: GrantsOptions["replica"];
-  readonly edges: EdgePoll;
+  readonly #grantsPoll: EdgePoll;
   readonly #outboundPoll: EdgePoll;
   readonly #edgeWithoutRelay: string | undefined;
   readonly #log: Logger;
@@ -44,7 +44,7 @@ export class Grants {
   constructor({ replica, synced, log, edgeWithoutRelay }: GrantsOptions) {
     this.replica = replica;
     this.#log = log;
-    this.edges = new EdgePoll({
+    this.#grantsPoll = new EdgePoll({
       direct: replica.direct,
       topic: "grants",
       isSupported: true,
@@ -115,6 +115,14 @@ export class Grants {
     return version;
   }
 
+  /** Returns the live edges that may not enforce a change yet, and logs them. */
+  async findUnresponsiveEdges(): Promise<string[]> {
+    const edges = await this.#grantsPoll.unconfirmed();
+    const text = `these edges did not respond after a grant changed, and may still apply the previous one: ${edgeNames(edges)}`;
+    if (edges.length > 0) this.#log.error("grants-not-enforced", text, { edges });
+    return edges;
+  }
+
   /** Like `write`, for the record of an approval. */
   async writeApproval(key: ApprovalKey, column: string | null): Promise<number | null> {
     if (!this.#hasSynced) throw new PatinaError("GRANT_UNSYNCED", UNSYNCED);
@@ -124,7 +132,7 @@ export class Grants {
   stop(): void {
     this.#isStopped = true;
     this.#maintenance?.stop();
-    this.edges.stop();
+    this.#grantsPoll.stop();
     this.#outboundPoll.stop();
     this.#view.stop();
   }

@@ -193,6 +193,16 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     }
   }
 
+  abortUnanswered(cause: string): boolean {
+    const { streams } = this.session;
+    if (!streams.some(({ isAnswered }) => isAnswered)) return false;
+    this.retire();
+    for (const { isAnswered, receiver } of streams) {
+      if (!isAnswered && receiver instanceof MachineStream) receiver.abort(cause);
+    }
+    return true;
+  }
+
   relayDraining(): void {
     for (const { receiver } of this.session.streams) {
       if (receiver instanceof MachineStream) receiver.owner?.relayDraining?.();

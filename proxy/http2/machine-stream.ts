@@ -149,6 +149,13 @@ export class MachineStream implements UpstreamLink, StreamReceiver, BodyConsumer
     else this.#connection.cancel(stream, this.#sinceMs);
   }
 
+  /** Resets the open stream, and reports `cause` to its owner. */
+  abort(cause: string, code: number = HTTP2_ERROR.cancel): void {
+    this.#connection.session.reset(this.#stream as Stream, code);
+    this.#closedBy = cause;
+    this.#reportEnd();
+  }
+
   // ------------------------------------------------------------ from the machine
 
   fieldsReceived(fields: FieldBlock, isLast: boolean): void {
@@ -291,9 +298,7 @@ export class MachineStream implements UpstreamLink, StreamReceiver, BodyConsumer
   }
 
   #reject(cause: string): void {
-    this.#connection.session.reset(this.#stream as Stream, HTTP2_ERROR.protocol);
-    this.#closedBy = cause;
-    this.#reportEnd();
+    this.abort(cause, HTTP2_ERROR.protocol);
   }
 
   /** Reports how the stream ended, once the exchange has received everything that came before. */

@@ -39,7 +39,7 @@ export interface MonitoredConnection {
   reportUnreachable(): void;
   /** Notifies the owner that the connection is unresponsive although probes succeed. */
   reportForgotten(): void;
-  /** Closes the connection and reports `CONNECTION_SILENT` or `HOST_SILENT` to its owner. */
+  /** Fails the waiting requests with `CONNECTION_SILENT` or `HOST_SILENT`. */
   abort(isHostReachable: boolean): void;
 }
 

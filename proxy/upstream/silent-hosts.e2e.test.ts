@@ -81,6 +81,24 @@ describe.concurrent("a host that stops acknowledging packets", () => {
     },
   );
 
+  test.each([{ hasHttp2Upstreams: false }, { hasHttp2Upstreams: true }])(
+    "can finish a response that had begun, after another request was aborted (%o)",
+    async (options) => {
+      const started = await start({ ...options, sockets: UNACKNOWLEDGED }, { isOnly: true });
+      const { proxy, send, silence, first } = started;
+      const download = fetch(`http://127.0.0.1:${proxy.port}/`);
+      const response = await first();
+      response.write("begun");
+      const body = (await download).text();
+      const aborted = send("POST");
+      await silence(2);
+      expect(await aborted).toBe(502);
+      expect(proxy.finished.find(({ status }) => status === 502)?.cause).toBe("HOST_SILENT");
+      response.end(" and ended");
+      expect(await body).toBe("begun and ended");
+    },
+  );
+
   test("is probed and avoided even if its clients give up first", async () => {
     const { proxy, silence } = await start({ sockets: UNACKNOWLEDGED });
     const client = await stack.client(proxy);
@@ -280,6 +298,10 @@ async function start(
     send: async (method: string): Promise<number> => {
       const body = method === "GET" ? null : "body";
       return (await fetch(`http://127.0.0.1:${proxy.port}/`, { method, body })).status;
+    },
+    first: async (): Promise<ServerResponse> => {
+      if (waiting.length === 0) await once(server, "request");
+      return waiting[0] as ServerResponse;
     },
     /** Makes probes fail once this many requests have arrived. Their connections stay open. */
     silence: async (count: number): Promise<void> => {

@@ -226,7 +226,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
 
   abort(isHostReachable: boolean): void {
     const cause = isHostReachable ? CLOSE_CAUSE.forgotten : CLOSE_CAUSE.silent;
-    this.#fail(cause);
+    if (isHostReachable || this.owner?.abortUnanswered?.(cause) !== true) this.#fail(cause);
     this.sharedPath?.abort();
   }
 

@@ -33,6 +33,11 @@ export interface UpstreamOwner {
   upstreamUnreachable?(): void;
   /** Called repeatedly while the link is unresponsive although its upstream accepts new connections. */
   upstreamForgotten?(): void;
+  /**
+   * Called before a link to a silent host is closed. Returns true to keep it open for the responses that have
+   * begun, after failing the other requests with `cause`.
+   */
+  abortUnanswered?(cause: string): boolean;
   /** Called when the relay that carries the link is about to stop. */
   relayDraining?(): void;
   /** The upstream closed its sending side. `upstreamClosed` may follow. */

@@ -144,7 +144,8 @@ test("the relay rejects a request that differs from the published service, or wh
 
 test("a drain that times out logs a warning with the connections that it resets", async () => {
   const { open, relay, conditions } = await setUp(TEST_SOCKETS);
-  const warn = vi.spyOn(conditions.log as Required<Logger>, "warn");
+  const warn = vi.fn<NonNullable<Logger["warn"]>>();
+  Object.defineProperty(conditions.log, "warn", { value: warn });
   await open();
   const timeouts = vi.spyOn(globalThis, "setTimeout");
   const drained = relay.drain(600_000);

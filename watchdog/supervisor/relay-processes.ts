@@ -32,10 +32,6 @@ export class RelayProcesses {
     this.#parts = parts;
   }
 
-  get isRunning(): boolean {
-    return this.#all.size > 0;
-  }
-
   start(): void {
     this.#active = this.#create(this.#parts.activeConfig);
   }

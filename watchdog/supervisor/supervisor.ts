@@ -536,12 +536,9 @@ class Supervisor {
       const fields = { exitCode: code };
       this.#alerts.raise({ kind: "crash-loop", subject: "given up", msg, fields });
     } else {
-      const stopped = this.#relays.isRunning
-        ? "the edge process has stopped; the supervisor exits when the relay has drained its connections"
-        : "stopped";
       const msg =
         reason === "stopped"
-          ? stopped
+          ? reason
           : "the edge process failed to start, and a restart would not help, so the supervisor is" +
             " exiting; the preceding error gives the cause";
       this.#log.info?.("supervisor-ends", msg, { exitCode: code });

@@ -81,6 +81,8 @@ export class RelayProcesses {
   /** Call this when the edge process has exited permanently. Resolves when all relays have. */
   async close(): Promise<void> {
     if (!this.#isStopping) this.stop();
+    const text = "the supervisor exits when the relay has drained its connections";
+    if (this.#all.size > 0) this.#parts.log.info?.("relay-stopping", text);
     // Only the active relay listens, so it must accept connections until the others have finished.
     await this.#exit([...this.#all].filter((relay) => relay !== this.#active));
     await this.#exit([...this.#all]);

@@ -16,13 +16,11 @@ const PARTS = [
   "{bin,proxy,replica,tests/fuzz,watchdog/driver}/**/!(aborts|quic-hostile).e2e.test.ts",
 ];
 /**
- * Tests that start many engines with a cache, each of which reserves its size in address space. A process
- * that had run them all could not start another, because Linux would not grant a copy of its mappings.
+ * Tests that start many data planes. Each reserves about 70 MiB of address space until it is collected, and one
+ * with a cache keeps 340 MiB. A process that had run them all could not start another, because Linux would
+ * not grant a copy of its mappings.
  */
-const CACHES = [
-  "{proxy/filters/cache,tests/fuzz/tenants}/**/*.e2e.test.ts",
-  "proxy/filters/*.e2e.test.ts",
-];
+const PLANES = ["{proxy/{data-plane,filters,tcp},tests/fuzz/tenants}/**/*.e2e.test.ts"];
 /**
  * Cluster tests that drive child processes. They change nothing in the test process except its
  * umask.
@@ -76,7 +74,7 @@ process.env["PATH"] = pathWithPeers(process.env["PATH"]);
  * and `.e2e.test.ts` (sockets, files and processes).
  *
  * Starting a process takes longer than running most test files, so files share processes. Only
- * `CACHES` and the `.e2e` files that are in none of the lists above get a process each.
+ * `PLANES` and the `.e2e` files that are in none of the lists above get a process each.
  */
 export default defineConfig({
   test: {
@@ -132,12 +130,12 @@ export default defineConfig({
         test: {
           name: "parts",
           include: PARTS,
-          exclude: [...configDefaults.exclude, ...MAIN, ...CACHES, ...MOCKING],
+          exclude: [...configDefaults.exclude, ...MAIN, ...PLANES, ...MOCKING],
           isolate: false,
           setupFiles: PARTS_SETUP,
         },
       },
-      { extends: true, test: { name: "caches", include: CACHES, setupFiles: PARTS_SETUP } },
+      { extends: true, test: { name: "planes", include: PLANES, setupFiles: PARTS_SETUP } },
       {
         extends: true,
         test: {

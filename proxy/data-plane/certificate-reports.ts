@@ -2,7 +2,7 @@
  * Lets the control plane see which certificate the HTTPS listener would serve for a name, and notifies it of
  * the routed names that clients have requested in vain.
  */
-import { callTopic, eventTopic, ThreadBus } from "../threads/thread-bus.ts";
+import { callTopic, eventTopic, type ThreadBus } from "../threads/thread-bus.ts";
 import type { TlsAcceptorOptions } from "../tls/tls-acceptor.ts";
 
 /** No certificate has matched a server name for which the routing table has an app. */
@@ -17,8 +17,8 @@ export class CertificateReports {
   #windowEndMs = 0;
 
   /** `appOf` returns "" for a name that has no route. */
-  constructor(config: ConstructorParameters<typeof ThreadBus>[0], appOf: (name: string) => string) {
-    this.#bus = new ThreadBus(config);
+  constructor(bus: ThreadBus, appOf: (name: string) => string) {
+    this.#bus = bus;
     this.#appOf = appOf;
   }
 
@@ -45,10 +45,6 @@ export class CertificateReports {
     names.add(name);
     this.#bus.publish(NAME_UNMATCHED, name);
   };
-
-  close(): void {
-    this.#bus.close();
-  }
 }
 
 const WINDOW_MS = 5_000;

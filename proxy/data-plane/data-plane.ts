@@ -119,11 +119,11 @@ export class DataPlane {
   readonly #waker: WakingPicker;
   readonly #usage: UsageRecorder | undefined;
   readonly #own: OwnListeners;
+  readonly #bus: ThreadBus;
   readonly #blockList: BlockList;
   readonly #limits: ProcessLimits;
   readonly #connectionCounts: ConnectionCounts;
   readonly #machineTls: ReloadingTls | undefined;
-  #certificateReports: CertificateReports | undefined;
   /** The stored certificates, if a handshake fails for a name that has none. */
   #onlyCertificates: StoredCertificateSource | undefined;
   readonly #gatewayTls: ReloadingTls | undefined;
@@ -148,6 +148,7 @@ export class DataPlane {
   constructor(options: DataPlaneOptions) {
     const { config, metrics, onHostMoved, onAppUsed } = options;
     this.#options = options;
+    this.#bus = new ThreadBus(config);
     const connections = connectionLimitsOf(config, "edge");
     this.#limits = new ProcessLimits(options.limits, processMaximaOf(config.proxy, connections));
     this.#connectionCounts = connectionCountsOf(new ConnectionSlots(options.load), this.#limits);
@@ -212,9 +213,9 @@ export class DataPlane {
     const { config, ticketKeys, metrics, log } = this.#options;
     this.#tcpFds = fds.tcp ?? [];
     this.#http3Socket = fds.http3 ?? null;
-    const reports = new CertificateReports(config, (name) => this.#router.appOf(name));
-    this.#certificateReports = reports;
+    const reports = new CertificateReports(this.#bus, (name) => this.#router.appOf(name));
     this.#prepared = listenerOptionsOf(config, fds, {
+      bus: this.#bus,
       onUnmatched: reports.onUnmatched,
       ticketKeys,
       stored,
@@ -347,11 +348,12 @@ export class DataPlane {
       () => this.#limits.connections.count === 0 || performance.now() >= endMs,
     );
     this.#blockList.stop();
-    this.#certificateReports?.close();
     this.#gatewayPeers?.close();
     this.#relays?.close();
     this.#machineTls?.close();
     this.#gatewayTls?.close();
+    // An open channel would keep the plane and its shared memory alive.
+    this.#bus.close();
     await this.#accessLog?.close();
     return abortedCount;
   }
@@ -392,7 +394,7 @@ export class DataPlane {
     const { TcpRouting } = await import("../listeners/tcp-routing.ts");
     const onProgress = (): void => beat.progress();
     const { PostgresSessions } = await import("../tcp/postgres-sessions.ts");
-    const bus = new ThreadBus(config);
+    const bus = this.#bus;
     const sessions = new PostgresSessions((change) => bus.publish(SESSION_CHANGED, change));
     bus.subscribe(SESSION_CHANGED, (change) => sessions.apply(change));
     return new TcpRouting({ table: this.#table, metrics, sessions, preambleMs, onProgress });
@@ -422,7 +424,7 @@ export class DataPlane {
     const { config, metrics, beat } = this.#options;
     const { proxy, fault } = config;
     const log = this.#accessLog;
-    const bus = new ThreadBus(config);
+    const bus = this.#bus;
     bus.subscribe(OUTDATED_ROUTES, (routes) => this.#engine.closeOutdated(routes));
     const flows = new RegionFlows((counts) => bus.publish(REGION_FLOWS, counts));
     const observer = new EngineMetrics(metrics, {

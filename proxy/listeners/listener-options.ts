@@ -20,10 +20,11 @@ import type { TlsAcceptorOptions, TlsObserver } from "../tls/tls-acceptor.ts";
 import { TlsCertificates } from "../tls/tls-certificates.ts";
 import { EdgeKeyFile } from "../certificates/edge-keys.ts";
 import { StoredCertificates } from "../certificates/stored-certificates.ts";
-import { ThreadBus } from "../threads/thread-bus.ts";
+import type { ThreadBus } from "../threads/thread-bus.ts";
 
 /** The runtime dependencies of the listeners. */
 interface ListenerDependencies {
+  readonly bus: ThreadBus;
   /** The secret for session tickets, unless the edge key is configured. */
   readonly ticketKeys: Uint8Array;
   /** Supplies certificates, unless the edge key is configured. */
@@ -120,7 +121,7 @@ export function listenerOptionsOf(
 /** Returns the options that depend on whether `certificates.edge_key_file` is set. */
 function edgeKeyOptionsOf(
   config: Pick<PatinaConfig, "certificates" | "replica" | "sources">,
-  { ticketKeys, stored, metrics }: ListenerDependencies,
+  { bus, ticketKeys, stored, metrics }: ListenerDependencies,
 ): Pick<TlsAcceptorOptions, "stored" | "defaultName" | "ticketSecrets" | "refreshTicketSecrets"> {
   const path = config.certificates.edge_key_file;
   if (path === undefined) return { stored, ticketSecrets: () => [ticketKeys] };
@@ -133,7 +134,7 @@ function edgeKeyOptionsOf(
     failed: counterOf("failed"),
   };
   return {
-    stored: new StoredCertificates(new ThreadBus(config), (result) => lookups[result].add()),
+    stored: new StoredCertificates(bus, (result) => lookups[result].add()),
     defaultName:
       config.sources.kubernetes?.default_certificate &&
       defaultCertificateName(config.replica.region),

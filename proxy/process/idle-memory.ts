@@ -2,12 +2,11 @@
 import { flushCompileCache } from "node:module";
 import { availableParallelism } from "node:os";
 import { getHeapStatistics } from "node:v8";
-import { IdleMemoryPolicy } from "./core/idle-memory-policy.ts";
+import { IdleMemoryPolicy, type ThreadWork } from "./core/idle-memory-policy.ts";
 import { sharedAddon } from "./shared-addon.ts";
 
 interface IdleMemoryOptions {
-  /** See `IdleMemoryPolicy`. */
-  readonly appliesChanges?: boolean;
+  readonly work?: ThreadWork;
   /** Frees additional memory, such as caches. */
   readonly release?: () => void;
   /**
@@ -22,9 +21,9 @@ interface IdleMemoryOptions {
  * when V8 decides to.
  */
 export function returnMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
-  const { appliesChanges, release, flush = "whenIdle" } = options;
+  const { work, release, flush = "whenIdle" } = options;
   if (flush === "now") flushCompileCache();
-  const policy = new IdleMemoryPolicy({ appliesChanges });
+  const policy = new IdleMemoryPolicy(work);
   let last = performance.eventLoopUtilization();
   const cores = availableParallelism();
   let lastCpuMs = processCpuMs();

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { IdleMemoryPolicy, type MemoryStep } from "./idle-memory-policy.ts";
+import { IdleMemoryPolicy, type MemoryStep, type ThreadWork } from "./idle-memory-policy.ts";
 
 test("an idle thread collects garbage twice, returns free memory to the OS, and then does nothing while its heap stays small", () => {
   const steps = run([...times(5, [0, 40]), ...times(1_000, [0, 20])]);
@@ -15,8 +15,13 @@ test.each([0.03, 0.5, 1])(
 );
 
 test("a thread that applies a steady stream of changes is not idle until the stream ends", () => {
-  const steps = run([...times(100, [0.01, 40]), ...times(4, [0, 40])], { appliesChanges: true });
+  const steps = run([...times(100, [0.01, 40]), ...times(4, [0, 40])], "changes");
   expect(steps.indexOf("shrink")).toBe(103);
+});
+
+test("a thread that runs the health checks of a few hundred machines returns its memory", () => {
+  expect(run(times(6, [0.04, 50]), "checks").slice(3)).toEqual(["shrink", "shrink", "trim"]);
+  expect(new Set(run(times(100, [0.08, 50]), "checks"))).toEqual(new Set(["none"]));
 });
 
 test("an idle memory cleanup continues despite its own CPU use, but stops when the thread becomes busy", () => {
@@ -65,8 +70,8 @@ function times(count: number, sample: Sample): Sample[] {
   return Array.from({ length: count }, () => sample);
 }
 
-function run(samples: readonly Sample[], options = {}): MemoryStep[] {
-  const policy = new IdleMemoryPolicy(options);
+function run(samples: readonly Sample[], work?: ThreadWork): MemoryStep[] {
+  const policy = new IdleMemoryPolicy(work);
   return samples.map(([utilisation, mib, processLoad = 0]) =>
     policy.next({ utilisation, processLoad, heapBytes: mib * 2 ** 20 }),
   );

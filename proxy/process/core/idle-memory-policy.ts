@@ -26,6 +26,9 @@ interface ThreadSample {
   readonly heapBytes: number;
 }
 
+/** A thread's regular work, which decides the utilization below which it counts as idle. */
+export type ThreadWork = keyof typeof IDLE;
+
 export type MemoryStep = "none" | "shrink" | "trim";
 
 /** The policy for one thread, which is sampled every few seconds. */
@@ -45,9 +48,8 @@ export class IdleMemoryPolicy {
   #leastBytes = 0;
   readonly #idleMax: number;
 
-  /** Set `appliesChanges` for a thread that has no regular work other than applying changes. */
-  constructor({ appliesChanges = false }: { readonly appliesChanges?: boolean | undefined } = {}) {
-    this.#idleMax = appliesChanges ? IDLE_WITHOUT_CHANGES : IDLE;
+  constructor(work: ThreadWork = "requests") {
+    this.#idleMax = IDLE[work];
   }
 
   next({ utilisation, processLoad, heapBytes }: ThreadSample): MemoryStep {
@@ -91,16 +93,18 @@ function longer(samples: number): number {
   return Math.min(4 * samples, IDLE_SAMPLES_MAX);
 }
 
-/**
- * Utilization below which a thread is idle, equal to a few hundred requests per second. A
- * collection delays concurrent requests by a few milliseconds.
- */
-const IDLE = 0.02;
-/**
- * Replaces `IDLE` for a thread that applies changes. A steady stream of them uses only 1 to 2% of its
- * time, and a memory cleanup would cost as much as ten seconds of that work.
- */
-const IDLE_WITHOUT_CHANGES = 0.005;
+/** Utilization below which a thread is idle. */
+const IDLE = {
+  /** This is a few hundred requests per second. A collection delays concurrent ones by a few milliseconds. */
+  requests: 0.02,
+  /**
+   * A steady stream of changes uses only 1 to 2% of a thread's time, and a memory cleanup would cost as much
+   * as ten seconds of that work.
+   */
+  changes: 0.005,
+  /** The health checks of a few hundred machines use 2 to 4%. They never end, and no visitor waits for them. */
+  checks: 0.06,
+} as const;
 const BUSY = 0.1;
 /**
  * Replaces `BUSY` after a collection, which can itself take a quarter of a second on a shared core. It would

@@ -73,7 +73,8 @@ await main();
 
 async function main(): Promise<void> {
   const loop = attachLoop(data.beat);
-  returnMemoryWhenIdle();
+  // On an edge, a collection could take the core from a proxy thread.
+  returnMemoryWhenIdle({ work: mode === "agent" ? "checks" : "requests" });
   let replica: Replica;
   try {
     replica = await startReplica(replicaOptions(loop.beat));

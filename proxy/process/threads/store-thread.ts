@@ -37,5 +37,5 @@ const hooks: Parameters<typeof serveStore>[0] = {
   },
 };
 const store = serveStore(hooks, new RequestLoadReader(plan));
-returnMemoryWhenIdle({ appliesChanges: true, release: () => store?.releaseMemory() });
+returnMemoryWhenIdle({ work: "changes", release: () => store?.releaseMemory() });
 beat.enter("steady");

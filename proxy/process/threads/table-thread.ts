@@ -40,7 +40,7 @@ const loadViews = lazyImport(() => import("../../table-builder/views/table-views
 const data = workerData as TableThreadData;
 const config = tableConfigOf(data.effective);
 const loop = attachLoop(data.beat);
-returnMemoryWhenIdle({ appliesChanges: true });
+returnMemoryWhenIdle({ work: "changes" });
 const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
 // Clear any values left by a thread that this one replaces.
 metrics.resetGauges();

@@ -141,10 +141,7 @@ export class RemovalStore {
   /** Like `refresh`, but does not block the thread, which may be serving requests. */
   async #poll(): Promise<void> {
     try {
-      const modifiedMs = await stat(this.#directory).then(
-        ({ mtimeMs }) => mtimeMs,
-        (error: NodeJS.ErrnoException) => (error.code === "ENOENT" ? 0 : Promise.reject(error)),
-      );
+      const modifiedMs = (await stat(this.#directory, { throwIfNoEntry: false }))?.mtimeMs ?? 0;
       if (modifiedMs === this.#modifiedMs) return;
       const ids = idsOf(modifiedMs === 0 ? [] : await readdir(this.#directory));
       const texts = new Map<string, FileText>();

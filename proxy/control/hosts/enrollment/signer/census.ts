@@ -10,7 +10,7 @@ import { createPrng } from "#base/prng.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { statementIdOf, verifyRemoval } from "../../../../removals/removal.ts";
 import type { MemberReport, ReportedHost, Survey } from "../../removals/member-report.ts";
-import type { CaDirectory } from "./ca-directory.ts";
+import type { Authority, CaDirectory } from "./ca-directory.ts";
 import { verifyIdentity } from "../host-identity.ts";
 import { activeHosts, type HostRegistry } from "./host-registry.ts";
 import { GLOBAL, type MemberClient } from "./member-client.ts";
@@ -188,12 +188,13 @@ export class Census {
     this.#isPerRegion = (await directory.global()) !== null;
     const names = this.#isPerRegion ? [GLOBAL, ...(await directory.regions())] : [""];
     const seeds = await this.#options.seeds();
+    const authorities = await directory.all();
     const reports: MemberReport[] = [];
     const tried = new Set<string>();
     const next = new Map<string, ClusterState>();
     for (let round = 0; round < ROUNDS_MAX; round++) {
       const records = activeHosts(await hosts.list());
-      const context = { records, seeds, wanted, next, tried };
+      const context = { authorities, records, seeds, wanted, next, tried };
       const pending = names.filter((cluster) => !next.has(cluster));
       const knownBefore = next.size;
       await Promise.all(
@@ -206,11 +207,11 @@ export class Census {
       );
       if (next.size === knownBefore) break;
     }
-    const authorities = (await directory.all()).map(({ certificate }) => certificate);
+    const certificates = authorities.map(({ certificate }) => certificate);
     this.#clusters = next;
     this.#owners = new Set(reports.flatMap(({ owners }) => owners));
     this.#responded = new Set(
-      reports.flatMap(({ identity }) => verifyIdentity(identity ?? "", authorities)?.name ?? []),
+      reports.flatMap(({ identity }) => verifyIdentity(identity ?? "", certificates)?.name ?? []),
     );
     this.reportedSigners = [...new Set(reports.flatMap(({ signers }) => signers))];
     const rows = [...next.values()].flatMap((cluster) => [...cluster.hosts.values()]);
@@ -246,12 +247,12 @@ export class Census {
       .filter((address) => !tried.has(`${cluster} ${address}`));
     for (const address of targets) tried.add(`${cluster} ${address}`);
     const reports = [...own];
-    for (const report of own) await this.#adopt(cluster, report, false);
+    for (const report of own) await this.#adopt(cluster, report, context, false);
     for (const [at, report] of (await client.survey(cluster, targets, survey)).entries()) {
       if (report === null) continue;
       // A host that was offline during its own removal responds too, but it has no live peers.
       const isWitness = seeds.includes(targets[at] ?? "") || countUp(report.hosts) > 1;
-      if (await this.#adopt(cluster, report, isFull && isWitness)) reports.push(report);
+      if (await this.#adopt(cluster, report, context, isFull && isWitness)) reports.push(report);
     }
     if (isFull && reports.length > 0)
       this.#fetched.set(
@@ -262,9 +263,13 @@ export class Census {
   }
 
   /** Returns false if the report comes from a removed host. */
-  async #adopt(cluster: string, report: MemberReport, canConfirm: boolean): Promise<boolean> {
-    const { directory, hosts, nowMs } = this.#state;
-    const authorities = await directory.all();
+  async #adopt(
+    cluster: string,
+    report: MemberReport,
+    { authorities }: RoundContext,
+    canConfirm: boolean,
+  ): Promise<boolean> {
+    const { hosts, nowMs } = this.#state;
     const keys = new Map(authorities.map(({ pin, certificate }) => [pin, certificate.publicKey]));
     const removals = report.removals.flatMap((one) => verifyRemoval(one, keys) ?? []);
     await hosts.addStatements(removals, nowMs());
@@ -327,6 +332,7 @@ export class Census {
 }
 
 interface RoundContext {
+  readonly authorities: readonly Authority[];
   readonly records: readonly HostRecord[];
   readonly seeds: readonly string[];
   readonly wanted: Wanted;

@@ -39,6 +39,6 @@ export function isWellAhead(timeMs: number, otherMs: number): boolean {
 }
 
 /** The date of the latest release in the changelog. No build of this code is older, so an earlier clock is wrong. */
-export const RELEASED_AT_MS = Date.parse("2027-01-04");
+export const RELEASED_AT_MS = Date.parse("2027-01-05");
 /** Less than the hour by which a hardware clock in local time is usually off. */
 const AHEAD_MS = 30 * 60_000;

@@ -185,7 +185,7 @@ export const REVIEWED_READS = {
     "proxy/certificates/directory-files.ts": 4,
     "proxy/control/sources/files/directory-fingerprint.ts": 1,
     "proxy/process/effective-config.ts": 1,
-    "proxy/removals/removal-store.ts": 4,
+    "proxy/removals/removal-store.ts": 3,
     "proxy/table-builder/saved-table/table-file.ts": 1,
     "proxy/usage/saved-totals.ts": 2,
     "replica/base/file-watch.ts": 2,

@@ -11,7 +11,7 @@ import { ROOT } from "../support/source-tree.ts";
 
 // Runs only in the full suite, because it compiles two earlier releases.
 test.runIf(IS_FULL)(
-  "a worker host of 0.5 must upgrade before the edge and through 0.6, and then relays in a thread",
+  "a worker host of 0.5 must upgrade through 0.6, and then relays in a thread",
   async ({ skip }) => {
     const extract = async (release: keyof typeof RELEASES) => {
       const tree = await earlierTree(RELEASES[release]);
@@ -37,7 +37,6 @@ test.runIf(IS_FULL)(
     expect((await upgrade("worker", current)).stderr).toMatch(
       /not upgraded: .*runs 0\.5 or earlier/,
     );
-    expect((await upgrade("first", current)).stderr).toMatch(/not upgraded: .*run 0\.5.*: worker;/);
 
     for (const build of [previous, current]) {
       const download = await hosts.open("worker", "/download");

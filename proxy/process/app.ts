@@ -417,7 +417,7 @@ export class App {
     this.#connectionsCut = (await components.plane?.drain(deadlineMs)) ?? 0;
     await dnsStopped;
     await relayStopped;
-    await threadsStopped;
+    this.#connectionsCut += await threadsStopped;
     await (tableStopped ?? components.table?.stop());
     await components.quarantine?.stop();
     await components.stopCertificateThread();

@@ -95,9 +95,13 @@ export class DataPlaneThreads {
     this.#threads.find((thread) => thread.name === name)?.stalled();
   }
 
-  /** Drains all threads and waits for them to exit. Terminates any that exceed the deadline. */
-  async stop(deadlineMs: number): Promise<void> {
-    await Promise.all(this.#threads.map((thread) => thread.stop(deadlineMs)));
+  /**
+   * Drains all threads and waits for them to exit. Terminates any that exceed the deadline. Returns the number of
+   * connections that the threads have aborted.
+   */
+  async stop(deadlineMs: number): Promise<number> {
+    const counts = await Promise.all(this.#threads.map((thread) => thread.stop(deadlineMs)));
+    return counts.reduce((sum, count) => sum + count, 0);
   }
 }
 
@@ -139,6 +143,7 @@ class DataPlaneThread {
   #current: RunningWorker;
   /** Whether the current thread would be replaced after a failure. */
   #isReplaceable: boolean;
+  #abortedCount = 0;
 
   constructor(plan: DataPlaneThreadPlan, state: InitialState, options: DataPlaneThreadsOptions) {
     this.#plan = plan;
@@ -192,13 +197,14 @@ class DataPlaneThread {
     this.#fail("stall");
   }
 
-  async stop(deadlineMs: number): Promise<void> {
+  async stop(deadlineMs: number): Promise<number> {
     this.#supervisor.release();
     // Without the addon, a socket refuses connections only once all of its descriptors are closed.
     for (const fd of [this.#spare?.http, this.#spare?.https])
       if (typeof fd === "number") closeSync(fd);
     this.#spare = null;
     await stopThread(this.#current, { deadlineMs, leave: false });
+    return this.#abortedCount;
   }
 
   #spawn(fds: ListenFds): RunningWorker {
@@ -211,6 +217,7 @@ class DataPlaneThread {
     worker.on("message", (event: DataPlaneThreadEvent) => {
       if (event.kind === "failed") onFailure(new PatinaError(event.code, event.message));
       else if (event.kind === "wake") onWake(event);
+      else if (event.kind === "drained") this.#abortedCount = event.abortedCount;
       else if (event.kind === "hostMoved" || event.kind === "appUsed") onDistanceUpdate(event);
       else if (event.kind === "listening") {
         listening.resolve();

@@ -46,9 +46,16 @@ export function compareProtection(
   const [stored, nextStored] = [decode(before), decode(after)];
   if (JSON.stringify(stored) === JSON.stringify(nextStored)) return { tightened: [], weakened: [] };
   const [old, next] = [read(stored, defaults), read(nextStored, defaults)];
+  let tightened: readonly string[] | undefined;
+  let weakened: readonly string[] | undefined;
+  // Most callers need one direction, and comparing long lists of networks takes the table thread's time.
   return {
-    tightened: findWeakened(next, old, appId),
-    weakened: findWeakened(old, next, appId, edited),
+    get tightened() {
+      return (tightened ??= findWeakened(next, old, appId));
+    },
+    get weakened() {
+      return (weakened ??= findWeakened(old, next, appId, edited));
+    },
   };
 }
 

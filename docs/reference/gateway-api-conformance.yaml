@@ -3,7 +3,7 @@
 # The mode address-pool sets the chart's addressPool. A default installation fails HTTPRouteMultipleGateways.
 # The suite requires a URL, and Patina has none, so the report names a reserved domain.
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-04T12:08:21Z"
+date: "2027-01-05T17:50:20Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -12,7 +12,7 @@ implementation:
   organization: patina
   project: patina
   url: https://patina.invalid
-  version: 0.7.0
+  version: 0.8.0
 kind: ConformanceReport
 mode: address-pool
 profiles:

@@ -43,6 +43,15 @@ test("a task with a period of hours runs once within minutes of its start, unles
   expect(running.runs).toHaveLength(2);
 });
 
+test("a task that is local to its host first runs exactly one minute after its start", async () => {
+  const task = vi.fn<() => void>();
+  every(HOUR_MS, task, () => expect.unreachable(), { isLocal: true });
+  await vi.advanceTimersByTimeAsync(59_999);
+  expect(task).not.toHaveBeenCalled();
+  await vi.advanceTimersByTimeAsync(1);
+  expect(task).toHaveBeenCalledOnce();
+});
+
 function start(periodMs = 10) {
   const runs: PromiseWithResolvers<void>[] = [];
   const failures: unknown[] = [];

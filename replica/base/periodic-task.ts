@@ -10,12 +10,14 @@ export interface PeriodicTask {
  * failure until the task is stopped. The timer does not keep the thread alive.
  *
  * A task with a period of more than three minutes also runs one to three minutes after this call. Otherwise a
- * host that is reloaded more often than the period would never run it.
+ * host that is reloaded more often than the period would never run it. The delay is random, so that hosts that
+ * have started together do not repeat each other's work. It is one minute for a task that `isLocal` to its host.
  */
 export function every(
   periodMs: number,
   task: () => Promise<void> | void,
   logFailure: (error: unknown) => void,
+  { isLocal = false } = {},
 ): PeriodicTask {
   let isRunning = false;
   let isStopped = false;
@@ -31,8 +33,7 @@ export function every(
     }
   };
   const timer = setInterval(() => void run(), periodMs).unref();
-  // The jitter keeps hosts that have started together from doing the same work.
-  const firstMs = FIRST_MS.least + Math.random() * (FIRST_MS.most - FIRST_MS.least);
+  const firstMs = FIRST_MS.least + (isLocal ? 0 : Math.random() * (FIRST_MS.most - FIRST_MS.least));
   const first =
     periodMs > FIRST_MS.most ? setTimeout(() => void run(), firstMs).unref() : undefined;
   return {

@@ -54,9 +54,10 @@ function openUsage(options: UsageServiceOptions, log: Logger): () => Promise<Usa
   const compact = async (): Promise<void> => {
     if (existsSync(options.plan.directory)) await (await load()).compact();
   };
-  every(COMPACT_EVERY_MS, compact, (error) => {
+  const logFailure = (error: unknown): void => {
     log.error("usage-not-merged", `cannot merge the saved usage totals: ${errorText(error)}`);
-  });
+  };
+  every(COMPACT_EVERY_MS, compact, logFailure, { isLocal: true });
   return load;
 }
 

@@ -51,7 +51,7 @@ const ADDON = {
 
 /**
  * Compiler flags. `-z now` makes a missing Node symbol fail at load time instead of during a
- * request.
+ * request. `gnu2x` is the name for C23 that Debian 12's GCC also accepts.
  */
 const FLAGS =
-  "-O2 -std=gnu11 -fPIC -shared -fvisibility=hidden -fstack-protector-strong -Wl,-z,now".split(" ");
+  "-O2 -std=gnu2x -fPIC -shared -fvisibility=hidden -fstack-protector-strong -Wl,-z,now".split(" ");

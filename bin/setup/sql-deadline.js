@@ -53,7 +53,7 @@ export async function ensureSqlDeadline({ root, nodePath }) {
 async function build({ root, cc, output }) {
   const headers = sqliteHeaders(root);
   const sources = SQL_DEADLINE_SOURCES.map((file) => join(rootFolder, "bin", "setup", file));
-  const flags = ["-O2", "-std=c99", "-fPIC", "-shared", "-fvisibility=hidden"];
+  const flags = ["-O2", "-std=c2x", "-fPIC", "-shared", "-fvisibility=hidden"];
   const built = await runCommand(cc, [
     ...flags,
     `-I${headers}`,

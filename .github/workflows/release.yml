@@ -30,7 +30,7 @@ jobs:
           apt-get install -y --no-install-recommends libatomic1 util-linux
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
           package-manager-cache: false
       - name: Check that the tag matches the version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"

@@ -72,7 +72,7 @@ async function findOrBuildGo(
     await go("mod", "download");
   } catch (error) {
     // An old Go or an unreachable module proxy is a reason to skip. A compile error is not.
-    return { missing: `it needs Go 1.26 or later and a Go module proxy: ${errorText(error)}` };
+    return { missing: `it needs Go 1.27 or later and a Go module proxy: ${errorText(error)}` };
   }
   await go("build", "-o", path, goPackage);
   return { path };
@@ -84,5 +84,5 @@ function print(line: string): void {
 
 const GO_MODULE = join(import.meta.dirname, "go-peer");
 const GO_MISSING = {
-  missing: "Go is needed to build it; install Go 1.26 or later from https://go.dev/dl/",
+  missing: "Go is needed to build it; install Go 1.27 or later from https://go.dev/dl/",
 };

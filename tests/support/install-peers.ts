@@ -130,7 +130,7 @@ function installCommands(
     const pip = [join(bin, "pip"), "install", "--quiet", "--no-deps", spec, ...source.dependencies];
     return [["python3", "-m", "venv", prefix], pip];
   }
-  requireTool("go", "Install Go 1.26 or later.");
+  requireTool("go", "Install Go 1.27 or later.");
   const install = ["env", `GOBIN=${bin}`, "go", "install"];
   if (source.kind === "go") return [[...install, `${source.module}/cmd/...@${source.version}`]];
   const { directory, commands = [], data } = source;

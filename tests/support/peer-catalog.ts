@@ -46,16 +46,12 @@ export const POSTGRES_BIN = "/usr/lib/postgresql/15/bin";
 export const PEER_DIRECTORY = join(cacheFolder(), "peers");
 
 export const PEERS = {
-  aioquic: fromPypi("aioquic", "1.9.3", [
-    "attrs==26.1.0",
+  aioquic: fromPypi("aioquic", "1.12.0", [
     "certifi==2026.10.19.post1",
     "cffi==2.1.1",
     "cryptography==51.0.1",
-    "pycparser==3.12",
-    "pylsqpack==1.1.3",
-    "pyOpenSSL==26.5.1",
-    "service-identity==26.1.0",
-    "typing_extensions==4.16.0",
+    "pycparser==3.13",
+    "pylsqpack==1.2.2",
   ]),
   bind: fromApt(["named", "tsig-keygen"], { bind9: "1:9.18." }),
   // Debian replaces Chromium with each upstream release, so it cannot be pinned.

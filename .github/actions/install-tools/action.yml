@@ -20,7 +20,7 @@ runs:
     # This Node only launches the one that Patina bundles.
     - uses: actions/setup-node@v6
       with:
-        node-version: 22
+        node-version: 26
     - uses: actions/setup-go@v6
       with:
         go-version: stable

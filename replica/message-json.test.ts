@@ -1,5 +1,5 @@
 import { zstdCompressSync } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   ACTOR_A,
@@ -85,15 +85,15 @@ test("a sync state's needs and partial needs are shown as ranges", () => {
   });
 });
 
-test("messageToJson never throws, and its result is JSON-serializable", () => {
+test("messageToJson never throws, and its result is JSON-serializable", async () => {
   const valid = VECTORS.flatMap(([, , all]) => all.slice(0, 4)).map(({ hex }) => hexToBytes(hex));
   const kinds = fc.constantFrom<MessageKind>("swim", "broadcast", "sync");
-  fc.assert(
+  await fc.assert(
     fc.property(kinds, hostileBytes(valid), (kind, bytes) => {
       expect(typeof JSON.stringify(messageToJson(kind, bytes))).toBe("string");
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(changesets, (changeset) => {
       const bytes = encodeUniPayload({ kind: "change", changesets: [changeset], clusterId: 0 });
       const shown = messageToJson("broadcast", bytes);

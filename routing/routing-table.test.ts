@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { ChangeStreamEvent } from "../replica/types.ts";
 import {
@@ -120,8 +120,8 @@ describe("RoutingTable.pick", () => {
     expect(pick(table, [first.key, second.key])).toEqual([null, "noMachine"]);
   });
 
-  test("property: picks a machine that is not excluded or full, and is tied for nearest among those on the same side of their soft limit", () => {
-    fc.assert(
+  test("property: picks a machine that is not excluded or full, and is tied for nearest among those on the same side of their soft limit", async () => {
+    await fc.assert(
       fc.property(
         fc.array(
           fc.record({
@@ -220,7 +220,7 @@ describe("RoutingTable eligibility", () => {
     expect(candidate(table, "m1")).toMatchObject({ host: "2001:db8::1", port: 81 });
   });
 
-  test("property: applying rows with values of any type never throws", () => {
+  test("property: applying rows with values of any type never throws", async () => {
     const value = fc.oneof(
       fc.constant(null),
       fc.bigInt(),
@@ -236,7 +236,7 @@ describe("RoutingTable eligibility", () => {
       actorId: fc.constant(ACTOR),
       version: fc.nat(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(rowChange, { maxLength: 20 }), (rows) => {
         const table = tableWith(app("a"));
         feed(table, rows);

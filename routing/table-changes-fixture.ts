@@ -2,7 +2,7 @@
  * Generates random row changes over a small key space, so that they often hit the same row, and
  * compares a routing table with its reference model.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect } from "vitest";
 import type { RoutingTable } from "./routing-table.ts";
 import { sortRows, type TableModel } from "./table-model-fixture.ts";

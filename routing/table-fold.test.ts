@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import { IS_FULL } from "../tests/support/rounds.ts";
 import { RoutingTable } from "./routing-table.ts";
@@ -26,8 +26,8 @@ import type { RowChange } from "./types.ts";
 
 const RUNS = { numRuns: IS_FULL ? 1_000 : 20 };
 
-test("property: the routing table matches the reference model after any changes, including interrupted stream resets", () => {
-  fc.assert(
+test("property: the routing table matches the reference model after any changes, including interrupted stream resets", async () => {
+  await fc.assert(
     fc.property(fc.array(batches, { minLength: 1, maxLength: 8 }), (events) => {
       const table = emptyTable();
       const model = new TableModel();
@@ -55,8 +55,8 @@ test("property: the routing table matches the reference model after any changes,
   );
 });
 
-test("property: the routing table depends only on the current rows, not on their order or history", () => {
-  fc.assert(
+test("property: the routing table depends only on the current rows, not on their order or history", async () => {
+  await fc.assert(
     fc.property(
       fc.array(change, { maxLength: 40 }),
       fc.array(fc.nat(), { minLength: 40 }),
@@ -79,14 +79,14 @@ test("property: the routing table depends only on the current rows, not on their
   );
 });
 
-test("property: incremental updates to an app with many machines give the same candidates as a full rebuild", () => {
+test("property: incremental updates to an app with many machines give the same candidates as a full rebuild", async () => {
   const many = Array.from({ length: 40 }, (_, at) => machineRows(`m${at}`, `n${at % 3}`)).flat();
   const samples = fc.tuple(id("n", 3), fc.integer({ min: 1, max: 300 }));
   const step = fc.tuple(
     fc.array(changeAmong(44), { minLength: 1, maxLength: 5 }),
     fc.option(samples),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 1, maxLength: 20 }), (steps) => {
       const table = emptyTable();
       const fresh = emptyTable();
@@ -111,8 +111,8 @@ test("property: incremental updates to an app with many machines give the same c
   );
 });
 
-test("property: repeatedly inserting and deleting all rows does not grow the routing table's memory use", () => {
-  fc.assert(
+test("property: repeatedly inserting and deleting all rows does not grow the routing table's memory use", async () => {
+  await fc.assert(
     fc.property(fc.array(batches, { minLength: 1, maxLength: 8 }), (events) => {
       const table = emptyTable();
       const used = Array.from({ length: 5 }, () => {
@@ -133,8 +133,8 @@ test("property: repeatedly inserting and deleting all rows does not grow the rou
   );
 });
 
-test("property: after the thread that builds the routing table exits at any point, its replacement builds a table that matches the reference model", () => {
-  fc.assert(
+test("property: after the thread that builds the routing table exits at any point, its replacement builds a table that matches the reference model", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.array(change, { maxLength: 30 }), { minLength: 1, maxLength: 8 }),
       fc.nat(1_500),

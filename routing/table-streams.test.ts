@@ -1,5 +1,5 @@
 /** Tests a routing table that is fed by two change streams against a reference model of both. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { IS_FULL } from "../tests/support/rounds.ts";
 import { ImageLoad } from "./table/memory/table-image.ts";
@@ -17,8 +17,8 @@ import {
 import { TableModel } from "./table-model-fixture.ts";
 import type { RowChange, StreamNumber } from "./types.ts";
 
-test("property: a table with two streams matches the reference model across resets, interruptions and restarts", () => {
-  fc.assert(
+test("property: a table with two streams matches the reference model across resets, interruptions and restarts", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 1, maxLength: 12 }), (steps) => {
       const world = new World();
       for (const one of steps) {

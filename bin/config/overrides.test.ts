@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { PatinaError } from "#base/errors.ts";
 import { jsonOrText, overridesFromFlags } from "./overrides.ts";
@@ -23,8 +23,8 @@ test.each<[string, unknown]>([
   expect(jsonOrText(text)).toEqual(value);
 });
 
-test("jsonOrText never throws", () => {
-  fc.assert(fc.property(fc.string(), (text) => void jsonOrText(text)));
+test("jsonOrText never throws", async () => {
+  await fc.assert(fc.property(fc.string(), (text) => void jsonOrText(text)));
 });
 
 test("a --set flag is split at its first equals sign", () => {

@@ -31,8 +31,9 @@ export async function sendRemovals(
     if (removals.length === 0) return [];
     const frames = removals.map((removal) => Buffer.from(JSON.stringify(removal)));
     const edges = some.filter((host) => host.global !== null);
+    const addresses = await directory.ofRegion(region);
     const [regional, viaGlobal] = await Promise.all([
-      sendToCluster(some, "cluster", await directory.ofRegion(region), { frames, quic }),
+      sendToCluster(some, "cluster", addresses, { frames, quic }),
       sendToCluster(edges, "global", global, { frames, quic }),
     ]);
     return some

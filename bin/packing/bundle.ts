@@ -154,7 +154,7 @@ function writeChunk({ fileName, code, map }: OutputChunk, directory: string): vo
     return writeFileSync(file, linked);
   }
   const sources = map.sources.map((source) =>
-    posix.join(posix.dirname(fileName), source).replace(/^.*?(?=node_modules\/)/, ""),
+    posix.join(posix.dirname(fileName), source ?? "").replace(/^.*?(?=node_modules\/)/, ""),
   );
   const { text, startsByLine } = compactChunk(
     libraryChunks.has(fileName) ? linked : withoutBuiltinImports(linked),

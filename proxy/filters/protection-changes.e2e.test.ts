@@ -1,6 +1,6 @@
 /** Checks `compareProtection` against the responses of a real edge, for every pair of some random settings. */
 import { hashSync } from "bcryptjs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, expect, test } from "vitest";
 import { settingsRow } from "../../routing/rows-fixture.ts";
 import { roundsOf } from "../../tests/support/rounds.ts";
@@ -74,7 +74,7 @@ test.each([
     settingsRow({ ...open, routes: gateRules, route_from: ["a"], auth_from: ["a"] }, "gate"),
   ]);
   const versions = [];
-  for (const settings of generateVersions()) {
+  for (const settings of await generateVersions()) {
     edge.apply([settingsRow(settings)]);
     const results = [];
     for (const request of REQUESTS) results.push(answererOf(await edge.ask(...request)));
@@ -103,11 +103,11 @@ test.each([
 });
 
 /** Returns random settings, each followed by all values of one of them, so that many pairs differ only there. */
-function generateVersions(): Record<string, unknown>[] {
+async function generateVersions(): Promise<Record<string, unknown>[]> {
   const names = Object.keys(VALUES);
   const rarely = (name: string) =>
     fc.oneof({ arbitrary: fc.constant(null), weight: 3 }, fc.constantFrom(...(VALUES[name] ?? [])));
-  const bases = fc.sample(
+  const bases = await fc.sample(
     fc.record(Object.fromEntries(names.map((name) => [name, rarely(name)]))),
     {
       seed: 1,

@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { APP_SETTINGS } from "./settings.ts";
 
@@ -57,9 +57,9 @@ test.each(["{", "[]", "null", "[".repeat(2 ** 18), `{"via":true${" ".repeat(2 **
   },
 );
 
-test("whatever is written, what can be used of it reads as the same again", () => {
+test("whatever is written, what can be used of it reads as the same again", async () => {
   const value = fc.oneof(fc.jsonValue({ maxDepth: 2 }), fc.nat(), fc.double({ min: 0, max: 1 }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.dictionary(fc.constantFrom(...NAMES), value), (written) => {
       const { settings } = APP_SETTINGS.read(written);
       expect(APP_SETTINGS.readColumn(APP_SETTINGS.toColumn(settings) ?? "")).toEqual({

@@ -1,7 +1,7 @@
 /**
  * Sends bodies between two in-memory sessions under varying flow control and socket backpressure.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
 import { BodySender } from "./body-sender.ts";
@@ -13,14 +13,14 @@ import { Session } from "./core/session.ts";
 import { NULL_RECEIVER, type Stream, type StreamReceiver } from "./core/stream.ts";
 import { OutputBuffers } from "./output-buffers.ts";
 
-test("BodySender delivers bodies intact and returns every buffer to the pool exactly once", () => {
+test("BodySender delivers bodies intact and returns every buffer to the pool exactly once", async () => {
   const step = fc.record({
     stream: fc.nat(2),
     bytes: fc.oneof(fc.nat(100), fc.nat(70_000)),
     isTaken: fc.boolean(),
     isPassed: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       const link = new Link();
       const bodies = [link.open(), link.open(), link.open()];

@@ -116,7 +116,8 @@ describe.each(["one region", "two regions"] as const)("a claimed port in %s", (l
 
   test("closes both sides after the app's idle timeout", async () => {
     const { client, accepted, isIdle } = await connected({}, { tunnel_idle_timeout_ms: 100 });
-    await Promise.all([new Peer(await accepted).outcome, client.outcome]);
+    const machine = new Peer(await accepted);
+    await Promise.all([machine.outcome, client.outcome]);
     await expect.poll(isIdle, POLL).toBe(true);
   });
 

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { allocateLoops, currentBreadcrumb, loopRegion } from "../../watchdog/core/shared-layout.ts";
@@ -82,8 +82,8 @@ test.each([
   }
 });
 
-test("decodeBreadcrumb returns a JSON-serializable value for any kind and any bytes", () => {
-  fc.assert(
+test("decodeBreadcrumb returns a JSON-serializable value for any kind and any bytes", async () => {
+  await fc.assert(
     fc.property(
       fc.nat(255),
       fc.double(),

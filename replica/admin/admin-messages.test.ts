@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AdminFrames, encodeMessage, parseRequest, timeParts } from "./admin-messages.ts";
 
@@ -54,8 +54,8 @@ describe("parseRequest", () => {
     expect(parse(message)).toMatchObject({ ok: false, error: expect.stringMatching(/unknown/) });
   });
 
-  test("does not throw on arbitrary bytes", () => {
-    fc.assert(
+  test("does not throw on arbitrary bytes", async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array(), fc.json().map(bytesOf)), (bytes) => {
         expect(typeof parseRequest(bytes).ok).toBe("boolean");
       }),
@@ -72,26 +72,22 @@ test.each([
 });
 
 describe("AdminFrames", () => {
-  test("reassembles frames regardless of how the stream is split", () => {
-    fc.assert(
-      fc.property(
-        fc.array(fc.json(), { maxLength: 5 }),
-        fc.infiniteStream(fc.nat(9)),
-        (all, cuts) => {
-          const bytes = Buffer.concat(all.map(encodeMessage));
-          const frames = new AdminFrames(1_000);
-          const found: unknown[] = [];
-          for (let at = 0; at < bytes.length;) {
-            const end = at + 1 + (cuts.next().value ?? 0);
-            frames.push(bytes.subarray(at, end));
-            at = end;
-            for (let next = frames.next(); next.ok && next.value !== null; next = frames.next()) {
-              found.push(JSON.parse(Buffer.from(next.value).toString()));
-            }
+  test("reassembles frames regardless of how the stream is split", async () => {
+    await fc.assert(
+      fc.property(fc.array(fc.json(), { maxLength: 5 }), fc.iterator(fc.nat(9)), (all, cuts) => {
+        const bytes = Buffer.concat(all.map(encodeMessage));
+        const frames = new AdminFrames(1_000);
+        const found: unknown[] = [];
+        for (let at = 0; at < bytes.length;) {
+          const end = at + 1 + (cuts.next().value ?? 0);
+          frames.push(bytes.subarray(at, end));
+          at = end;
+          for (let next = frames.next(); next.ok && next.value !== null; next = frames.next()) {
+            found.push(JSON.parse(Buffer.from(next.value).toString()));
           }
-          expect(found).toEqual(all);
-        },
-      ),
+        }
+        expect(found).toEqual(all);
+      }),
     );
   });
 

@@ -1,9 +1,9 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { DelayQueue } from "./delay-queue.ts";
 
-test("DelayQueue returns values by due time, and in insertion order for equal times", () => {
-  fc.assert(
+test("DelayQueue returns values by due time, and in insertion order for equal times", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 9 })), (dueTimes) => {
       const queue = new DelayQueue<number>();
       dueTimes.forEach((dueMs, order) => queue.push(dueMs, order));
@@ -30,9 +30,9 @@ test("take() does not return a value before it is due", () => {
   expect(queue.take(20)).toBe("later");
 });
 
-test("the earliest value is first after any sequence of push() and take()", () => {
+test("the earliest value is first after any sequence of push() and take()", async () => {
   const step = fc.oneof(fc.nat({ max: 50 }), fc.constant(null));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 100 }), (steps) => {
       const queue = new DelayQueue<number>();
       let model: number[] = [];

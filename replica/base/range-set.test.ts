@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import { type IntegerRange, RangeSet } from "#base/range-set.ts";
@@ -45,8 +45,8 @@ describe("RangeSet", () => {
 });
 
 describe("RangeSet properties, compared with a Set of integers", () => {
-  test("after any inserts and removes, both sets contain the same integers", () => {
-    fc.assert(
+  test("after any inserts and removes, both sets contain the same integers", async () => {
+    await fc.assert(
       fc.property(fc.array(operation), (operations) => {
         const { set, naive } = replay(operations);
         expect(expand(set)).toEqual([...naive].sort((a, b) => a - b));
@@ -58,8 +58,8 @@ describe("RangeSet properties, compared with a Set of integers", () => {
     );
   });
 
-  test("ranges stay ascending, disjoint and non-adjacent", () => {
-    fc.assert(
+  test("ranges stay ascending, disjoint and non-adjacent", async () => {
+    await fc.assert(
       fc.property(fc.array(operation), (operations) => {
         const { ranges } = replay(operations).set;
         for (const [at, range] of ranges.entries()) {
@@ -71,8 +71,8 @@ describe("RangeSet properties, compared with a Set of integers", () => {
     );
   });
 
-  test("applying each returned change to a copy reproduces the set's ranges", () => {
-    fc.assert(
+  test("applying each returned change to a copy reproduces the set's ranges", async () => {
+    await fc.assert(
       fc.property(fc.array(operation), (operations) => {
         const set = new RangeSet();
         const rows = new Map<number, number>();
@@ -90,8 +90,8 @@ describe("RangeSet properties, compared with a Set of integers", () => {
     );
   });
 
-  test("intersect, subtract, within, missing, overlaps and containsRange match the plain Set", () => {
-    fc.assert(
+  test("intersect, subtract, within, missing, overlaps and containsRange match the plain Set", async () => {
+    await fc.assert(
       fc.property(fc.array(operation), fc.array(operation), range, (left, right, probe) => {
         const a = replay(left);
         const b = replay(right);
@@ -106,8 +106,8 @@ describe("RangeSet properties, compared with a Set of integers", () => {
     );
   });
 
-  test("modifying a set does not affect its clone", () => {
-    fc.assert(
+  test("modifying a set does not affect its clone", async () => {
+    await fc.assert(
       fc.property(fc.array(operation), range, (operations, extra) => {
         const { set } = replay(operations);
         const copy = set.clone();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { TimerTable } from "./timer-table.ts";
 
@@ -52,13 +52,13 @@ test("postponeAll() delays every deadline by the same amount", () => {
   expect(timers.due(200).map((timer) => timer.atMs)).toEqual([110, 120]);
 });
 
-test("deadlineMs() is the earliest deadline after any sequence of set(), clear() and due()", () => {
+test("deadlineMs() is the earliest deadline after any sequence of set(), clear() and due()", async () => {
   const step = fc.record({
     action: fc.constantFrom("set", "clear", "due"),
     key: fc.constantFrom("", "x", "y", "z"),
     atMs: fc.nat(50),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const timers = new TimerTable<Name>();
       const model = new Map<string, number>();

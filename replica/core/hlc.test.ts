@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Hlc, ntp64SubsecondNanos, ntp64ToUnixMs, unixMsToNtp64 } from "./hlc.ts";
 
@@ -9,8 +9,8 @@ test("Unix time 1750000000.5 converts to NTP64 0x684ee18080000000 and back", () 
   expect(ntp64ToUnixMs(0x684e_e180_8000_0000n)).toBe(1_750_000_000_500);
 });
 
-test("milliseconds round-trip through NTP64 to within a microsecond", () => {
-  fc.assert(
+test("milliseconds round-trip through NTP64 to within a microsecond", async () => {
+  await fc.assert(
     fc.property(fc.nat(4_000_000_000_000), (unixMs) => {
       expect(Math.abs(ntp64ToUnixMs(unixMsToNtp64(unixMs)) - unixMs)).toBeLessThan(0.001);
     }),
@@ -31,9 +31,9 @@ test("stamp() increments the counter while the wall clock does not advance", () 
   expect(clock.stamp(NOW + 16n)).toBe(NOW + 16n);
 });
 
-test("timestamps strictly increase even if the wall clock goes backwards", () => {
+test("timestamps strictly increase even if the wall clock goes backwards", async () => {
   const readings = fc.array(fc.bigInt({ min: 0n, max: 2_000n }), { maxLength: 100 });
-  fc.assert(
+  await fc.assert(
     fc.property(readings, (offsets) => {
       const clock = new Hlc();
       let before = 0n;

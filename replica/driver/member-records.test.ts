@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { RingTable } from "../core/ring-table.ts";
 import type { MemberUpdate } from "../core/swim/packet.ts";
@@ -57,10 +57,10 @@ test("fromRecords skips and counts invalid rows and returns the valid ones", () 
   expect(fromRecords([...records, nil])).toEqual({ members: [MEMBER], bad: states.length + 1 });
 });
 
-test("fromRecords does not throw on an arbitrary stored state", () => {
+test("fromRecords does not throw on an arbitrary stored state", async () => {
   const good = toRecord(MEMBER, new RingTable(), 1);
   const texts = fc.oneof(fc.string(), fc.json());
-  fc.assert(
+  await fc.assert(
     fc.property(texts, (state) => {
       const { members, bad } = fromRecords([{ ...good, state }]);
       expect(members.length + bad).toBe(1);

@@ -1,5 +1,5 @@
 import Database from "better-sqlite3";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterAll, expect, test } from "vitest";
 import type { SqlValue, Statement } from "../types.ts";
 import { bindArguments, bindParameters, expandParameters } from "./parameters.ts";
@@ -46,19 +46,19 @@ test.each<[string, Statement["params"], string]>([
   });
 });
 
-test("bindParameters does not throw on arbitrary SQL", () => {
+test("bindParameters does not throw on arbitrary SQL", async () => {
   const sql = fc.oneof(
     fc.string(),
     fc
       .array(fc.constantFrom("?", ":", "$", "a", "1", "'", '"', "[", "`", "--", "/*", "\n", " "))
       .map((parts) => parts.join("")),
   );
-  fc.assert(fc.property(sql, (text) => void bindParameters({ sql: text, params: [] })));
+  await fc.assert(fc.property(sql, (text) => void bindParameters({ sql: text, params: [] })));
 });
 
-test("bindParameters counts the same number of parameters as SQLite", () => {
+test("bindParameters counts the same number of parameters as SQLite", async () => {
   const parts = fc.constantFrom("?", "?1", "?3", ":a", "$b", "@a", "'?'", '"?"', "/*?*/1", "1");
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(parts, { minLength: 1, maxLength: 6 }), (list) => {
       const sql = `SELECT ${list.join(", ")}`;
       const bound = bindParameters({ sql, params: [] });
@@ -84,7 +84,7 @@ test.each<[string, Statement["params"], string]>([
   expect(expandParameters(statement)).toEqual({ ok: true, value: expanded });
 });
 
-test("a value inlined by expandParameters is read back unchanged by SQLite", () => {
+test("a value inlined by expandParameters is read back unchanged by SQLite", async () => {
   const value = fc.oneof(
     fc.constant(null),
     fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
@@ -93,7 +93,7 @@ test("a value inlined by expandParameters is read back unchanged by SQLite", () 
     fc.constant("nul \0 inside"),
     fc.uint8Array(),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(value, (one: SqlValue) => {
       const expanded = expandParameters({ sql: "SELECT ? AS v", params: [one] });
       if (!expanded.ok) throw new Error(expanded.error);

@@ -1,11 +1,11 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
 import { SENTINEL, type ColumnChange } from "../types.ts";
 import { ModelRows, type Writer } from "./model-rows.ts";
 
-test("merging is commutative: any order gives the same rows and the same owners", () => {
-  fc.assert(
+test("merging is commutative: any order gives the same rows and the same owners", async () => {
+  await fc.assert(
     fc.property(shuffledMerges, ([merges, shuffled]) => {
       const [one, other] = [new ModelRows(), new ModelRows()];
       for (const [change, writer] of merges) one.merge(change, writer);
@@ -18,8 +18,8 @@ test("merging is commutative: any order gives the same rows and the same owners"
   );
 });
 
-test("merging is idempotent: a repeated change is not applied again", () => {
-  fc.assert(
+test("merging is idempotent: a repeated change is not applied again", async () => {
+  await fc.assert(
     fc.property(fc.array(merge), (merges) => {
       const rows = new ModelRows();
       for (const [change, writer] of merges) rows.merge(change, writer);

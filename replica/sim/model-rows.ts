@@ -301,7 +301,8 @@ function isNewer(one: Writer, other: Writer): boolean {
 function compareValues(one: SqlValue, other: SqlValue): number {
   const rank = typeRank(one) - typeRank(other);
   if (rank !== 0 || one === null || other === null) return rank;
-  return one < other ? -1 : one > other ? 1 : 0;
+  const [left, right] = [one as string | bigint, other as string | bigint];
+  return left < right ? -1 : left > right ? 1 : 0;
 }
 
 function typeRank(value: SqlValue): number {

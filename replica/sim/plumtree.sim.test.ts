@@ -1,14 +1,14 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { IS_FULL } from "../../tests/support/rounds.ts";
 import { PLUMTREE_CORROSION } from "../core/broadcast/plumtree-types.ts";
 import { TreeNetwork } from "./tree-network-fixture.ts";
 
-test("a message reaches every replica with a live path, and all replicas once the dead are detected", () => {
+test("a message reaches every replica with a live path, and all replicas once the dead are detected", async () => {
   // Each replica has few links. Until the dead are detected, all links to a replica may come from
   // dead ones. Sync covers that case (see simulation.sim.test.ts).
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 1_000_000 }),
       fc.integer({ min: 3, max: 40 }),

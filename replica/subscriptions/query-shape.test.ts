@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { readShape } from "./query-shape.ts";
 
@@ -54,9 +54,9 @@ test("otherNames contains tables used outside the outermost FROM, but not qualif
   expect([names?.has("t"), names?.has("k"), names?.has("p")]).toEqual([false, true, true]);
 });
 
-test("readShape returns null for anything but a SELECT and never throws", () => {
+test("readShape returns null for anything but a SELECT and never throws", async () => {
   expect(["DELETE FROM t", "VALUES (1)", "", "SELEC"].map(readShape)).toEqual(Array(4).fill(null));
   const word = fc.constantFrom("SELECT", "FROM", "t", "(", ")", ",", "LEFT", "JOIN", "WHERE", ".");
   const text = fc.array(word).map((words) => `SELECT ${words.join(" ")}`);
-  fc.assert(fc.property(fc.oneof(text, fc.string()), (sql) => void readShape(sql)));
+  await fc.assert(fc.property(fc.oneof(text, fc.string()), (sql) => void readShape(sql)));
 });

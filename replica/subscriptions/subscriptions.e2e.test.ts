@@ -1,5 +1,5 @@
 /** Tests the content and timing of subscription lines, on a real store in a single thread. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, expect, test } from "vitest";
 import { IS_FULL } from "../../tests/support/rounds.ts";
 import { readCrrTables } from "../store/crsqlite/crr-tables.ts";
@@ -66,12 +66,12 @@ const STEP = fc.record({
   event: fc.constantFrom("nothing", "nothing", "nothing", "attach", "closed", "killed"),
 });
 
-test("replaying a stream reproduces the query's result across local writes, merges and restarts", () => {
+test("replaying a stream reproduces the query's result across local writes, merges and restarts", async () => {
   const sample = fc.record({
     picks: fc.uniqueArray(fc.nat(QUERIES.length - 1), { minLength: 4, maxLength: 8 }),
     steps: fc.array(STEP, { minLength: 1, maxLength: 12 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(sample, ({ picks, steps }) => {
       const fixture = new SubscriptionsFixture();
       const peer = fixture.folder.open("peer");

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { demandOf, divideLimit, type Portion } from "./limit-division.ts";
 import type { Usage } from "./limit-message.ts";
@@ -16,8 +16,8 @@ const usages = fc.array(
 );
 
 // Edges of different versions must compute the same division.
-test("property: divideLimit equals handing out the limit one request at a time to the smallest portion", () => {
-  fc.assert(
+test("property: divideLimit equals handing out the limit one request at a time to the smallest portion", async () => {
+  await fc.assert(
     fc.property(usages, fc.integer({ min: -2, max: 200 }), (all, limit) => {
       const portions = portionsOf(all);
       divideLimit(limit, portions);

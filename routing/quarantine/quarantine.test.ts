@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   heldChangesets,
@@ -170,7 +170,7 @@ test("the quarantine state stays bounded after any number of stalls", () => {
   expect(holds.at(-1)?.change.key).toBe("m499");
 });
 
-test("readState restores a saved state, rejects invalid values and never throws", () => {
+test("readState restores a saved state, rejects invalid values and never throws", async () => {
   const quarantine = create();
   quarantine.blame({ stallId: "1", stalledMs: 0, suspect: row(FIRST) });
   quarantine.blame({ stallId: "2", stalledMs: 1, suspect: row({ ...FIRST, key: "m2" }) });
@@ -181,7 +181,7 @@ test("readState restores a saved state, rejects invalid values and never throws"
     const broken = { ...quarantine.state, [key]: "?" };
     expect(readState(broken), key).toBe(null);
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       readState(value);
       readSuspect(value);

@@ -1,5 +1,5 @@
 /** Checks `findOpenings` against the rules' real decisions, for random rules and small edits of them. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { roundsOf } from "../../tests/support/rounds.ts";
 import { AppRules } from "./app-rules.ts";
@@ -66,7 +66,7 @@ const REQUESTS = PATHS.flatMap((target) =>
   ),
 );
 
-test("findOpenings reports every edit after which a protected request has a new target", () => {
+test("findOpenings reports every edit after which a protected request has a new target", async () => {
   const counts = { opened: 0, reported: 0 };
   const edit = fc.tuple(rules, fc.nat(5), fc.nat(1), fc.array(rule, { maxLength: 1 }), fc.nat(3));
   const property = fc.property(edit, ([written, at, removed, added, turn]) => {
@@ -89,12 +89,12 @@ test("findOpenings reports every edit after which a protected request has a new 
       counts.reported += Number(isReported);
     }
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
   expect(counts.opened).toBeGreaterThan(RUNS.numRuns / 4);
   expect(counts.reported).toBeLessThan(counts.opened * 1.5);
 });
 
-test("findOpenings reports nothing if only services, versions, weights and unprotected paths change", () => {
+test("findOpenings reports nothing if only services, versions, weights and unprotected paths change", async () => {
   const destination = fc.record({
     service: fc.constantFrom("web", "site-path:x"),
     version: fc.constantFrom("v1", "v2"),
@@ -115,7 +115,7 @@ test("findOpenings reports nothing if only services, versions, weights and unpro
     }));
     expect([...findOpenings(before ?? {}, after ?? {}, "a")]).toEqual([]);
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
 });
 
 type Version = ReturnType<typeof versionOf>;

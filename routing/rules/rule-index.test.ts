@@ -1,5 +1,5 @@
 /** Compares the index with a plain search of the rules, and checks the work that it does for a request. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import { roundsOf } from "../../tests/support/rounds.ts";
 import { AppRules } from "./app-rules.ts";
@@ -33,7 +33,7 @@ const rulesOf = (match: fc.Arbitrary<RuleMatch>): fc.Arbitrary<Rule[]> =>
     { maxLength: 6 },
   );
 
-test("the index selects the same rule as a search of all rules", () => {
+test("the index selects the same rule as a search of all rules", async () => {
   const property = fc.property(
     rulesOf(matches),
     paths,
@@ -45,10 +45,10 @@ test("the index selects the same rule as a search of all rules", () => {
       expect(new AppRules(rules).apply(request)).toMatchObject({ rule });
     },
   );
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
 });
 
-test("no server reads a forwarded path as one that the rules block", () => {
+test("no server reads a forwarded path as one that the rules block", async () => {
   let forwarded = 0;
   const property = fc.property(rulesOf(places), awkwardPaths, (rules, path) => {
     const outcome = new AppRules(rules).apply(requestOf(path));
@@ -57,7 +57,7 @@ test("no server reads a forwarded path as one that the rules block", () => {
     const readings = [...readingsOf(outcome.target || path)];
     expect(readings.filter((one) => rules[searchAll(rules, one)]?.respond)).toEqual([]);
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
   expect(forwarded).toBeGreaterThan(RUNS.numRuns / 5);
 });
 

@@ -1,5 +1,5 @@
 /** Tests rules with regular expressions, from their validation to the outcome for a request. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { locateProblem } from "#model/settings/setting-shapes.ts";
@@ -38,7 +38,7 @@ test.each(["/x.php", "/x.%70hp", "/x.php;a", "/x;.php", "/a%0Ab.php", "/x.php%3B
   (target) => expect(apply([at("^/.*\\.php$", { respond })], target).kind).toBe("respond"),
 );
 
-test("no server reads a forwarded path as one that an expression blocks", () => {
+test("no server reads a forwarded path as one that an expression blocks", async () => {
   const sources = fc.constantFrom("^/a", "b$", "^/[^/]+$", "/a/b", "^/a/[^/]*/b", "//", "^/x?/?$");
   let forwarded = 0;
   const property = fc.property(sources, fc.boolean(), awkwardPaths, (source, isException, path) => {
@@ -49,7 +49,7 @@ test("no server reads a forwarded path as one that an expression blocks", () => 
     const readings = [...readingsOf(outcome.target || path)];
     expect(readings.filter((one) => new RegExp(source).test(one) !== isException)).toEqual([]);
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
   expect(forwarded).toBeGreaterThan(RUNS.numRuns / 10);
 });
 
@@ -80,12 +80,12 @@ test.each(["/static../secret", "/static%2e%2E/secret", "/static..%2Fsecret", "/s
   },
 );
 
-test("keyOffsetsOf finds each character of a key", () => {
+test("keyOffsetsOf finds each character of a key", async () => {
   const property = fc.property(awkwardPaths, (written) => {
     const path = normalizePath(written);
     if (path !== null) expect(keyOffsetsOf(path.forwarded)).toHaveLength(path.key.length + 1);
   });
-  fc.assert(property, RUNS);
+  await fc.assert(property, RUNS);
 });
 
 test("a redirect expands groups, stays on its host, and skips a request at its destination", () => {

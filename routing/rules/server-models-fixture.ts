@@ -1,5 +1,5 @@
 /** Models of how servers resolve a path: every order and subset of the steps that real servers use. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 const STEPS: readonly ((path: string) => string)[] = [
   (path) => path.replaceAll(/%(?!2f|5c)[\da-f]{2}/gi, decodeURIComponent),

@@ -1,5 +1,5 @@
 /** Tests apps with many services, checks and routes: their candidates, and the work that they cause. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { beforeAll, describe, expect, test } from "vitest";
 import { runCounted } from "../../tests/fuzz/step-counter.ts";
 import { IS_FULL } from "../../tests/support/rounds.ts";
@@ -20,7 +20,7 @@ import {
 import { ImageLoad } from "./memory/table-image.ts";
 import { tcpRouteOf } from "./tcp-routes.ts";
 
-test("property: patching the routes of an app with many services gives the same candidates as a full rebuild", () => {
+test("property: patching the routes of an app with many services gives the same candidates as a full rebuild", async () => {
   const names = Array.from({ length: 60 }, (_, at) => `s${at}`);
   const someNames = fc.subarray(names);
   const machine = fc.constantFrom("m0", "m1", "m2");
@@ -48,7 +48,7 @@ test("property: patching the routes of an app with many services gives the same 
     routes.map((route) =>
       reader.candidates(route, 0).map(({ candidate, avoidedFor }) => candidate.key + avoidedFor),
     );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.array(batch, { maxLength: 3 }), { size: "medium" }), (events) => {
       const table = tableOf([RULE_TARGET, machineRow("m0"), machineRow("m1")]);
       const rowByKey = new Map<string, RowChange>();

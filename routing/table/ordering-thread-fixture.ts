@@ -3,7 +3,7 @@
  * applies random changes in the middle of those reads, and posts the unordered loads.
  */
 import { parentPort, workerData } from "node:worker_threads";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { DirectoryReader } from "../directory/directory-reader.ts";
 import type { RowChange, StreamNumber } from "../types.ts";
 import { RaceDetector } from "./race-detector-fixture.ts";
@@ -93,7 +93,10 @@ const reader = detector.attach(() => attachReader(planOfReader(shared, 1)));
 const directory = detector.attach(
   () => new directories.DirectoryReader(planOfReader(shared, 2), HERE),
 );
-const steps = fc.sample(fc.tuple(changes(), fc.nat(40)), { seed: run.seed, numRuns: run.changes });
+const steps = await fc.sample(fc.tuple(changes(), fc.nat(40)), {
+  seed: run.seed,
+  numRuns: run.changes,
+});
 let loadsUntilChange = 0;
 detector.beforeLoad = () => {
   while (loadsUntilChange === 0 && steps.length > 0) {

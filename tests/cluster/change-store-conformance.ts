@@ -4,7 +4,7 @@
  *
  * A store under test has one table `t`, with a text key `id` and two text columns, `a` and `b`.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type {
   ActorId,
@@ -198,7 +198,7 @@ function declareHistoryTests(open: OpenSubject): void {
   test("chunked histories converge to the writers' rows in any delivery order", async () => {
     let number = 10;
     await fc.assert(
-      fc.asyncProperty(histories, async ({ steps, order, chunkBytes }) => {
+      fc.property(histories, async ({ steps, order, chunkBytes }) => {
         const writers = [await open(number + 1), await open(number + 2)];
         const reader = await open(number + 3);
         number += 3;

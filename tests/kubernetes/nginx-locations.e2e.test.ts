@@ -2,7 +2,7 @@
  * Compares the translation of generated Ingresses with real nginx. The locations follow ingress-nginx's
  * `getBackendServers`, `updateServerLocations` and `buildLocation`, but the controller itself does not run.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, expect, test } from "vitest";
 import {
   settingsOf,
@@ -36,7 +36,7 @@ test(
   "generated Ingresses route as in nginx or report the difference, and never lose a protection",
   { ...needs("nginx"), timeout: 300_000 },
   async () => {
-    const hosts = generateHosts();
+    const hosts = await generateHosts();
     const port = await startNginx(
       stack,
       await stack.http(({ url }, response) => response.end(url)),
@@ -82,7 +82,7 @@ test(
   },
 );
 
-function generateHosts(): Case[][] {
+function generateHosts(): Promise<Case[][]> {
   const one = fc.record({
     path: fc.constantFrom(...PATHS),
     type: fc.constantFrom("Prefix", "Exact", "ImplementationSpecific"),

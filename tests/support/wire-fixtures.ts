@@ -3,7 +3,7 @@
  * helpers.
  */
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Changeset, ColumnChange, SqlValue } from "../../replica/types.ts";
 
 /** Actor IDs A and B of the wire format examples in the tests. */

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { Alert } from "../types.ts";
 import {
@@ -162,8 +162,8 @@ test("an outcome for an alert that is not being posted is ignored", () => {
   expect(world.outbox.state.waiting).toHaveLength(1);
 });
 
-test("every alert is counted as delivered, failed, dropped or queued, for any sequence of responses", () => {
-  fc.assert(
+test("every alert is counted as delivered, failed, dropped or queued, for any sequence of responses", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.constantFrom("raise" as const, 200, 404, 500, null)), (steps) => {
       const world = new World({ attemptsMax: 2, queuedMax: 2 });
       let raised = 0;
@@ -184,8 +184,8 @@ test("every alert is counted as delivered, failed, dropped or queued, for any se
   );
 });
 
-test("readAlert and readAlertState reject malformed values", () => {
-  fc.assert(
+test("readAlert and readAlertState reject malformed values", async () => {
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       expect(readAlert(value)).toBeNull();
       expect(readAlertState(value)).toBeNull();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { LoopBeat } from "./loop-beat.ts";
 import { BREADCRUMBS_KEPT, CELL, allocateLoops, currentBreadcrumb } from "./shared-layout.ts";
@@ -89,10 +89,10 @@ test("the reader skips a breadcrumb (record of work in progress) that is still b
   expect(lastBreadcrumbs(region).map((record) => record.value)).toEqual([1]);
 });
 
-test("any note about work in progress can be read back, and one over 512 bytes is truncated and flagged", () => {
+test("any note about work in progress can be read back, and one over 512 bytes is truncated and flagged", async () => {
   const { beat, region } = attachedLoop();
   const notes = fc.oneof(fc.string({ maxLength: 700 }), fc.uint8Array({ maxLength: 700 }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 255 }), fc.double(), notes, (kind, value, note) => {
       beat.breadcrumb(kind, value, note);
       const record = currentBreadcrumb(region);
@@ -117,13 +117,13 @@ test("each watched event loop has a separate region of the shared memory", () =>
   expect(lastBreadcrumbs(second)).toEqual([]);
 });
 
-test("the reader does not throw on arbitrary shared memory contents", () => {
+test("the reader does not throw on arbitrary shared memory contents", async () => {
   const buffer = allocateLoops(1);
   const region = loopRegion(buffer, 0);
   const all = new Uint8Array(buffer);
-  fc.assert(
-    fc.property(fc.infiniteStream(fc.nat(255)), (bytes) => {
-      for (let at = 0; at < 1400; at++) all[at] = bytes.next().value;
+  await fc.assert(
+    fc.property(fc.iterator(fc.nat(255)), (bytes) => {
+      for (let at = 0; at < 1400; at++) all[at] = bytes.next().value!;
       region.cells[CELL.inProgress] = 1;
       readLoop(region);
       currentBreadcrumb(region);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { assert, expect, test } from "vitest";
 import { AlertOutbox } from "./alert-outbox.ts";
 import { alertLine, PipeReader, workLine } from "./pipe-messages.ts";
@@ -15,9 +15,9 @@ test("PipeReader parses each line into its message", () => {
   ]);
 });
 
-test("lines are parsed regardless of how they are split into chunks", () => {
+test("lines are parsed regardless of how they are split into chunks", async () => {
   const text = "b\ns id-1\nr\n";
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 1, max: 5 }), { minLength: 12 }), (sizes) => {
       const lines = new PipeReader();
       let rest = text;
@@ -102,9 +102,9 @@ test.each(NO_LINES)("%j is parsed as unknown and does not affect the next line",
   expect(take(`${line}\nr\n`)).toEqual([{ kind: "unknown" }, { kind: "ready" }]);
 });
 
-test("PipeReader does not throw on arbitrary bytes", () => {
+test("PipeReader does not throw on arbitrary bytes", async () => {
   const lines = new PipeReader();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 2000 }), (bytes) => {
       for (const line of lines.take(bytes)) expect(line.kind).toBeTypeOf("string");
     }),

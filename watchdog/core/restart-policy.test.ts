@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { RestartPolicy, type RestartInput, type RestartOutput } from "./restart-policy.ts";
 
@@ -143,7 +143,7 @@ test("a reload sends SIGHUP only while an edge is running", () => {
   expect(world.take()).toEqual([{ kind: "spawn" }, { kind: "signal", signal: "SIGHUP" }]);
 });
 
-test("at most one edge runs, and the restart policy outputs nothing after finish, for any order of events", () => {
+test("at most one edge runs, and the restart policy outputs nothing after finish, for any order of events", async () => {
   const inputs = fc.constantFrom<RestartInput>(
     { kind: "ready" },
     CRASH,
@@ -152,7 +152,7 @@ test("at most one edge runs, and the restart policy outputs nothing after finish
     { kind: "reload" },
     { kind: "tick" },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(inputs, fc.nat(40_000)), { maxLength: 100 }), (steps) => {
       const world = new World();
       world.run({ kind: "start" });

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { assert, expect, test } from "vitest";
 import type { LoopPhase } from "../types.ts";
 import type { ThreadTimes } from "./silence-clock.ts";
@@ -438,12 +438,12 @@ test("the next poll is due one period after the last", () => {
   expect(world.detector.deadlineMs()).toBe(world.nowMs + 50);
 });
 
-test("an event loop with at least one heartbeat per stall timeout is never declared stalled, however the clocks jump", () => {
+test("an event loop with at least one heartbeat per stall timeout is never declared stalled, however the clocks jump", async () => {
   const interval = fc.record({
     monotonicMs: fc.integer({ min: 1, max: 4000 }),
     wallMs: fc.integer({ min: -4000, max: 4000 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(interval, { maxLength: 200 }), (intervals) => {
       const world = new World();
       let sinceBeatMs = 0;

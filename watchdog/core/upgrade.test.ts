@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Upgrade, type UpgradeInput, type UpgradeOutput } from "./upgrade.ts";
 
@@ -143,7 +143,7 @@ test("a stop kills the new process before the takeover, and drains it during the
   ]);
 });
 
-test("one process always serves and at most one owns the database, for any order of events", () => {
+test("one process always serves and at most one owns the database, for any order of events", async () => {
   const input = fc.constantFrom<UpgradeInput["kind"]>(
     "begin",
     "loaded",
@@ -155,7 +155,7 @@ test("one process always serves and at most one owns the database, for any order
     "stop",
     "tick",
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(input, fc.integer({ min: 0, max: STEP_MS })), { size: "+1" }),
       (events) => {

@@ -1,10 +1,10 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { withView } from "../../sockets/core/word-views.ts";
 import { labelOf, LineWriter } from "./line-writer.ts";
 
-test("quoted and quotedBytes escape any text to printable ASCII that JSON.parse reads back", () => {
-  fc.assert(
+test("quoted and quotedBytes escape any text to printable ASCII that JSON.parse reads back", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 0x2fff }), { maxLength: 9 }), (codes) => {
       const text = String.fromCharCode(...codes, 0x41, ...codes.map((code) => code & 0x7f));
       const line = written((out) => out.quoted(text));
@@ -35,9 +35,9 @@ test("labels of any length are written exactly, and a longer or non-ASCII one is
   for (const text of ["x".repeat(17), "é"]) expect(() => labelOf(text)).toThrow("16 ASCII");
 });
 
-test("integers are written as JSON.stringify writes them", () => {
+test("integers are written as JSON.stringify writes them", async () => {
   const numbers = fc.oneof(fc.integer(), fc.maxSafeInteger(), fc.constantFrom(0, 9, 10, 2 ** 31));
-  fc.assert(
+  await fc.assert(
     fc.property(numbers, (value) => {
       expect(written((out) => out.integer(value))).toBe(JSON.stringify(value));
     }),

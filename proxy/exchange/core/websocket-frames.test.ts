@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { FrameCursor } from "./websocket-frames.ts";
 
@@ -8,8 +8,8 @@ const frame = fc.record({
   length: fc.oneof(fc.integer({ min: 0, max: 130 }), fc.constantFrom(125, 126, 65_535, 65_536)),
 });
 
-test("FrameCursor finds frame boundaries however the bytes are split", () => {
-  fc.assert(
+test("FrameCursor finds frame boundaries however the bytes are split", async () => {
+  await fc.assert(
     fc.property(
       fc.array(frame, { minLength: 1, maxLength: 6 }),
       fc.array(fc.integer({ min: 1, max: 40_000 }), { maxLength: 8 }),

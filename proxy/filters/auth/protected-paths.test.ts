@@ -1,19 +1,22 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { isWithin, normalizePath } from "../../../routing/rules/request-path.ts";
 import { awkwardPaths, readingsOf } from "../../../routing/rules/server-models-fixture.ts";
 import { ProtectedPaths, protectedPaths } from "./protected-paths.ts";
 
-test.each(["/a", "/a/b"])("no server reads a path that %s does not cover as below it", (prefix) => {
-  const paths = new ProtectedPaths([prefix]);
-  const property = fc.property(awkwardPaths, (path) => {
-    if (paths.covers(path)) return true;
-    // A routing rule may forward the normal form instead.
-    const forms = [path, normalizePath(path)?.forwarded ?? path];
-    return forms.every((form) => [...readingsOf(form)].every((one) => !isWithin(one, prefix)));
-  });
-  expect(fc.check(property, { seed: 1, numRuns: 2_000 }).counterexample).toBeNull();
-});
+test.each(["/a", "/a/b"])(
+  "no server reads a path that %s does not cover as below it",
+  async (prefix) => {
+    const paths = new ProtectedPaths([prefix]);
+    const property = fc.property(awkwardPaths, (path) => {
+      if (paths.covers(path)) return true;
+      // A routing rule may forward the normal form instead.
+      const forms = [path, normalizePath(path)?.forwarded ?? path];
+      return forms.every((form) => [...readingsOf(form)].every((one) => !isWithin(one, prefix)));
+    });
+    await fc.assert(property, { seed: 1, numRuns: 2_000 });
+  },
+);
 
 const paths = new ProtectedPaths(protectedPaths.read("/admin/*, /app/Büro") ?? []);
 

@@ -1,15 +1,15 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { isWithin } from "../../../routing/rules/request-path.ts";
 import { awkwardPaths, readingsOf } from "../../../routing/rules/server-models-fixture.ts";
 import { LimitedPath, type LimitPrefix, limitPrefixOf } from "./limited-path.ts";
 
-test("a path counts against a limit if any server reads it as below the limit's prefix", () => {
+test("a path counts against a limit if any server reads it as below the limit's prefix", async () => {
   const property = fc.property(awkwardPaths, fc.constantFrom("/a", "/a/b"), (path, prefix) => {
     const isBelow = [...readingsOf(path)].some((one) => isWithin(one, prefix));
     return !isBelow || counts(path, prefix);
   });
-  expect(fc.check(property, { seed: 1, numRuns: 2_000 }).counterexample).toBeNull();
+  await fc.assert(property, { seed: 1, numRuns: 2_000 });
 });
 
 test.each(["/a/login", "/a//login", "/a/../b", "//a/b", "/a;b%2Fc", "/logins%3B"])(

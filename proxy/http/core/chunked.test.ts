@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import { bytesOf, textOf } from "./bytes.ts";
@@ -105,7 +105,7 @@ describe("ChunkScanner in the lenient mode that repairs machines' responses", ()
   });
 });
 
-test("ChunkScanner never throws, and its result does not depend on how the input is split", () => {
+test("ChunkScanner never throws, and its result does not depend on how the input is split", async () => {
   const pieces = fc.array(
     fc.constantFrom(
       "0\r\n",
@@ -121,7 +121,7 @@ test("ChunkScanner never throws, and its result does not depend on how the input
     ),
     { maxLength: 20 },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(pieces, fc.array(fc.nat(9)), (parts, cuts) => {
       const text = parts.join("");
       const bytes = bytesOf(text);

@@ -1,5 +1,5 @@
 /** Compares the word-wise path of the header parser with its state machine, which scans unviewed buffers. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { withView } from "../../sockets/core/word-views.ts";
 import { DONE, HeaderLines, MORE, STRIDE } from "./header-lines.ts";
@@ -34,7 +34,7 @@ test("plainNameOf agrees with nameOf on every known name, its prefixes and its v
   expect(wrong).toEqual([]);
 });
 
-test("property: both paths of HeaderLines return the same result, however the input is split", () => {
+test("property: both paths of HeaderLines return the same result, however the input is split", async () => {
   const usually = (usual: string, ...others: string[]) =>
     fc.oneof({ weight: 12, arbitrary: fc.constant(usual) }, fc.constantFrom(...others));
   const name = fc.oneof(
@@ -58,7 +58,7 @@ test("property: both paths of HeaderLines return the same result, however the in
       if (expected.verdict === DONE && lines.length > 1) accepted += 1;
     },
   );
-  fc.assert(agree, { numRuns: 4_000, seed: 58 });
+  await fc.assert(agree, { numRuns: 4_000, seed: 58 });
   expect(accepted).toBeGreaterThan(400);
 });
 

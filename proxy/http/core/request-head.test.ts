@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import { bytesOf, textOf } from "./bytes.ts";
@@ -184,8 +184,8 @@ test("TRACE is accepted if passesTrace is set, but CONNECT is always rejected", 
 });
 
 describe("RequestHead with arbitrary input", () => {
-  test("never throws, and its result does not depend on how the input is split", () => {
-    fc.assert(
+  test("never throws, and its result does not depend on how the input is split", async () => {
+    await fc.assert(
       fc.property(headLike(), fc.array(fc.nat(80), { maxLength: 12 }), (text, cuts) => {
         const bytes = bytesOf(text);
         const whole = new RequestHead(LIMITS);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
 import { bytesOf } from "./bytes.ts";
@@ -66,7 +66,7 @@ test.each([
   expect(head.keptIdleSeconds).toBe(seconds);
 });
 
-test("ResponseHead never throws, and its result does not depend on how the input is split", () => {
+test("ResponseHead never throws, and its result does not depend on how the input is split", async () => {
   const piece = fc.constantFrom(
     "HTTP/1.1 200 OK",
     "HTTP/1.0 404",
@@ -87,7 +87,7 @@ test("ResponseHead never throws, and its result does not depend on how the input
     fc.array(piece, { maxLength: 14 }).map((pieces) => pieces.join("")),
     fc.array(piece, { maxLength: 14 }).map((pieces) => `HTTP/1.1 200 OK\r\n${pieces.join("\r\n")}`),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(texts, fc.array(fc.nat(40)), (text, cuts) => {
       const bytes = bytesOf(text);
       const whole = new ResponseHead(LIMITS);

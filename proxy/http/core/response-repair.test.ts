@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import { bytesOf, textOf } from "./bytes.ts";
@@ -111,7 +111,7 @@ describe("repairResponseHead with ambiguous input", () => {
   });
 });
 
-test("every repaired head passes the strict parser, and an incomplete head returns null", () => {
+test("every repaired head passes the strict parser, and an incomplete head returns null", async () => {
   const words = [
     "\n",
     "\r\n",
@@ -127,7 +127,7 @@ test("every repaired head passes the strict parser, and an incomplete head retur
   const others = ["Transfer-Encoding: ", "\x01", "\xa0", "\xff", ",", "1", "HTTP/1.1 200 OK"];
   const texts = fc.array(fc.constantFrom(...words, ...others), { maxLength: 14 });
   let repairedCount = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(texts, (pieces) => {
       const text = `http/1.1 200\n${pieces.join("")}`;
       const repair = repairResponseHead(bytesOf(`${text}\n\n`));

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { HeadFragments } from "./head-fragments.ts";
 import { HpackDecoder } from "./hpack/decoder.ts";
@@ -14,7 +14,7 @@ const FIELD = fc.oneof(
     .map(([kind, name, value]) => literal(kind, name, value)),
 );
 
-test("HeadFragments leaves the same table after an oversized block as decoding the block does", () => {
+test("HeadFragments leaves the same table after an oversized block as decoding the block does", async () => {
   const property = fc.property(
     fc.array(FIELD, { minLength: 1 }),
     fc.array(fc.integer({ min: 1, max: 4 }), { maxLength: 20 }),
@@ -34,7 +34,7 @@ test("HeadFragments leaves the same table after an oversized block as decoding t
       expect(tableOf(skipping)).toBe(tableOf(decoding));
     },
   );
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 test.each([

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { readProxyHeader, type ProxyHeader } from "./proxy-protocol.ts";
 
@@ -77,13 +77,13 @@ test.each([
 });
 
 describe("readProxyHeader with arbitrary input", () => {
-  test("never throws, and more input never changes a final result", () => {
+  test("never throws, and more input never changes a final result", async () => {
     const anything = fc.oneof(
       fc.uint8Array({ maxLength: 200 }),
       fc.uint8Array({ maxLength: 60 }).map((rest) => bytesOf(`PROXY TCP4 ${textOf(rest)}`)),
       fc.uint8Array({ maxLength: 60 }).map((rest) => bytesOf(SIGNATURE + textOf(rest))),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(anything, (bytes) => {
         let verdict: ProxyHeader = { kind: "more" };
         for (let end = 0; end <= bytes.length; end += 1) {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { addressText, ipv6Bytes } from "#base/net/ip-address.ts";
 import { clientAddress } from "./client-address.ts";
@@ -22,9 +22,9 @@ test.each([
   expect(clientAddress(text)).toBe(expected);
 });
 
-test("clientAddress gives the same result for every spelling of an IPv6 address", () => {
+test("clientAddress gives the same result for every spelling of an IPv6 address", async () => {
   const bytes = fc.array(fc.constantFrom(0, 0, 0, 1, 16, 255), { minLength: 16, maxLength: 16 });
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, (numbers) => {
       const address = Uint8Array.from(numbers);
       const groups = Array.from({ length: 8 }, (_, at) =>

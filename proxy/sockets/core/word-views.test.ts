@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { copyBytes, skipPlainWords, withView } from "./word-views.ts";
 
@@ -23,9 +23,9 @@ test("skipPlainWords stops at every control character in any position of a word,
   }
 });
 
-test("property: skipPlainWords never skips a control character, whatever its neighbours are", () => {
+test("property: skipPlainWords never skips a control character, whatever its neighbours are", async () => {
   const byte = fc.constantFrom(0, 0x1f, 0x20, 0x21, 0x7e, 0x7f, 0x80, 0x9f, 0xa0, 0xff);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(byte, { maxLength: 12 }), (list) => {
       const skipped = list.slice(
         0,

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { readClientHello } from "./client-hello.ts";
 
@@ -27,12 +27,12 @@ test.each([
   },
 );
 
-test("readClientHello never throws, and more input never changes a final result", () => {
+test("readClientHello never throws, and more input never changes a final result", async () => {
   const whole = hello([extension(0, NAME)]);
   const changed = fc
     .tuple(fc.nat(whole.length - 1), fc.nat(255))
     .map(([at, byte]) => whole.with(at, byte));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(fc.uint8Array({ maxLength: 100 }), changed), (bytes) => {
       let verdict = readClientHello(new Uint8Array(0));
       for (let end = 0; end <= bytes.length; end += 1) {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { Result } from "#base/result.ts";
 import { parseJson, printCells, printSqlValue } from "./api-json.ts";
@@ -13,7 +13,7 @@ test("parseJson returns integers as bigint and other numbers as number", () => {
   );
 });
 
-test("parseJson accepts the same input as JSON.parse and differs only in how it represents numbers", () => {
+test("parseJson accepts the same input as JSON.parse and differs only in how it represents numbers", async () => {
   const parts = `{ } [ ] , : " \\ \\u0041 \\x \n \t - + . e E 0 1 12 255 256 9e9 true false null ab "a" ""`;
   const broken = fc.array(fc.constantFrom(...parts.split(" "), " "), { maxLength: 12 });
   const text = fc.oneof(
@@ -21,7 +21,7 @@ test("parseJson accepts the same input as JSON.parse and differs only in how it 
     fc.string(),
     broken.map((list) => list.join("")),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(text, (one) => {
       const expected = withJsonParse(one);
       expect(withNumbers(parseJson(one))).toEqual(expected);
@@ -45,7 +45,7 @@ test("with hasBytes, an array that is empty or contains a non-byte value stays a
   expect(parseJson(text, { hasBytes: true })).toEqual({ ok: true, value });
 });
 
-test("printCells serializes each value of a row as printSqlValue does", () => {
+test("printCells serializes each value of a row as printSqlValue does", async () => {
   const value = fc.oneof(
     fc.constant(null),
     fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
@@ -53,7 +53,7 @@ test("printCells serializes each value of a row as printSqlValue does", () => {
     fc.string(),
     fc.uint8Array(),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(value), (row) => {
       expect(printCells(row)).toBe(JSON.stringify(row.map(printSqlValue)));
     }),

@@ -1,10 +1,10 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ByteReader } from "./byte-reader.ts";
 import { ByteWriter } from "./byte-writer.ts";
 
-test("ByteReader reads back every value that ByteWriter writes", () => {
-  fc.assert(
+test("ByteReader reads back every value that ByteWriter writes", async () => {
+  await fc.assert(
     fc.property(
       fc.nat({ max: 0xff }),
       fc.nat({ max: 0xffff }),

@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { SeaHasher, seaHashHex } from "./sea-hash.ts";
 
@@ -37,9 +37,9 @@ test.runIf(process.platform === "linux")(
   },
 );
 
-test("a reused hasher matches a BigInt implementation for arbitrary input", () => {
+test("a reused hasher matches a BigInt implementation for arbitrary input", async () => {
   const hasher = new SeaHasher();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       expect(hasher.hash(bytes)).toBe(byDefinition(bytes));
     }),

@@ -1,8 +1,8 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { hashBytes, SHORT_TEXT_BYTES_MAX, shortText } from "./short-text.ts";
 
-test("shortText decodes any range like Buffer, both on a cache miss and on a hit", () => {
+test("shortText decodes any range like Buffer, both on a cache miss and on a hit", async () => {
   const texts = fc.uint8Array({ maxLength: SHORT_TEXT_BYTES_MAX, size: "max" });
   const property = fc.property(texts, fc.nat(3), (text, start) => {
     const bytes = Buffer.concat([Buffer.alloc(start, 1), text, Buffer.of(2)]);
@@ -11,7 +11,7 @@ test("shortText decodes any range like Buffer, both on a cache miss and on a hit
     expect(shortText(bytes, start, end)).toBe(expected);
     expect(shortText(bytes, start, end)).toBe(expected);
   });
-  fc.assert(property, { seed: 1, numRuns: 2_000 });
+  await fc.assert(property, { seed: 1, numRuns: 2_000 });
 });
 
 test.for([

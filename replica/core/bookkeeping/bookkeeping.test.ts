@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import type { FullChangeset, VersionRange } from "../../types.ts";
@@ -195,8 +195,8 @@ describe("Bookkeeping transactions", () => {
     ]);
   });
 
-  test("rollback() restores the previous state, and committed changes reproduce the state as rows", () => {
-    fc.assert(
+  test("rollback() restores the previous state, and committed changes reproduce the state as rows", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.boolean(), fc.array(record))), (transactions) => {
         const bookkeeping = new Bookkeeping();
         const stored = new StoredRows();
@@ -217,8 +217,8 @@ describe("Bookkeeping transactions", () => {
     );
   });
 
-  test("changes returned outside a transaction also reproduce the state as rows", () => {
-    fc.assert(
+  test("changes returned outside a transaction also reproduce the state as rows", async () => {
+    await fc.assert(
       fc.property(fc.array(record), (records) => {
         const bookkeeping = new Bookkeeping();
         const stored = new StoredRows();
@@ -230,8 +230,8 @@ describe("Bookkeeping transactions", () => {
   });
 });
 
-test("every version up to the highest known one is exactly one of complete, missing or partially received", () => {
-  fc.assert(
+test("every version up to the highest known one is exactly one of complete, missing or partially received", async () => {
+  await fc.assert(
     fc.property(fc.array(record), (records) => {
       const bookkeeping = new Bookkeeping();
       const closed = new Set<number>();
@@ -252,8 +252,8 @@ test("every version up to the highest known one is exactly one of complete, miss
   );
 });
 
-test("the final state does not depend on the order in which versions are recorded", () => {
-  fc.assert(
+test("the final state does not depend on the order in which versions are recorded", async () => {
+  await fc.assert(
     fc.property(fc.array(completeRecord), (records) => {
       const forward = new Bookkeeping();
       const backward = new Bookkeeping();

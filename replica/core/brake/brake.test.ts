@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
 import type { ColumnChange, FullChangeset } from "../../types.ts";
@@ -313,7 +313,7 @@ describe("Brake limit", () => {
   });
 });
 
-test("property: the versions that the rate limiter releases produce the same rows as all written versions", () => {
+test("property: the versions that the rate limiter releases produce the same rows as all written versions", async () => {
   // Compare the newest change to each column across all versions with the newest across the
   // released versions.
   const write = fc.record({
@@ -323,7 +323,7 @@ test("property: the versions that the rate limiter releases produce the same row
     afterMs: fc.integer({ min: 0, max: 300 }),
   });
   const versions = fc.array(fc.array(write, { minLength: 1, maxLength: 4 }), { maxLength: 60 });
-  fc.assert(
+  await fc.assert(
     fc.property(versions, (drawn) => {
       const brake = exhausted({ rowsPerSecondMin: 3, rowsPerSecondMax: 3 });
       const causal = new Map<number, number>();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
@@ -342,8 +342,8 @@ test("when a member leaves, its queued frames are dropped", () => {
   expect(broadcast.deadlineMs()).toBe(Number.POSITIVE_INFINITY);
 });
 
-test("property: the backlog stays within its limits and eventually drains", () => {
-  fc.assert(
+test("property: the backlog stays within its limits and eventually drains", async () => {
+  await fc.assert(
     fc.property(fc.array(steps(), { maxLength: 60 }), fc.integer(), (script, seed) => {
       const limits = { backlogEntriesMax: 8, backlogBytesMax: 4000, budgetBytesPerSecond: 2000 };
       const broadcast = createBroadcast({ members: members(3), seed, ...limits });

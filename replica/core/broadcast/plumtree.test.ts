@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { hexToBytes, readVectors } from "../../../tests/support/wire-fixtures.ts";
@@ -240,7 +240,7 @@ test("Plumtree messages captured from Corrosion are accepted and their changes r
   expect(tree.stats.plumtree.cacheEntries).toBe(tree.stats.relayed);
 });
 
-test("property: caches and queues stay within their limits for any sequence of peer messages", () => {
+test("property: caches and queues stay within their limits for any sequence of peer messages", async () => {
   const limits = { cacheMax: 10, cacheBytesMax: 2000 };
   const numbers = fc.integer({ min: 1, max: 40 });
   const events = fc.array(
@@ -251,7 +251,7 @@ test("property: caches and queues stay within their limits for any sequence of p
     }),
     { maxLength: 200 },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(events, (list) => {
       const tree = createTree({ members: all(30), plumtree: limits, laneBytesMax: 5000 });
       for (const [at, { kind, from, version }] of list.entries()) {

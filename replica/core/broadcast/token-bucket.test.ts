@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { TokenBucket } from "./token-bucket.ts";
 
@@ -29,8 +29,8 @@ test("TokenBucket allows borrowing tokens until one second's budget is owed", ()
   expect(bucket.opensForBorrowingAtMs()).toBe(1);
 });
 
-test("property: the bucket is open at the times that opensAtMs and opensForBorrowingAtMs return", () => {
-  fc.assert(
+test("property: the bucket is open at the times that opensAtMs and opensForBorrowingAtMs return", async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 1e8 }),
       fc.array(fc.tuple(fc.nat({ max: 5000 }), fc.nat({ max: 1e7 })), { minLength: 1 }),

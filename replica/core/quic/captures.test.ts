@@ -1,5 +1,5 @@
 /** Decodes packets captured from a real Corrosion connection. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { bytesToHex, hexToBytes, readVectors } from "../../../tests/support/wire-fixtures.ts";
 import { decodePacket } from "../swim/codec.ts";
@@ -98,8 +98,8 @@ test("the captured datagram is a SWIM Announce", () => {
   expect(decoded).toMatchObject({ ok: true, value: { message: { kind: "announce" } } });
 });
 
-test("a captured packet with any bit flipped fails header parsing or tag verification", () => {
-  fc.assert(
+test("a captured packet with any bit flipped fails header parsing or tag verification", async () => {
+  await fc.assert(
     fc.property(fc.nat({ max: captured.length - 1 }), fc.nat(), (which, where) => {
       const bytes = captured[which]!.bytes.slice();
       const before = readDatagram(bytes).filter(({ isAuthentic }) => isAuthentic).length;
@@ -110,9 +110,9 @@ test("a captured packet with any bit flipped fails header parsing or tag verific
   );
 });
 
-test("parsing a corrupted captured datagram never throws", () => {
+test("parsing a corrupted captured datagram never throws", async () => {
   const damage = fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat({ max: captured.length - 1 }), damage, fc.nat(), (which, changes, cut) => {
       const bytes = captured[which]!.bytes.slice(0, cut % 1_400);
       for (const [at, byte] of changes) if (bytes.length > 0) bytes[at % bytes.length] = byte;

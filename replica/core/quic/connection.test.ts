@@ -1,5 +1,5 @@
 /** Tests the public interface of `Connection` on a simulated network with a virtual clock. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
 import type { Connection } from "./connection.ts";
@@ -226,7 +226,7 @@ test("connection IDs route to a connection while it is open and are retired when
   expect(before.some((id) => network.right.knows(id))).toBe(false);
 });
 
-test("random or corrupted packets never make a connection throw", () => {
+test("random or corrupted packets never make a connection throw", async () => {
   const packets: Uint8Array[] = [];
   const source = new TestNetwork(15);
   source.onPacket = (_, packet) => (packets.push(packet.slice()), true);
@@ -240,7 +240,7 @@ test("random or corrupted packets never make a connection throw", () => {
       .tuple(fc.nat({ max: packets.length - 1 }), fc.array(change, { maxLength: 5 }))
       .map(([which, changes]) => damaged(packets[which]!, changes)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(hostile, { maxLength: 10 }), fc.boolean(), (all, isClient) => {
       const network = new TestNetwork(15);
       const { client, server } = network.connected();

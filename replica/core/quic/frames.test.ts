@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
 import {
@@ -21,7 +21,7 @@ import { WireWriter } from "./wire.ts";
 const integer = fc.maxSafeNat();
 const bytes = fc.uint8Array({ maxLength: 50 });
 
-test("frames that consist of integers round-trip", () => {
+test("frames that consist of integers round-trip", async () => {
   const types = [
     [FRAME.resetStream, ["streamId", "errorCode", "finalSize"]],
     [FRAME.stopSending, ["streamId", "errorCode"]],
@@ -35,7 +35,7 @@ test("frames that consist of integers round-trip", () => {
     [FRAME.streamsBlockedUni, ["maximum"]],
     [FRAME.retireConnectionId, ["sequence"]],
   ] as const;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...types), fc.tuple(integer, integer, integer), (one, values) => {
       const [type, fields] = one;
       const given = values.slice(0, fields.length);
@@ -48,8 +48,8 @@ test("frames that consist of integers round-trip", () => {
   );
 });
 
-test("STREAM frames round-trip, and their header size matches streamFrameOverhead", () => {
-  fc.assert(
+test("STREAM frames round-trip, and their header size matches streamFrameOverhead", async () => {
+  await fc.assert(
     fc.property(integer, fc.nat(), bytes, fc.boolean(), (streamId, offset, data, isFin) => {
       const cursor = reread((writer) => {
         writeStreamHead(writer, { streamId, offset, length: data.length, isFin });
@@ -65,8 +65,8 @@ test("STREAM frames round-trip, and their header size matches streamFrameOverhea
   );
 });
 
-test("CRYPTO, DATAGRAM and CONNECTION_CLOSE frames round-trip", () => {
-  fc.assert(
+test("CRYPTO, DATAGRAM and CONNECTION_CLOSE frames round-trip", async () => {
+  await fc.assert(
     fc.property(integer, bytes, fc.boolean(), (number, data, isApplication) => {
       const offset = Math.floor(number / 2);
       const close = { isApplication, errorCode: number, frameType: 6, reason: data };
@@ -105,12 +105,12 @@ test("NEW_CONNECTION_ID and PATH_CHALLENGE frames round-trip", () => {
   expect(cursor.next()).toBe(false);
 });
 
-test("ACK ranges round-trip, and the lowest ranges are omitted if they do not fit", () => {
+test("ACK ranges round-trip, and the lowest ranges are omitted if they do not fit", async () => {
   const gaps = fc.array(fc.tuple(fc.nat({ max: 99 }), fc.nat({ max: 99 })), {
     minLength: 1,
     maxLength: 40,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(gaps, fc.nat(), fc.integer({ min: 0, max: 60 }), (steps, delay, bytesMax) => {
       const ranges = rangesFrom(steps);
       const writer = newWriter();
@@ -176,9 +176,9 @@ test.each([
   expect(cursor.next()).toBe(false);
 });
 
-test("on random input, the cursor never throws, always advances and stays within the payload", () => {
+test("on random input, the cursor never throws, always advances and stays within the payload", async () => {
   const cursor = new FrameCursor();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 80 }), (payload) => {
       const padded = new Uint8Array(payload.length + 10).fill(1);
       padded.set(payload, 5);

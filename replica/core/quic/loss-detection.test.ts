@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Congestion, Pacer } from "./congestion.ts";
 import {
@@ -117,9 +117,9 @@ test("an ACK for a packet that was never sent is rejected and has no effect", ()
   expect(path.congestion.bytesInFlight).toBe(1_000);
 });
 
-test("for any order of ACKs, each packet is acknowledged or lost once and bytesInFlight stays exact", () => {
+test("for any order of ACKs, each packet is acknowledged or lost once and bytesInFlight stays exact", async () => {
   const step = fc.record({ from: fc.nat({ max: 99 }), length: fc.nat({ max: 20 }) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const path = new Path();
       const settled = new Set<number>();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
 import {
@@ -33,8 +33,8 @@ test.each([
   },
 );
 
-test("a truncated packet number expands correctly whichever in-flight packets the peer has received", () => {
-  fc.assert(
+test("a truncated packet number expands correctly whichever in-flight packets the peer has received", async () => {
+  await fc.assert(
     fc.property(fc.nat({ max: 2 ** 31 }), fc.nat({ max: 30_000 }), fc.nat(), (acked, ahead, at) => {
       const number = acked + 1 + ahead;
       // The peer has received at least what was acknowledged, at most what was sent before.
@@ -46,7 +46,7 @@ test("a truncated packet number expands correctly whichever in-flight packets th
   );
 });
 
-test("long headers of coalesced packets round-trip", () => {
+test("long headers of coalesced packets round-trip", async () => {
   const id = fc.uint8Array({ maxLength: 20 });
   const packet = fc.record({
     kind: fc.constantFrom(INITIAL, HANDSHAKE),
@@ -57,7 +57,7 @@ test("long headers of coalesced packets round-trip", () => {
     payload: fc.uint8Array({ minLength: 4, maxLength: 60 }),
   });
   const protection = new PlaintextProtection();
-  fc.assert(
+  await fc.assert(
     fc.property(packet, packet, (first, second) => {
       const writer = new WireWriter();
       writer.reset(new Uint8Array(400), 0);
@@ -126,9 +126,9 @@ test("reading a short header clears the fields of the previous long header", () 
   expect([scidStart, scidLength, tokenStart, tokenLength]).toEqual([0, 0, 0, 0]);
 });
 
-test("header offsets stay within the datagram for any input", () => {
+test("header offsets stay within the datagram for any input", async () => {
   const header = new PacketHeader();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), fc.boolean(), (bytes, isVersion1) => {
       if (isVersion1 && bytes.length > 4) bytes.set([0, 0, 0, 1], 1);
       if (!header.read(bytes, 0, 8)) return;

@@ -1,12 +1,12 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ReceivedPackets } from "./received-packets.ts";
 
 const policy = { delayMs: 20, packetsMax: 2 };
 const asking = { isAckEliciting: true, nowMs: 100 };
 
-test("packet numbers added in any order are stored as descending ranges", () => {
-  fc.assert(
+test("packet numbers added in any order are stored as descending ranges", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat({ max: 120 }), { maxLength: 150 }), (numbers) => {
       const received = new ReceivedPackets(policy);
       const set = new Set<number>();

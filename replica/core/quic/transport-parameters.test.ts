@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { hexToBytes, readVectors } from "../../../tests/support/wire-fixtures.ts";
 import {
@@ -42,7 +42,7 @@ test("transport parameters captured from Corrosion decode to the documented valu
   }
 });
 
-test("transport parameters round-trip", () => {
+test("transport parameters round-trip", async () => {
   const id = fc.option(fc.uint8Array({ maxLength: 20 }));
   const integer = fc.maxSafeNat();
   const streams = fc.nat();
@@ -67,7 +67,7 @@ test("transport parameters round-trip", () => {
     retrySourceConnectionId: id,
     statelessResetToken: fc.option(fc.uint8Array({ minLength: 16, maxLength: 16 })),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(parameters, (given) => {
       const decoded = decodeParameters(encodeParameters(given), "server");
       expect(decoded).toEqual({ ok: true, value: given });
@@ -107,7 +107,7 @@ test("a server-only parameter is rejected when a client sends it", () => {
   });
 });
 
-test("decodeParameters never throws on random or corrupted input", () => {
+test("decodeParameters never throws on random or corrupted input", async () => {
   const base = hexToBytes(captured[1]!.transportParameters);
   const damaged = fc
     .array(fc.tuple(fc.nat({ max: base.length - 1 }), fc.nat({ max: 255 })), { maxLength: 4 })
@@ -116,7 +116,7 @@ test("decodeParameters never throws on random or corrupted input", () => {
       for (const [at, byte] of changes) bytes[at] = byte;
       return bytes;
     });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(fc.uint8Array({ maxLength: 60 }), damaged), (bytes) => {
       const decoded = decodeParameters(bytes, "server");
       if (decoded.ok) expect(decoded.value.maxUdpPayloadSize).toBeGreaterThanOrEqual(1_200);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { bytesToHex, hexToBytes } from "../../../tests/support/wire-fixtures.ts";
 import { UNBOUNDED, varintBytes, WireReader, WireWriter } from "./wire.ts";
@@ -36,8 +36,8 @@ test.each(["", "40", "800000", "c0000000000000"])(
   },
 );
 
-test("every safe integer round-trips in the number of bytes that varintBytes returns", () => {
-  fc.assert(
+test("every safe integer round-trips in the number of bytes that varintBytes returns", async () => {
+  await fc.assert(
     fc.property(fc.maxSafeNat(), (value) => {
       const bytes = written((writer) => writer.varint(value));
       expect(bytes.length).toBe(varintBytes(value));

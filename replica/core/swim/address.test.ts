@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { canonicalAddress, formatAddress, parseAddress } from "./address.ts";
 
@@ -43,12 +43,12 @@ test.each([
   expect(parseAddress(text)).toEqual({ ok: false, error: { kind: "badAddress", text } });
 });
 
-test("any address round-trips through formatAddress and parseAddress", () => {
+test("any address round-trips through formatAddress and parseAddress", async () => {
   const octets = fc.oneof(
     fc.uint8Array({ minLength: 4, maxLength: 4 }),
     fc.array(fc.constantFrom(0, 0, 0, 1, 255), { minLength: 16, maxLength: 16 }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(octets, fc.nat(65_535), (bytes, port) => {
       const address = { octets: Uint8Array.from(bytes), port };
       expect(parseAddress(formatAddress(address))).toEqual({ ok: true, value: address });
@@ -57,9 +57,9 @@ test("any address round-trips through formatAddress and parseAddress", () => {
   );
 });
 
-test("parseAddress never throws", () => {
+test("parseAddress never throws", async () => {
   const piece = fc.constantFrom("[", "]", ":", "::", ".", "0", "ffff", "1.2.3.4", "65535", "x");
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(piece, { maxLength: 20 }), (pieces) => {
       parseAddress(pieces.join(""));
     }),

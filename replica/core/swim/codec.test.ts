@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { type Actor, placeholderActor } from "./actor.ts";
 import { formatAddress } from "./address.ts";
@@ -136,8 +136,8 @@ test("a packet that ends after its message decodes with members set to null", ()
   expect(decoded).toMatchObject({ ok: true, value: { members: null } });
 });
 
-test("property: any packet round-trips, and packetBytes matches its encoded size", () => {
-  fc.assert(
+test("property: any packet round-trips, and packetBytes matches its encoded size", async () => {
+  await fc.assert(
     fc.property(packets(), (packet) => {
       const bytes = encodePacket(packet);
       expect(packetBytes(packet)).toBe(bytes.length);
@@ -146,8 +146,8 @@ test("property: any packet round-trips, and packetBytes matches its encoded size
   );
 });
 
-test("property: memberBytes equals the size that a member adds to a packet", () => {
-  fc.assert(
+test("property: memberBytes equals the size that a member adds to a packet", async () => {
+  await fc.assert(
     fc.property(packets(), members(), (packet, member) => {
       const before = packetBytes({ ...packet, members: [] });
       expect(packetBytes({ ...packet, members: [member] })).toBe(before + memberBytes(member));
@@ -155,8 +155,8 @@ test("property: memberBytes equals the size that a member adds to a packet", () 
   );
 });
 
-test("property: decodePacket never throws on arbitrary bytes", () => {
-  fc.assert(
+test("property: decodePacket never throws on arbitrary bytes", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 1_200 }), (bytes) => {
       decodePacket(bytes);
     }),
@@ -164,9 +164,9 @@ test("property: decodePacket never throws on arbitrary bytes", () => {
   );
 });
 
-test("property: decodePacket never throws on a corrupted packet, and any result round-trips", () => {
+test("property: decodePacket never throws on a corrupted packet, and any result round-trips", async () => {
   const damage = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { minLength: 1, maxLength: 4 });
-  fc.assert(
+  await fc.assert(
     fc.property(packets(), damage, fc.nat(400), (packet, changes, cut) => {
       const bytes = encodePacket(packet);
       for (const [at, value] of changes) bytes[at % bytes.length] = value;

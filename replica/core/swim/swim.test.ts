@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { type Actor, NIL_ACTOR_ID, placeholderActor } from "./actor.ts";
@@ -560,7 +560,7 @@ test("a tick that is very late does not cause a suspicion", () => {
  * For any inputs, the state machine must not throw, exceed the packet size limit or change its own
  * address.
  */
-test("property: the state machine keeps its invariants for any sequence of inputs", () => {
+test("property: the state machine keeps its invariants for any sequence of inputs", async () => {
   const anyActor = fc
     .tuple(fc.nat(5), fc.integer({ min: -3, max: 3 }))
     .map(([index, age]) => ({ ...actor(index), ts: SELF.ts + BigInt(age) * 16n }));
@@ -598,7 +598,7 @@ test("property: the state machine keeps its invariants for any sequence of input
     { weight: 1, arbitrary: fc.constant<SwimInput>({ kind: "rejoin" }) },
     { weight: 1, arbitrary: fc.constant<SwimInput>({ kind: "start", bootstrap: ["x"] }) },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(input, fc.nat(3_000)), { maxLength: 60 }), (steps) => {
       const { swim } = create();
       let nowMs = 0;

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import type { ActorBookkeeping, ActorId, FullChangeset, SyncNeed } from "../../types.ts";
@@ -74,8 +74,8 @@ describe("computeNeeds", () => {
     expect(plain(needs)).toEqual([[A, [{ start: 1, end: 4 }], []]]);
   });
 
-  test("property: every version that only the server has is needed, and none that we already have", () => {
-    fc.assert(
+  test("property: every version that only the server has is needed, and none that we already have", async () => {
+    await fc.assert(
       fc.property(anyBookkeeping, anyBookkeeping, (ours, server) => {
         const needs = needsOf(ours, server);
         for (let version = 1; version <= 40; version += 1) {
@@ -92,8 +92,8 @@ describe("computeNeeds", () => {
     );
   });
 
-  test("property: once all needs are served, nothing more is needed from that server", () => {
-    fc.assert(
+  test("property: once all needs are served, nothing more is needed from that server", async () => {
+    await fc.assert(
       fc.property(anyBookkeeping, anyBookkeeping, (ours, server) => {
         for (const [actorId, { full, partial }] of needsOf(ours, server)) {
           for (const range of full) serve(ours, server, { actorId, ...range });
@@ -135,9 +135,9 @@ describe("RoundPlan", () => {
     expect(turn.map((request) => request.needs)).toEqual([[fullNeed(3, 4)]]);
   });
 
-  test("property: each version is requested exactly once, whatever the order of servers", () => {
+  test("property: each version is requested exactly once, whatever the order of servers", async () => {
     const turnOf = fc.tuple(fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 30 }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(turnOf, { maxLength: 20 }), (turns) => {
         const plan = new RoundPlan();
         plan.addServer(1, full(1, 100));

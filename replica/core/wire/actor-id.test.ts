@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { NIL_ACTOR_ID, actorIdFromBytes, actorIdToBytes, readActorId } from "./actor-id.ts";
@@ -18,8 +18,8 @@ test("actorIdToBytes returns null for a string that is not a hyphenated UUID", (
   }
 });
 
-test("any actor ID round-trips through its binary form", () => {
-  fc.assert(
+test("any actor ID round-trips through its binary form", async () => {
+  await fc.assert(
     fc.property(fc.uuid(), fc.string(), (id, text) => {
       expect(actorIdFromBytes(actorIdToBytes(id)!)).toBe(id);
       actorIdToBytes(text);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { ColumnChange } from "../../types.ts";
 import { chunkVersion, estimateChangeBytes } from "./chunker.ts";
@@ -10,8 +10,8 @@ import {
 } from "../../../tests/support/wire-fixtures.ts";
 import type { CapturedChangeset } from "../../../tests/support/wire-fixtures.ts";
 
-test("chunks cover all sequence numbers without gaps, keep the changes in order and end once the size limit is reached", () => {
-  fc.assert(
+test("chunks cover all sequence numbers without gaps, keep the changes in order and end once the size limit is reached", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.integer({ min: 0, max: 3 }), fc.nat({ max: 60 })), { minLength: 1 }),
       fc.integer({ min: 100, max: 400 }),

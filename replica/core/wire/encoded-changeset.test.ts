@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { FullChangeset } from "../../types.ts";
 import {
@@ -11,8 +11,8 @@ import { decodeSyncResponse, encodeChange } from "./changeset-codec.ts";
 import { changeCountOf, EncodedChangeset, decodeSyncResponseLazily } from "./encoded-changeset.ts";
 import { decodeSyncMessage, encodeSyncChangeset } from "./sync-messages.ts";
 
-test("a lazily decoded sync response equals the original changeset and re-encodes to the same bytes", () => {
-  fc.assert(
+test("a lazily decoded sync response equals the original changeset and re-encodes to the same bytes", async () => {
+  await fc.assert(
     fc.property(changesets, (changeset) => {
       const frame = encodeSyncChangeset(changeset);
       const kept = decodeSyncMessage(frame, true);
@@ -33,8 +33,8 @@ test("a lazily decoded sync response equals the original changeset and re-encode
   );
 });
 
-test("keepAnswer never throws, and changeCount matches the decoded changes of a valid changeset", () => {
-  fc.assert(
+test("keepAnswer never throws, and changeCount matches the decoded changes of a valid changeset", async () => {
+  await fc.assert(
     fc.property(hostileBytes([encodeChange(changesetWith("Z"))]), (bytes) => {
       const kept = decodeSyncResponseLazily(bytes);
       if (!kept.ok || kept.value.kind !== "changesets") return;

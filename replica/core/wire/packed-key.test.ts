@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { SqlValue } from "../../types.ts";
 import { packKey, unpackKey } from "./packed-key.ts";
@@ -43,21 +43,21 @@ test.each([
   expect(unpackKey(hexToBytes(hex))).toEqual({ ok: false, error: reason });
 });
 
-test("any key round-trips through packKey and unpackKey", () => {
+test("any key round-trips through packKey and unpackKey", async () => {
   const values = fc.array(
     sqlValues.filter((value) => value !== null),
     { minLength: 1, maxLength: 8 },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(values, (key) => {
       expect(unpackKey(packKey(key))).toEqual({ ok: true, value: key });
     }),
   );
 });
 
-test("unpackKey never throws, and every key that it accepts repacks to the same bytes", () => {
+test("unpackKey never throws, and every key that it accepts repacks to the same bytes", async () => {
   const valid = ["010901", "040b016103023ff80000000000000c0200ff"].map((hex) => hexToBytes(hex));
-  fc.assert(
+  await fc.assert(
     fc.property(hostileBytes(valid), (bytes) => {
       const unpacked = unpackKey(bytes);
       if (unpacked.ok) expect(packKey(unpacked.value)).toEqual(bytes);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { SyncNeed } from "../../types.ts";
 import {
@@ -179,8 +179,8 @@ test("decodeSyncMessage returns a compressed changeset without decompressing it"
   });
 });
 
-test("any sync message round-trips through its encoding", () => {
-  fc.assert(
+test("any sync message round-trips through its encoding", async () => {
+  await fc.assert(
     fc.property(controls(), changesets, starts(), (control, changeset, start) => {
       expect(decodeSyncMessage(encodeSyncMessage(control))).toEqual({ ok: true, value: control });
       expect(decodeSyncMessage(encodeSyncChangeset(changeset))).toEqual({
@@ -192,12 +192,12 @@ test("any sync message round-trips through its encoding", () => {
   );
 });
 
-test("the sync decoders never throw on malformed input", () => {
+test("the sync decoders never throw on malformed input", async () => {
   const sessions = readVectors<readonly Session[]>("sync.json");
   const valid = sessions.flatMap(({ fromClient, fromServer }) =>
     [...fromClient, ...fromServer].map(({ hex }) => hexToBytes(hex)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(hostileBytes(valid), (bytes) => {
       decodeSyncMessage(bytes);
       decodeSyncStart(bytes);

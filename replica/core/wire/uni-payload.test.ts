@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { decodeChange, encodeChange } from "./changeset-codec.ts";
 import { decodeUniPayload, encodeBroadcast, encodeUniPayload } from "./uni-payload.ts";
@@ -183,8 +183,8 @@ test("decoded changes are in seq order regardless of their grouping on the wire"
   expect(decodeOk(encodeBroadcast(mixed, 0))).toMatchObject({ changesets: [mixed] });
 });
 
-test("any changeset decodes to what was encoded", () => {
-  fc.assert(
+test("any changeset decodes to what was encoded", async () => {
+  await fc.assert(
     fc.property(changesets, fc.nat({ max: 65_535 }), (changeset, clusterId) => {
       const payload = decodeOk(encodeBroadcast(changeset, clusterId));
       expect(payload).toEqual({ kind: "change", changesets: [changeset], clusterId });
@@ -193,8 +193,8 @@ test("any changeset decodes to what was encoded", () => {
   );
 });
 
-test("any Plumtree message round-trips through its encoding", () => {
-  fc.assert(
+test("any Plumtree message round-trips through its encoding", async () => {
+  await fc.assert(
     fc.property(plumtreeMessages(), (message) => {
       const payload: UniPayload = { kind: "plumtree", message, clusterId: 1 };
       expect(decodeOk(encodeUniPayload(payload))).toEqual(payload);
@@ -202,11 +202,11 @@ test("any Plumtree message round-trips through its encoding", () => {
   );
 });
 
-test("the broadcast decoders never throw on malformed input", () => {
+test("the broadcast decoders never throw on malformed input", async () => {
   const gossip = readVectors<readonly GossipVector[]>("broadcast-gossip.json");
   const plumtree = readVectors<readonly PlumtreeVector[]>("broadcast-plumtree.json");
   const valid = [...gossip, ...plumtree].map(({ hex }) => hexToBytes(hex));
-  fc.assert(
+  await fc.assert(
     fc.property(hostileBytes(valid), (bytes) => {
       decodeUniPayload(bytes);
       decodeChange(bytes);

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { zstdCompressSync } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterAll, expect, test } from "vitest";
 import { decodeUniPayload, frameBody } from "../../core/wire/uni-payload.ts";
 import type { FullChangeset } from "../../types.ts";
@@ -93,11 +93,11 @@ test("a decompression bomb is rejected at the 10 MiB output limit", () => {
   expect(zstd.stats.broadcast.undecodable).toBe(1);
 });
 
-test("decompression does not throw on arbitrary bytes", () => {
+test("decompression does not throw on arbitrary bytes", async () => {
   const zstd = create({ folder });
   const head = fc.constant([0x28, 0xb5, 0x2f, 0xfd]);
   const bytes = fc.tuple(fc.oneof(head, fc.constant([])), fc.uint8Array({ maxLength: 60 }));
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, ([start, rest]) => {
       const frame = Uint8Array.from([...start, ...rest]);
       zstd.decompress(frame);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { formatAddress, hostForSocket, parseAddress } from "./address.ts";
 
@@ -27,9 +27,9 @@ test("IPv4-mapped addresses are converted to plain IPv4, and back for a dual-sta
   expect(hostForSocket("::1", true)).toBe("::1");
 });
 
-test("a formatted address round-trips, and parseAddress never throws", () => {
+test("a formatted address round-trips, and parseAddress never throws", async () => {
   const address = fc.tuple(fc.ipV4(), fc.integer({ min: 0, max: 65_535 }));
-  fc.assert(
+  await fc.assert(
     fc.property(address, fc.string(), ([host, port], noise) => {
       expect(parseAddress(formatAddress(host, port))).toEqual({ host, port });
       parseAddress(noise);

@@ -1,10 +1,10 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { readPacketHeader } from "./packet-header.ts";
 import { createResetSecret, createStatelessReset, createVersionNegotiation } from "./stateless.ts";
 
-test("parsing a header and building a stateless reply never throw on random input", () => {
-  fc.assert(
+test("parsing a header and building a stateless reply never throw on random input", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 80 }), (bytes) => {
       const packet = Buffer.from(bytes);
       const header = readPacketHeader(packet);

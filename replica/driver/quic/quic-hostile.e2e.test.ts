@@ -2,7 +2,7 @@ import { createSocket, type Socket } from "node:dgram";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { IS_FULL, roundsOf } from "../../../tests/support/rounds.ts";
 import { PlaintextProtection } from "../../core/quic/protection.ts";
@@ -29,7 +29,7 @@ test.each(MODES)(
     await using left = await openEndpoint(mode);
     await using right = await openEndpoint(mode);
     await using attacker = await openSocket();
-    const packets = fc.sample(hostilePacket(), { numRuns: 400, seed: 7 });
+    const packets = await fc.sample(hostilePacket(), { numRuns: 400, seed: 7 });
     const { stats } = right.transport;
     for (const packet of packets) {
       const before = stats.packetsReceived;
@@ -58,7 +58,7 @@ test.each(tlsModes(certificates))(
     const { stats } = right.transport;
     const counted = (): number =>
       stats.packetsMalformed + stats.packetsUnknown + stats.packetsRefused + stats.handshakesFailed;
-    const packets = fc.sample(hostilePacket(), { numRuns: 200, seed: 8 });
+    const packets = await fc.sample(hostilePacket(), { numRuns: 200, seed: 8 });
     const before = process.memoryUsage().rss;
     const flood = new Worker(FLOOD, {
       eval: true,
@@ -89,7 +89,8 @@ test.each(tlsModes(certificates))(
     const hello = await attacker.next();
     const changes = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { minLength: 1, maxLength: 3 });
     const { stats } = right.transport;
-    for (const [at, some] of fc.sample(changes, { numRuns: HELLOS, seed: 9 }).entries()) {
+    const samples = await fc.sample(changes, { numRuns: HELLOS, seed: 9 });
+    for (const [at, some] of samples.entries()) {
       const id = Buffer.alloc(8);
       id.writeUInt32BE(at);
       const alter = (frames: Buffer): void => {

@@ -82,7 +82,9 @@ function compareValues(left: SqlValue, right: SqlValue): number {
   const byType = rankOf(left) - rankOf(right);
   if (byType !== 0 || left === null || right === null) return byType;
   if (isBytes(left) && isBytes(right)) return Buffer.compare(Buffer.from(left), Buffer.from(right));
-  return Number(left > right) - Number(left < right);
+  // The types have the same rank, so both values are numbers.
+  const [one, other] = [left as number | bigint, right as number | bigint];
+  return Number(one > other) - Number(one < other);
 }
 
 function isBytes(value: SqlValue): value is string | Uint8Array {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { firstKeyword, internalName, splitStatements, tokenize } from "./sql-text.ts";
 
@@ -34,8 +34,8 @@ test("internalName ignores a string that merely contains an internal name", () =
   expect(internalName(tokenize("INSERT INTO t VALUES ('about crsql_changes')"))).toBeNull();
 });
 
-test("the tokenizer never throws or returns an out-of-range offset on arbitrary input", () => {
-  fc.assert(
+test("the tokenizer never throws or returns an out-of-range offset on arbitrary input", async () => {
+  await fc.assert(
     fc.property(fc.uint16Array({ maxLength: 50 }), (units) => {
       const text = String.fromCharCode(...units);
       const tokens = tokenize(text);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { addressText } from "#base/net/ip-address.ts";
@@ -24,7 +24,7 @@ function keep(text: string) {
   return found;
 }
 
-test("property: a stored address keeps its original spelling and resolves to the same host and port", () => {
+test("property: a stored address keeps its original spelling and resolves to the same host and port", async () => {
   const zeros = fc.constantFrom(0, 0, 0, 1, 255);
   const bytes = fc.oneof(
     fc.uint8Array({ minLength: 4, maxLength: 4 }),
@@ -40,7 +40,7 @@ test("property: a stored address keeps its original spelling and resolves to the
       // Inserting a character often produces a non-canonical or invalid address.
       ([text, at, more]) => text.slice(0, at) + more + text.slice(at),
     );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(inOneForm, changed, fc.string()), (text) => {
       const place = parseAddress(text);
       const port = place?.port ?? 0;

@@ -4,7 +4,7 @@
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { gunzipSync, gzipSync } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ReaderEpochs } from "./reader-epochs.ts";
 import type { RoutingTableOptions } from "../../routing-table-options.ts";
@@ -21,8 +21,8 @@ import {
 import { ImageLoad, type TableImage } from "./table-image.ts";
 import type { RowChange } from "../../types.ts";
 
-test("property: a routing table restored from a memory snapshot matches the original, and still does after further changes", () => {
-  fc.assert(
+test("property: a routing table restored from a memory snapshot matches the original, and still does after further changes", async () => {
+  await fc.assert(
     fc.property(fc.array(steps, { minLength: 2, maxLength: 4 }), fc.boolean(), (rounds, isRead) => {
       const plan = planOf();
       const reader = new ReaderEpochs(plan.epochs);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { STREAM } from "./layout.ts";
 import { ReaderEpochs } from "./reader-epochs.ts";
@@ -6,14 +6,14 @@ import { ROOT, TableFullError, TableMemory } from "./table-memory.ts";
 
 const READERS = 3;
 
-test("property: a freed chunk is reused only after every reader that could see it has finished its read", () => {
+test("property: a freed chunk is reused only after every reader that could see it has finished its read", async () => {
   const step = fc.oneof(
     { weight: 3, arbitrary: fc.record({ allocate: fc.constantFrom(3, 20, 70) }) },
     { weight: 3, arbitrary: fc.record({ free: fc.nat() }) },
     { weight: 2, arbitrary: fc.record({ turn: fc.nat(READERS - 1) }) },
     { weight: 2, arbitrary: fc.constant({ settle: true }) },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
       const memory = TableMemory.create({ bytesMax: 2 ** 12, salt: [1, 2] });
       const epochs = new ReaderEpochs(ReaderEpochs.allocate(READERS));

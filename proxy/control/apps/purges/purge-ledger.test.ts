@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { PurgeRow } from "../../../filters/cache/purge-messages.ts";
@@ -58,12 +58,12 @@ test("rows expire after 15 days, and only an earlier delete purges the app", () 
   expect(ledger.expiredRows("regional", late, 10)).toEqual([]);
 });
 
-test("no purge is lost or confirmed early, however rows are delayed, reordered or overwritten", () => {
+test("no purge is lost or confirmed early, however rows are delayed, reordered or overwritten", async () => {
   const step = fc.oneof(
     { weight: 3, arbitrary: fc.record({ writer: fc.nat(1) }) },
     fc.record({ version: fc.nat(), cluster: fc.constantFrom<Cluster>("regional", "global") }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { size: "max", maxLength: 200 }), (steps) => {
       const ledger = new PurgeLedger();
       const written: { seq: number; writer: number }[] = [];

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { bytesOf, textOf } from "../../../http/core/bytes.ts";
 import { HpackDecoder } from "./decoder.ts";
@@ -172,9 +172,9 @@ describe("the HPACK dynamic table", () => {
     }
   });
 
-  test("holds the newest entries that fit, after any sequence of evictions", () => {
+  test("holds the newest entries that fit, after any sequence of evictions", async () => {
     const field = fc.tuple(fc.nat(9), fc.nat(120), fc.boolean());
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(field, { maxLength: 200 }),
         fc.integer({ min: 0, max: 400 }),
@@ -244,8 +244,8 @@ describe("HpackDecoder with arbitrary input", () => {
     maxLength: 12,
   });
 
-  test("returns fields or an error, and stays within its limits", () => {
-    fc.assert(
+  test("returns fields or an error, and stays within its limits", async () => {
+    await fc.assert(
       fc.property(blocks, fc.nat(200), fc.nat(8), (blocks, bytesMax, linesMax) => {
         const decoder = new HpackDecoder();
         const unlimited = new HpackDecoder();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { bytesOf, textOf } from "../../../http/core/bytes.ts";
 import { HpackDecoder } from "./decoder.ts";
@@ -53,14 +53,14 @@ describe("the HPACK encoder", () => {
   });
 });
 
-test("encoded fields decode to the original and add at most FIELD_ADDED_BYTES_MAX each", () => {
+test("encoded fields decode to the original and add at most FIELD_ADDED_BYTES_MAX each", async () => {
   const letter = fc.constantFrom("a", "b", "x", "z", "A", "Z", "0", "9", "-", "_");
   const name = fc.oneof(
     fc.string({ unit: letter, minLength: 1, maxLength: 300 }),
     fc.constantFrom(...STATIC_FIELDS.map(([name]) => name).filter((name) => !name.startsWith(":"))),
   );
   const value = fc.string({ unit: letter, maxLength: 300 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(name, value), { maxLength: 20 }), (fields) => {
       const out = sink();
       for (const [name, value] of fields) {

@@ -4,7 +4,7 @@
 import { once } from "node:events";
 import http2 from "node:http2";
 import net from "node:net";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { bytesOf, textOf } from "../../../http/core/bytes.ts";
 import { HpackDecoder } from "./decoder.ts";
@@ -33,7 +33,7 @@ test(
     const { port } = server.address() as net.AddressInfo;
     const client = http2.connect(`http://127.0.0.1:${port}`);
     try {
-      for (const [sent, answered] of fc.sample(fc.tuple(fields(), fields()), {
+      for (const [sent, answered] of await fc.sample(fc.tuple(fields(), fields()), {
         numRuns: 400,
         seed: 7,
       })) {

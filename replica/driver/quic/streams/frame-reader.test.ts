@@ -1,12 +1,12 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { FrameReader } from "./frame-reader.ts";
 
 const LIMITS = { frameBytesMax: 1_000, streamBytesMax: 1_500 };
 
-test("frames are reassembled regardless of how the input is split", () => {
+test("frames are reassembled regardless of how the input is split", async () => {
   const frame = fc.uint8Array({ maxLength: 60 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(frame, { maxLength: 8 }), fc.integer({ min: 1, max: 40 }), (sent, cut) => {
       const bytes = Buffer.concat(
         sent.flatMap((payload) => [lengthPrefix(payload.length), payload]),
@@ -24,9 +24,9 @@ test("frames are reassembled regardless of how the input is split", () => {
   );
 });
 
-test("on random input, the reader never throws or allocates more than 64 KiB for a partial frame", () => {
+test("on random input, the reader never throws or allocates more than 64 KiB for a partial frame", async () => {
   const pieces = fc.array(fc.uint8Array({ maxLength: 64 }), { maxLength: 10 });
-  fc.assert(
+  await fc.assert(
     fc.property(pieces, (input) => {
       const reader = new FrameReader({ frameBytesMax: 2 ** 31, streamBytesMax: 2 ** 40 });
       const frames: Uint8Array[] = [];

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { DelayQueue } from "#base/delay-queue.ts";
 import { createPrng, type Prng } from "#base/prng.ts";
@@ -161,9 +161,9 @@ test.each([
   expect(checks.waiting.map(({ id }) => id)).not.toContain("queued");
 });
 
-test("property: only started machines are probed, no write is redundant, and every status converges", () => {
+test("property: only started machines are probed, no write is redundant, and every status converges", async () => {
   const seen = { writes: 0, restarts: 0, full: 0 };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 2 ** 31 }), (seed) => {
       new World(createPrng(seed), seen).run();
     }),

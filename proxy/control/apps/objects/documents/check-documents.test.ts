@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
 import { parseJson } from "../../../../../replica/api/body/api-json.ts";
@@ -26,8 +26,8 @@ test.each([
   expect(readDuration(written)).toBe(ms);
 });
 
-test("readDuration parses the output of printDuration", () => {
-  fc.assert(
+test("readDuration parses the output of printDuration", async () => {
+  await fc.assert(
     fc.property(fc.nat(86_400_000), (ms) => {
       expect(readDuration(printDuration(ms))).toBe(ms);
     }),

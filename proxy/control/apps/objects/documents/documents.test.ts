@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { HOST_MARKS } from "#base/net/host-port.ts";
 import { parseJson, printSqlValue } from "../../../../../replica/api/body/api-json.ts";
@@ -23,9 +23,9 @@ const nearlyRight = fc.letrec((tie) => ({
   ),
 })).value;
 
-test("readDocument does not throw on arbitrary JSON", () => {
+test("readDocument does not throw on arbitrary JSON", async () => {
   const kinds = fc.constantFrom("nodes", "apps", "hostnames", "machines");
-  fc.assert(
+  await fc.assert(
     fc.property(kinds, fc.string(), nearlyRight, (kind, id, body) => {
       const read = readDocument(kind, id, body);
       if (!read.ok) expect(read.error.length).toBeGreaterThan(0);
@@ -34,8 +34,8 @@ test("readDocument does not throw on arbitrary JSON", () => {
   );
 });
 
-test("readStatement and readStatements do not throw on arbitrary JSON", () => {
-  fc.assert(
+test("readStatement and readStatements do not throw on arbitrary JSON", async () => {
+  await fc.assert(
     fc.property(nearlyRight, (body) => {
       readStatement(body);
       readStatements(body);
@@ -46,18 +46,18 @@ test("readStatement and readStatements do not throw on arbitrary JSON", () => {
   );
 });
 
-test("parseJson does not throw on arbitrary input", () => {
-  fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseJson(text)));
+test("parseJson does not throw on arbitrary input", async () => {
+  await fc.assert(fc.property(fc.oneof(fc.string(), fc.json()), (text) => void parseJson(text)));
   expect(parseJson("[".repeat(100_000)).ok).toBe(false);
   expect(parseJson("[".repeat(100_000) + "]".repeat(100_000)).ok).toBe(false);
 });
 
-test("a SQLite value keeps its value and type in a JSON round trip", () => {
+test("a SQLite value keeps its value and type in a JSON round trip", async () => {
   const real = fc
     .double({ noNaN: true, noDefaultInfinity: true })
     .filter((one) => !Object.is(one, -0));
   const integer = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(real, integer, fc.string(), fc.constant(null)), (value) => {
       const parsed = parseJson(JSON.stringify([printSqlValue(value)]));
       expect(parsed).toEqual({ ok: true, value: [value] });

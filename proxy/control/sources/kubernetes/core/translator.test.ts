@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { roundsOf } from "../../../../../tests/support/rounds.ts";
 import { CONTROLLER, grant, ruleTo, settingsOf, TranslatorFixture } from "../translator-fixture.ts";
@@ -538,7 +538,7 @@ describe("incremental translation", () => {
     expect(cluster.restart().settle().statuses.size).toBe(0);
   });
 
-  test("after any sequence of changes, a restart publishes the same objects and writes no status", () => {
+  test("after any sequence of changes, a restart publishes the same objects and writes no status", async () => {
     const namespace = fc.constantFrom("a", "b", "patina");
     const host = fc.constantFrom(undefined, "*.test", "*.x.test", "x.test", "y.x.test");
     const step = fc.record({
@@ -599,7 +599,7 @@ describe("incremental translation", () => {
         expect(cluster.outputs).toEqual(before);
       },
     );
-    fc.assert(check, {
+    await fc.assert(check, {
       numRuns: roundsOf("PATINA_KUBERNETES_ROUNDS", { usual: 200, full: 5_000 }),
     });
   });

@@ -15,7 +15,7 @@ describe.each(["P-256", "P-384"] as const)("with curve %s", (curve) => {
     const leaf = await issueServerCertificate(authority, {
       nowMs: NOW_MS,
       curve,
-      addresses: ["127.0.0.1", "::1", "2001:db8::7"],
+      addresses: ["127.0.0.1", "::1", "2001:db8::7", "::ffff:192.0.2.7"],
       names: ["edge.example"],
       actorId: ACTOR_ID,
     });
@@ -31,6 +31,7 @@ describe.each(["P-256", "P-384"] as const)("with curve %s", (curve) => {
     expect(certificate.checkIP("127.0.0.1")).toBe("127.0.0.1");
     expect(certificate.checkIP("::1")).toBeDefined();
     expect(certificate.checkIP("2001:db8::7")).toBeDefined();
+    expect(certificate.checkIP("::ffff:192.0.2.7")).toBeDefined();
     expect(certificate.checkIP("127.0.0.2")).toBeUndefined();
     expect(certificate.checkHost("edge.example")).toBe("edge.example");
     expect(certificate.subjectAltName).toContain(`URI:urn:uuid:${ACTOR_ID}`);

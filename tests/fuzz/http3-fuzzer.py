@@ -98,8 +98,8 @@ class Case:
             datagram = self.socket.recv(2048)
             if self.rng.random() >= self.loss:
                 self.quic.receive_datagram(datagram, self.server, time.monotonic())
-        if self.quic._close_event is not None:
-            self.outcome = f"closed {self.quic._close_event.error_code:#x}"
+        if self.quic._closing_event is not None:
+            self.outcome = f"closed {self.quic._closing_event.error_code:#x}"
         elif self.quic.get_timer() <= time.monotonic():
             self.quic.handle_timer(time.monotonic())
         while event := self.quic.next_event():

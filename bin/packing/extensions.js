@@ -65,14 +65,14 @@ export async function bundleLibraries(target) {
     if (library === ADDON_OFF) continue;
     const copy = join(folder, name);
     copyFileSync(library, copy);
-    if (name === "http3-addon") await stripSymbols(copy);
+    await stripSymbols(copy);
     writeFileSync(`${copy}.sha256`, `${sha256OfFile(copy)}  ${name}\n`);
   }
   return libraries;
 }
 
 /**
- * Removes a library's symbol table. The HTTP/3 addon's table uses about 100 kB for each architecture.
+ * Removes a library's symbol table. The tables use about 100 kB for each architecture.
  * The build in the cache keeps its symbols for profilers and debuggers.
  * @param {string} library
  */

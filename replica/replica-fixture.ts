@@ -152,12 +152,8 @@ async function ownNode(client: StoreClient, address: string): Promise<void> {
 }
 
 async function rowIds(client: StoreClient): Promise<string[]> {
-  const ids: string[] = [];
-  for await (const event of client.changes({ from: null, tables: ["t"] })) {
-    if (event.kind === "caughtUp") break;
-    if (event.kind === "rows") ids.push(...event.rows.map(({ key }) => String(key[0])));
-  }
-  return ids.toSorted();
+  const rows = await client.select("SELECT id FROM t ORDER BY id", []);
+  return rows.map(([id]) => String(id));
 }
 
 function createEventLog() {

@@ -3,7 +3,9 @@
  * runs each service of the compose file in its own PID, mount and network namespaces. Only the
  * instructions and keys that deploy/ uses are supported, and an unknown instruction throws.
  */
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { parse } from "yaml";
 import { until } from "../support/request-fixture.ts";
 import type { Running, Sandbox } from "../support/sandbox-fixture.ts";
 
@@ -121,9 +123,10 @@ export class Composition {
   }
 
   static async open(sandbox: Sandbox, image: Image, folder: string): Promise<Composition> {
-    const read = "import json, sys, yaml; print(json.dumps(yaml.safe_load(open(sys.argv[1]))))";
-    const file = await sandbox.run(`python3 -c '${read}' ${folder}/compose.yaml`);
-    const { services } = JSON.parse(file) as { services: Readonly<Record<string, Service>> };
+    const file = readFileSync(join(folder, "compose.yaml"), "utf8");
+    const { services } = parse(file, { merge: true }) as {
+      services: Readonly<Record<string, Service>>;
+    };
     // `ip netns` stores namespace names as files in /run.
     await sandbox.run(`
       mount -t tmpfs tmpfs /run

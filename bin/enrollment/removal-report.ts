@@ -31,9 +31,9 @@ export async function sendRemovals(
     if (removals.length === 0) return [];
     const frames = removals.map((removal) => Buffer.from(JSON.stringify(removal)));
     const edges = some.filter((host) => host.global !== null);
-    const addresses = await directory.ofRegion(region);
+    const authorities = await directory.ofRegion(region);
     const [regional, viaGlobal] = await Promise.all([
-      sendToCluster(some, "cluster", addresses, { frames, quic }),
+      sendToCluster(some, "cluster", authorities, { frames, quic }),
       sendToCluster(edges, "global", global, { frames, quic }),
     ]);
     return some

@@ -6,10 +6,9 @@ import {
   watchCertificates,
 } from "./driver/certificates/certificate-watch.ts";
 import { transportProtection } from "./driver/certificates/transport-certificates.ts";
-import { lateEventsOf } from "./driver/late-events.ts";
+import type { LateEvents } from "./driver/late-events.ts";
 import type { FaultInjection } from "./driver/quic/options.ts";
 import { QuicTransport } from "./driver/quic/quic-transport.ts";
-import type { ReplicaDriver } from "./driver/replica-driver.ts";
 import { allowsUnauthenticatedPeers, logAuthenticationWarnings } from "./gossip-options.ts";
 import type { ActorId } from "./types.ts";
 
@@ -26,8 +25,8 @@ type QuicOptions = Parameters<typeof QuicTransport.open>[0];
 
 interface TransportParts extends Required<Pick<QuicOptions, "mayBe" | "isRevoked">> {
   readonly actorId: ActorId;
-  /** Receives the transport's events once its driver exists. */
-  readonly late: { readonly driver: ReplicaDriver | null };
+  /** Receives the transport's events. */
+  readonly late: LateEvents;
 }
 
 /** Rejects with `TRANSPORT_BIND`, `TRANSPORT_TLS` or `CERTIFICATE_UNREADABLE`. */
@@ -52,7 +51,7 @@ export async function openTransport(
       ...(allowsUnauthenticatedPeers(gossip) ? { limits: { uniStreamsMax: 256 } } : {}),
       ...(faults ? { faults } : {}),
     },
-    lateEventsOf(late),
+    late.handlers,
   );
   const rejoin = (): unknown => late.driver?.run({ kind: "rejoin" });
   const parts = { gossip, log, rejoin, transport };

@@ -2,7 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
-import { BOOTSTRAP_PERIOD_MS, type BootstrapNames } from "./bootstrap.ts";
+import { BOOTSTRAP_PERIOD_MS, type BootstrapNames, type ResolvedBootstrap } from "./bootstrap.ts";
 import {
   CERTIFICATES_PERIOD_MS,
   type CertificateWatch,
@@ -83,9 +83,15 @@ function createMetricsTask(parts: TaskParts): () => Promise<void> {
   };
 }
 
-async function refreshBootstrap({ names, driver, node }: TaskParts): Promise<void> {
-  if (!names.isDue()) return;
-  const bootstrap = await names.lookUpAll();
+async function refreshBootstrap(parts: TaskParts): Promise<void> {
+  if (parts.names.isDue()) await applyBootstrap(await parts.names.lookUpAll(), parts);
+}
+
+/** Passes the result of a lookup to the replica, which may then find that it is alone. */
+export async function applyBootstrap(
+  bootstrap: ResolvedBootstrap,
+  { driver, node }: Pick<TaskParts, "driver" | "node">,
+): Promise<void> {
   driver.isolation.expect(bootstrap);
   const { addresses, problems } = bootstrap;
   driver.run({ kind: "bootstrap", addresses, hasUnresolved: problems.length > 0 });

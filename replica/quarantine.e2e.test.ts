@@ -8,7 +8,7 @@ afterEach(removeHosts);
 /** More pairs of writes than the test makes before it times out. */
 const PAIRS_MAX = 5_000;
 
-test("a restarted replica rejects a quarantined version that is broadcast before it has joined", async () => {
+test("a restarted replica rejects a quarantined version that is broadcast while it starts", async () => {
   const peer = await startHost("peer", {});
   const first = await startHost("edge", { bootstrap: [peer.gossip] });
   await peer.ownNode();
@@ -23,16 +23,16 @@ test("a restarted replica rejects a quarantined version that is broadcast before
     version: head + 1 + 2 * at,
   }));
   let pairs = 0;
-  const again = await startHost("edge", {
-    address: first.gossip,
-    held,
-    beforeJoin: ({ store }) =>
-      until("a broadcast has been merged", async () => {
-        pairs += 1;
-        await peer.write(`held ${pairs}`);
-        await peer.write(`free ${pairs}`);
-        return (await store.select("SELECT 1 FROM t WHERE id LIKE 'free%'", [])).length > 1;
-      }),
+  const writePair = async (): Promise<void> => {
+    pairs += 1;
+    await peer.write(`held ${pairs}`);
+    await peer.write(`free ${pairs}`);
+  };
+  const again = await startHost("edge", { address: first.gossip, held, beforeJoin: writePair });
+  await until("versions from before and after the join have been merged", async () => {
+    await writePair();
+    const ids = await again.rowIds();
+    return ids.includes("free 1") && ids.includes("free 2");
   });
   expect((await again.rowIds()).filter((id) => id.startsWith("held"))).toEqual([]);
 });

@@ -4,13 +4,15 @@
  *
  * `startReplica` reads the identity from the store, opens the transport and creates the state machine.
  * The caller then calls `listen` with any routes of its own, which starts the API and joins the
- * cluster. The caller also starts the store, because other threads read its change stream too.
+ * cluster. Until then, the replica handles nothing from its peers. The caller also starts the store,
+ * because other threads read its change stream too.
  */
 import type { RequestListener } from "node:http";
 import type { X509Certificate } from "node:crypto";
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { BootstrapNames } from "./bootstrap.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import type { ReplicaCore } from "./core/replica-core.ts";
@@ -27,6 +29,7 @@ import { ReplicaApi, type ApiOptions } from "./api/replica-api.ts";
 import type { CertificateWatch } from "./driver/certificates/certificate-watch.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
 import { renewIfCloned } from "./driver/clone-probe.ts";
+import { LateEvents } from "./driver/late-events.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
 import type { OwnHistoryDriver } from "./driver/own-history-driver.ts";
 import { OwnNode } from "./driver/own-node.ts";
@@ -43,7 +46,7 @@ import { StoreClient } from "./store/thread/store-client.ts";
 import { StoreWatch } from "./driver/monitors/store-watch.ts";
 import { advertisedAddress, urgentColumnsOf } from "./gossip-options.ts";
 import { openTransport, type GossipTransportOptions } from "./open-transport.ts";
-import { logFailure, startPeriodicTasks } from "./periodic-tasks.ts";
+import { applyBootstrap, logFailure, startPeriodicTasks } from "./periodic-tasks.ts";
 import type {
   ActorId,
   Address,
@@ -180,6 +183,7 @@ class RunningReplica implements Replica {
   readonly #store: StoreClient;
   readonly #metrics: ReplicaMetrics;
   readonly #storeWatch: StoreWatch;
+  readonly #lateEvents = new LateEvents();
   readonly #transactionListeners: (() => void)[] = [];
   #inspect: ((changesets: readonly Changeset[]) => void) | null = null;
   #core: ReplicaCore | null = null;
@@ -261,11 +265,9 @@ class RunningReplica implements Replica {
     const history = await this.#store.startHistory(standalone);
     const core = createCore(this.#options, { store: this.#store, self, history });
     this.#core = core;
-    // Peers that know this address send their broadcasts before the replica has joined.
     core.quarantine.hold(this.#options.held ?? []);
     const driver = this.#createDriver(core);
     this.#driver = driver;
-    this.#lateEvents.driver = driver;
     const parts = { core, transport, store: this.#store, run: driver.run.bind(driver) };
     this.#snapshots = new Snapshots({ ...this.#options, ...parts }, this.#options.snapshotJoin);
     driver.attach(transport);
@@ -285,7 +287,7 @@ class RunningReplica implements Replica {
     try {
       await api.listen(handlers);
       await this.#openAdmin({ core, driver, api });
-      // Joining waits for DNS, and leads to the `synced` event, which makes an edge ready.
+      // Joining may wait for DNS, and leads to the `synced` event, which makes an edge ready.
       await this.#join(core, driver);
     } catch (error) {
       await this.stop({ leave: false });
@@ -310,20 +312,20 @@ class RunningReplica implements Replica {
       this.gossipAddress,
       log,
     );
-    const bootstrap = await names.lookUpAll();
-    driver.isolation.expect(bootstrap);
-    await this.#snapshots?.start();
-    const { addresses, problems } = bootstrap;
+    const lookup = names.lookUpAll();
+    const bootstrap = await withinLimit(lookup, LOOKUP_WAIT_MS, null);
+    const facts = await this.#store.snapshotFacts();
     driver.run({
       kind: "start",
-      bootstrap: addresses,
-      hasUnresolved: problems.length > 0,
+      bootstrap: bootstrap?.addresses ?? [],
+      hasUnresolved: bootstrap === null || bootstrap.problems.length > 0,
       members,
     });
+    this.#snapshots?.start(facts);
     this.#hasJoined = !gossip.standalone;
     if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
-    await this.#node?.publish();
-    await driver.history.caughtUp();
+    this.#lateEvents.connect(driver);
+    await applyBootstrap(await lookup, { driver, node: this.#node });
     this.#startTimers(names, core, driver);
   }
 
@@ -439,12 +441,6 @@ class RunningReplica implements Replica {
     this.#store.close();
   }
 
-  /**
-   * Forwards transport events once the driver exists. The transport is opened first, because the
-   * state machine needs its address.
-   */
-  readonly #lateEvents: { driver: ReplicaDriver | null } = { driver: null };
-
   async #openTransport(): Promise<QuicTransport> {
     const { transport, certificates } = await openTransport(this.#options, {
       actorId: this.actorId,
@@ -531,3 +527,6 @@ class RunningReplica implements Replica {
     );
   }
 }
+
+/** Longest wait for DNS before the replica joins through its saved members and the peers that contact it. */
+const LOOKUP_WAIT_MS = 1_000;

@@ -49,6 +49,40 @@ test("a source with one slot keeps a second host waiting, and still replicates",
   await expect.poll(() => stepOf(second), PATIENT).toBe("receiving");
 });
 
+test("a restarted host fetches a snapshot although its source contacts it before it has joined", async () => {
+  const source = await startSource(SLOW);
+  const bootstrap = [source.gossip];
+  const first = await startHost("new", { bootstrap });
+  await first.waitFor("snapshot-started");
+  await first.stop({ leave: false });
+  const from = source.events.length;
+  // The source announces itself to the address before it declares the member down.
+  const hasContacted = () => source.events.includes("member-down", from);
+  const host = await startHost("new", {
+    bootstrap,
+    address: first.gossip,
+    beforeJoin: (replica) =>
+      expect.poll(() => hasContacted() || replica.completeness.isComplete, PATIENT).toBe(true),
+  });
+  await Promise.race([host.waitFor("snapshot-started"), host.waitFor("synced")]);
+  expect(host.events).toContain("snapshot-started");
+});
+
+test("a first host offers a snapshot to the peer that was waiting for it to start", async () => {
+  const alone = await startHost("source", {});
+  await alone.sql("INSERT INTO t VALUES ('large', randomblob(3000000))");
+  await alone.stop();
+  let host: Host | undefined;
+  await startHost("source", {
+    gossip: OFFERING,
+    beforeJoin: async ({ gossipAddress }) => {
+      host = await startHost("new", { bootstrap: [gossipAddress] });
+    },
+  });
+  await Promise.race([host!.waitFor("snapshot-started"), host!.waitFor("synced")]);
+  expect(host!.events).toContain("snapshot-started");
+});
+
 test("an interrupted transfer continues with another peer, and then with sync", async () => {
   const source = await startSource(SLOW);
   const bootstrap = [source.gossip];

@@ -8,6 +8,8 @@ import type { SnapshotContext, SnapshotJoin } from "./snapshot-context.ts";
 import type { SnapshotProgress } from "./snapshot-progress.ts";
 import { SnapshotServer } from "./snapshot-server.ts";
 
+type StoredFacts = Awaited<ReturnType<SnapshotContext["store"]["snapshotFacts"]>>;
+
 export class Snapshots {
   readonly #context: SnapshotContext;
   readonly #stopping = new AbortController();
@@ -27,10 +29,9 @@ export class Snapshots {
     return this.#client?.progress ?? null;
   }
 
-  /** Call this before the first sync handshake. */
-  async start(): Promise<void> {
-    const { core, store, log, metrics } = this.#context;
-    const { bytes, isReplaceable, install } = await store.snapshotFacts();
+  /** Call this once the state machine has started, and before the first sync handshake. */
+  start({ bytes, isReplaceable, install }: StoredFacts): void {
+    const { core, log, metrics } = this.#context;
     if (install?.problem === null) {
       const text = "the snapshot has replaced the database, and sync fetches the changes since";
       log.info?.("snapshot-installed", text);

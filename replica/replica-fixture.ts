@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
+import { sendAdminRequest } from "./admin/admin-client.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
@@ -53,6 +54,7 @@ export async function startHost(
     schemaFiles,
   });
   const { events, record, waitFor } = createEventLog();
+  const adminSocket = { path: `${path}.sock` };
   const replica = await startReplica({
     db: dbSection.parse({ path }),
     gossip: gossipSection.parse({
@@ -77,6 +79,13 @@ export async function startHost(
     }),
     metrics: MetricSlots.allocate(REPLICA_METRICS, 1).writer(0),
     recovery: { aloneMs, calmMs: 50, silentMs: 20_000, retryMs: 100 },
+    admin: {
+      ...adminSocket,
+      isDefaultPath: true,
+      log: { set: () => undefined, reset: () => undefined },
+      edge: () => Promise.resolve(null),
+      readSchema: () => schemaFiles,
+    },
     snapshotJoin: { readSchema: () => schemaFiles, onStaged: () => record("staged") },
     events: {
       rtt: () => undefined,
@@ -116,6 +125,8 @@ export async function startHost(
     events,
     waitFor,
     stop,
+    /** Renews the replica's SWIM identity, as `patina cluster rejoin` does. */
+    rejoin: () => Array.fromAsync(sendAdminRequest(adminSocket, { Cluster: "Rejoin" })),
     /** Returns the head as stored. The in-memory bookkeeping lags slightly. */
     head: async (actorId: string): Promise<number> => {
       const fresh = await StoreClient.connect(store.connect());

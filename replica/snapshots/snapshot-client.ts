@@ -18,6 +18,8 @@ import { mibText, progressText, type SnapshotProgress } from "./snapshot-progres
 interface Source {
   readonly actorId: ActorId;
   readonly address: Address;
+  /** The timestamp of the peer's SWIM identity, which changes when the peer restarts or rejoins. */
+  readonly ts: bigint;
   readonly rttMs: number;
 }
 
@@ -111,15 +113,15 @@ export class SnapshotClient {
     const { snapshots } = syncClient;
     return swim.peers
       .filter(({ actor }) => snapshots.sources.has(actor.id) && !this.#tried.has(actor.id))
-      .map(({ actor: { id, addr } }) => {
-        return { actorId: id, address: addr, rttMs: rings.rttMs(addr) ?? Number.MAX_VALUE };
+      .map(({ actor: { id, addr, ts } }) => {
+        return { actorId: id, address: addr, ts, rttMs: rings.rttMs(addr) ?? Number.MAX_VALUE };
       })
       .toSorted((one, other) => one.rttMs - other.rttMs)
       .slice(0, SOURCES_PER_ROUND);
   }
 
   async #tryPeer(source: Source): Promise<"staged" | "busy" | "failed"> {
-    const { db, log, metrics, signal } = this.#context;
+    const { core, db, log, metrics, signal } = this.#context;
     // The child of a killed process may still be writing to the directory of its attempt.
     const attempt = mkdtempSync(`${joinPaths(db.path).folder}/`);
     let reason: string;
@@ -135,9 +137,15 @@ export class SnapshotClient {
     } finally {
       await removeFiles(attempt, log);
     }
-    this.#tried.add(source.actorId);
-    metrics.counter("patina_snapshots_failed_total").add();
     const { actorId: peer, address } = source;
+    // A new identity closes the connection, and a healthy peer takes one about 30 seconds after it starts.
+    const hasRejoined = core.swim.peers.some(
+      ({ actor }) => actor.id === peer && actor.ts !== source.ts,
+    );
+    if (hasRejoined)
+      reason = `the peer has rejoined the cluster, and may be tried again (${reason})`;
+    else this.#tried.add(peer);
+    metrics.counter("patina_snapshots_failed_total").add();
     log.warn?.("snapshot-failed", `cannot use a snapshot of ${address}: ${reason}`, {
       peer,
       address,

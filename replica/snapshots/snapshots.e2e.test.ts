@@ -113,6 +113,19 @@ test("an interrupted transfer continues with another peer, and then with sync", 
   expect([await host.rowIds(), existsSync(`${pathOf("new")}.join`)]).toEqual([["large"], false]);
 });
 
+test("a transfer that the only source interrupts by rejoining the cluster is retried with that source", async () => {
+  const source = await startSource(SLOW);
+  const host = await startHost("new", { bootstrap: [source.gossip] });
+  await expect.poll(() => stepOf(host), PATIENT).toBe("receiving");
+  await source.rejoin();
+  await Promise.race([host.waitFor("staged"), host.waitFor("snapshot-abandoned")]);
+  expect(host.events.filter((event) => /^snapshot-(?!progress)/.test(event))).toEqual([
+    "snapshot-started",
+    "snapshot-failed",
+    "snapshot-received",
+  ]);
+});
+
 test("a host that cannot store the snapshot uses sync", async () => {
   const source = await startSource(OFFERING);
   const host = await startHost("new", {

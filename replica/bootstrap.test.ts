@@ -83,6 +83,20 @@ test("isDue returns false while a lookup is in progress", async () => {
   expect([names.isDue(), names.isDue()]).toEqual([false, true]);
 });
 
+test("BootstrapNames has the IP addresses of its list while a name is still being resolved", async () => {
+  const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });
+  await using server = createSocket("udp4");
+  await once(server.bind(0, "127.0.0.1"), "listening");
+  const entries = [`seeds.patina:1@127.0.0.1:${server.address().port}`, "127.0.0.1:2"];
+  const names = new BootstrapNames(entries, "127.0.0.9:9", log);
+  const lookup = names.lookUpAll();
+  const [query, from] = await once(server, "message");
+  expect(names.addresses).toEqual(["127.0.0.1:2"]);
+  server.send(answerTo(query, [192, 0, 2, 7]), from.port, from.address);
+  await lookup;
+  expect(names.addresses).toEqual(["127.0.0.1:2", "192.0.2.7:1"]);
+});
+
 /** Returns the name in the first question of a DNS message (RFC 1035, section 4.1.2). */
 function nameIn(query: Buffer): string {
   const labels: string[] = [];

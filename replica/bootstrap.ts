@@ -32,6 +32,7 @@ export class BootstrapNames {
   /** The current lookup interval, in periods. `#left` counts the periods until the next lookup. */
   #pause = 0;
   #left = 0;
+  #found = new Set<Address>();
 
   constructor(entries: readonly string[], self: Address, log: Logger) {
     this.#entries = entries;
@@ -39,10 +40,16 @@ export class BootstrapNames {
     this.#log = log;
   }
 
+  /** The addresses that the latest lookup has found so far. */
+  get addresses(): Address[] {
+    return [...this.#found];
+  }
+
   /** Resolves all entries. `isDue` returns false until this finishes, however long it takes. */
   async lookUpAll(): Promise<ResolvedBootstrap> {
     this.#left = Infinity;
-    const resolved = await resolveBootstrap(this.#entries, this.#self, this.#log);
+    this.#found = new Set();
+    const resolved = await resolveBootstrap(this.#entries, this.#self, this.#log, this.#found);
     const isComplete = resolved.problems.length === 0;
     this.#pause = isComplete ? PERIODS_MAX : Math.min(this.#pause * 2 || 1, PERIODS_MAX);
     this.#left = this.#pause;
@@ -59,31 +66,27 @@ export class BootstrapNames {
 /**
  * Resolves all entries concurrently to addresses of the same IP family as `self`. A name that does
  * not resolve, or an address of the other family, is logged and skipped. The next lookup retries
- * it.
+ * it. Each address is added to `found` as soon as it is known.
  */
 export async function resolveBootstrap(
   entries: readonly string[],
   self: Address,
   log: Logger,
+  found = new Set<Address>(),
 ): Promise<ResolvedBootstrap> {
   const family = isIP(splitHostPort(self).host) === 6 ? 6 : 4;
-  const found = new Set<Address>();
-  const problems: string[] = [];
-  const answers = entries.map(async (entry) => {
+  const lookups = entries.map(async (entry) => {
     const [name = "", server] = entry.split("@");
     const { host, port } = splitHostPort(name);
-    return { port, found: await addressesOf({ host, family, server }, log) };
-  });
-  for (const { port, found: ips } of await Promise.all(answers)) {
-    if (!ips.ok) {
-      problems.push(ips.error);
-      continue;
-    }
+    const ips = await addressesOf({ host, family, server }, log);
+    if (!ips.ok) return [ips.error];
     for (const ip of ips.value) {
       const address = canonicalAddress(joinHostPort(ip, port));
       if (address.ok && address.value !== self) found.add(address.value);
     }
-  }
+    return [];
+  });
+  const problems = (await Promise.all(lookups)).flat();
   return { addresses: [...found], problems };
 }
 

@@ -317,7 +317,7 @@ class RunningReplica implements Replica {
     const facts = await this.#store.snapshotFacts();
     driver.run({
       kind: "start",
-      bootstrap: bootstrap?.addresses ?? [],
+      bootstrap: names.addresses,
       hasUnresolved: bootstrap === null || bootstrap.problems.length > 0,
       members,
     });
@@ -528,5 +528,5 @@ class RunningReplica implements Replica {
   }
 }
 
-/** Longest wait for DNS before the replica joins through its saved members and the peers that contact it. */
+/** Longest wait for DNS before the replica joins through the addresses and members that it already has. */
 const LOOKUP_WAIT_MS = 1_000;

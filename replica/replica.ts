@@ -17,6 +17,7 @@ import { BootstrapNames } from "./bootstrap.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import type { ReplicaCore } from "./core/replica-core.ts";
 import { createCore } from "./create-core.ts";
+import { hasCopiedName } from "./database/copied-name.ts";
 import { createDriver, type DriverOptions } from "./create-driver.ts";
 import { reloadSchema } from "./admin/admin-commands.ts";
 import type { AdminServer } from "./admin/admin-server.ts";
@@ -272,7 +273,8 @@ class RunningReplica implements Replica {
     this.#snapshots = new Snapshots({ ...this.#options, ...parts }, this.#options.snapshotJoin);
     driver.attach(transport);
     if (!standalone) await renewIfCloned({ ...this.#options, ...parts, ...history });
-    this.#node = new OwnNode({ ...this.#options, ...parts, driver });
+    const isCopy = hasCopiedName({ db: this.#options.db, replica: this.#options.identity });
+    this.#node = new OwnNode({ ...this.#options, ...parts, driver, hasCopiedName: isCopy });
     this.#api = await this.#openApi(core, driver);
   }
 

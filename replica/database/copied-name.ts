@@ -14,6 +14,14 @@ export function saveCopiedName(databasePath: string, node: string): void {
   writeAtomicallySync(copiedNameFile(databasePath), text, { durable: true, mode: 0o644 });
 }
 
+/** Returns whether this host is a clone that must not write anything under its node name. */
+export function hasCopiedName(config: {
+  readonly db: { readonly path: string };
+  readonly replica: { readonly node: string };
+}): boolean {
+  return cloneSuffixOf(config.db.path, config.replica.node) !== null;
+}
+
 /** Returns the suffix for the clone's new default name, or null if `node` is not a copied name. */
 export function cloneSuffixOf(databasePath: string, node: string): string | null {
   const file = copiedNameFile(databasePath);

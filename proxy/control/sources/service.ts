@@ -1,5 +1,5 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
-import { cloneSuffixOf } from "../../../replica/database/copied-name.ts";
+import { hasCopiedName } from "../../../replica/database/copied-name.ts";
 import { DASHBOARD_SERVICE } from "../monitoring/dashboard/service.ts";
 import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
@@ -17,7 +17,7 @@ export const SOURCES_SERVICE: ControlService = {
     const board = find(PROBLEMS_SERVICE);
     if (cluster === "global" || objects === null || board === null || !(files ?? docker ?? consul))
       return null;
-    if (cloneSuffixOf(config.db.path, config.replica.node) !== null) {
+    if (hasCopiedName(config)) {
       const problem = "nothing is published until this clone restarts with its own replica.node";
       for (const [source, settings] of Object.entries({ files, docker, consul }))
         if (settings) board.setSource(source, { problems: [problem], warnings: [] });

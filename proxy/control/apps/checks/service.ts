@@ -1,7 +1,7 @@
 /** Runs the health checks of this host's machines, and reports their metrics. */
 import { errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { cloneSuffixOf, copiedNameFile } from "../../../../replica/database/copied-name.ts";
+import { copiedNameFile, hasCopiedName } from "../../../../replica/database/copied-name.ts";
 import { ownListenersOf } from "../../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import type { ControlService } from "../../service.ts";
@@ -14,11 +14,11 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
   name: "checks",
   start({ config, mode, replica, log, metrics, stateFolder }) {
     const [{ path }, { node }] = [config.db, config.replica];
-    if (cloneSuffixOf(path, node) !== null) {
+    if (hasCopiedName(config)) {
       log.error(
         "node-name-copied",
-        `this host is a clone that still has the original's name ${node}, so it runs no sources, health checks` +
-          " or autostart. Restart it, after changing replica.node if that is set. To keep the name because" +
+        `this host is a clone that still has the original's name ${node}, so it runs no sources, health checks,` +
+          " relay or autostart. Restart it, after changing replica.node if that is set. To keep the name because" +
           ` the original no longer exists, first delete ${copiedNameFile(path)}`,
         { node },
       );

@@ -65,7 +65,12 @@ export async function followServices(
     signal.addEventListener("abort", () => watch?.close());
   }
   await follower.restart();
-  const sendAll = (): void => bus.publish(SERVICES_PUBLISHED, { isComplete: true, byMachine: all });
+  sendServices(bus, all);
+}
+
+/** Sends the relay the complete list, now and whenever a relay requests it. */
+export function sendServices(bus: ThreadBus, byMachine: Map<string, NamedService[]>): void {
+  const sendAll = (): void => bus.publish(SERVICES_PUBLISHED, { isComplete: true, byMachine });
   bus.subscribe(SERVICES_WANTED, sendAll);
   sendAll();
 }

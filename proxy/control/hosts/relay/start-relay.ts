@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
+import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
 import { credentialFilesOf } from "../../../relay/relay-peers.ts";
 import {
   type EdgeList,
@@ -15,7 +16,7 @@ import { certificatesIn } from "../../../tls/pem-files.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import type { ControlContext, ServiceHooks } from "../../service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
-import { followServices } from "./service-feed.ts";
+import { followServices, sendServices } from "./service-feed.ts";
 import { watchAddressOwners } from "./address-bindings.ts";
 
 export async function startRelay(
@@ -28,6 +29,11 @@ export async function startRelay(
   if (config.relay.mode !== "off") assertCertified(context);
   const bus = new ThreadBus(config);
   signal.addEventListener("abort", () => bus.close());
+  if (hasCopiedName(config)) {
+    // A clone must not point the original's services at its own relay, which still needs a list to start.
+    sendServices(bus, new Map());
+    return { stop: () => stopping.abort() };
+  }
   const failures = new Repeats();
   const onError = (error: unknown): void => {
     const times = signal.aborted ? 0 : failures.count(performance.now());

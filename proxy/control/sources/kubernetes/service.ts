@@ -1,6 +1,6 @@
 /** Publishes the routes of a Kubernetes cluster, if `[sources.kubernetes]` is configured. */
 import { splitHostPort } from "#base/net/host-port.ts";
-import { cloneSuffixOf } from "../../../../replica/database/copied-name.ts";
+import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
 import { CERTIFICATES_SERVICE } from "../../certificates/stored/service.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import {
@@ -23,7 +23,7 @@ export const KUBERNETES_SERVICE: ControlService = {
     const { LostPeers } = await import("./lost-peers.ts");
     if (cluster === "global") return new LostPeers(context);
     if (!objects || !board || !certificates) return (onChecked(), null);
-    if (cloneSuffixOf(config.db.path, node) !== null) {
+    if (hasCopiedName(config)) {
       const problem = "nothing is published until this clone restarts with its own replica.node";
       board.setSource("kubernetes", { problems: [problem], warnings: [] });
       onChecked();

@@ -407,12 +407,19 @@ export class Reconciler {
         void publisher.resolver.resolve(host).then(() => this.#schedule());
       if (unknown.length > 0) return "waiting";
       // Of two hosts that have published the same file concurrently, one has a claim but not the object.
-      if ((previous === null || this.#policy.isAuthoritative) && (await this.#isProvided(wanted)))
-        return "later";
+      const mayBeProvided = previous === null || this.#policy.isAuthoritative;
+      if (mayBeProvided && (await this.#isProvided(wanted))) return "later";
       if (await this.#isHeld(wanted)) return "waiting";
       await this.#steps?.checkWrite(wanted);
       if (isSuccessor) await publisher.backend.remove(kind, document.id);
-      await publisher.putClaimed(kind, document, claim);
+      try {
+        await publisher.putClaimed(kind, document, claim);
+      } catch (error) {
+        // Another host's equal object may have arrived since the check above.
+        if (mayBeProvided && isOwnerError(error) && (await this.#isProvided(wanted)))
+          return "later";
+        throw error;
+      }
       // The audit inspects an app once its hostnames and machines are published.
       if (kind === "apps" && this.#steps !== undefined) this.#verified.delete(key);
       else this.#verified.add(key);
@@ -473,7 +480,7 @@ export class Reconciler {
         await publisher.backend.remove(kind, id);
         this.#counts.removed += 1;
       } catch (error) {
-        if (!(error instanceof PatinaError && error.code === "STORE_OWNER")) throw error;
+        if (!isOwnerError(error)) throw error;
         // Another host has taken the object over.
         await publisher.forget(kind, id);
       }
@@ -545,6 +552,10 @@ export class Reconciler {
       appByMessage,
     };
   }
+}
+
+function isOwnerError(error: unknown): boolean {
+  return error instanceof PatinaError && error.code === "STORE_OWNER";
 }
 
 const COALESCE_MS = 10;

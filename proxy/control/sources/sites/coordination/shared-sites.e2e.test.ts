@@ -179,6 +179,24 @@ test("a change applies on any host, with its hostnames, and the outdated copies 
   expect(await settle()).toBe("1 1");
 });
 
+test("an equal site that arrives from another host just before the first write does not fail a deploy", async () => {
+  a.write(1);
+  await a.run();
+  const { publisher } = b.fixture;
+  const putClaimed = publisher.putClaimed.bind(publisher);
+  using write = vi.spyOn(publisher, "putClaimed").mockImplementation(async (...args) => {
+    if (args[0] === "apps" && args[1].id === app()) await replicate();
+    return await putClaimed(...args);
+  });
+  b.write(1);
+  await b.run();
+  expect(write.mock.settledResults.filter(({ type }) => type === "rejected")).toMatchObject([
+    { value: { code: "STORE_OWNER" } },
+  ]);
+  expect(b.fixture.problems.filter((text) => text.includes(app()))).toEqual([]);
+  expect([await settle(), await owner()]).toEqual(["1 1", "a"]);
+});
+
 test("a change that is made while the host is stopped applies once the host has caught up", async () => {
   await publishOn(a, b);
   b.write(2);

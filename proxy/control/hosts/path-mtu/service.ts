@@ -29,8 +29,9 @@ class PathWatch {
           .map(({ address }) => address),
       send: (address, packet) => {
         const { host, port } = splitHostPort(address);
+        if (this.#socket === null) this.#open();
         // A probe that cannot be sent is lost like any other.
-        (this.#socket ??= this.#open()).send(packet, port, host, () => undefined);
+        this.#socket?.send(packet, port, host, () => undefined);
       },
     });
     this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
@@ -41,7 +42,8 @@ class PathWatch {
     this.#socket?.close();
   }
 
-  #open(): Socket {
+  /** Leaves `#socket` null if the host lacks its address, which `bind` reports before it returns. */
+  #open(): void {
     const { host } = splitHostPort(this.#context.config.gossip.addr);
     const socket = createSocket({
       type: host.includes(":") ? "udp6" : "udp4",
@@ -53,7 +55,8 @@ class PathWatch {
       if (this.#socket === socket) this.#socket = null;
       socket.close();
     });
-    return socket.bind(0, host).unref();
+    this.#socket = socket.unref();
+    socket.bind(0, host);
   }
 
   #tick(): void {

@@ -18,8 +18,9 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
       log.error(
         "node-name-copied",
         `this host is a clone that still has the original's name ${node}, so it runs no sources, health checks,` +
-          " relay or autostart. Restart it, after changing replica.node if that is set. To keep the name because" +
-          ` the original no longer exists, first delete ${copiedNameFile(path)}`,
+          " relay or autostart. If its certificates come from patina init or join, delete its config and data, and" +
+          " join under another name. Otherwise, restart it, after changing replica.node if that is set. To keep" +
+          ` the name because the original no longer exists, delete ${copiedNameFile(path)}, and repeat any init or join`,
         { node },
       );
       return null;

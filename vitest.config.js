@@ -87,6 +87,8 @@ export default defineConfig({
     testTimeout: IS_FULL ? 900_000 : 180_000,
     hookTimeout: 180_000,
     reporters: ["default"],
+    // CI's summary shows a failure's message without its diff, so the message must contain the values.
+    chaiConfig: { truncateThreshold: 400 },
     tags: [
       {
         name: "peers",

@@ -38,7 +38,7 @@ export async function startHost(
     /** Further tables. */
     readonly schema?: string;
     readonly held?: readonly VersionName[];
-    readonly beforeJoin?: (replica: Replica) => unknown;
+    readonly beforeJoin?: (replica: Replica, metrics: MetricSlots) => unknown;
   },
 ) {
   const path = pathOf(node);
@@ -55,6 +55,7 @@ export async function startHost(
   });
   const { events, record, waitFor } = createEventLog();
   const adminSocket = { path: `${path}.sock` };
+  const metrics = MetricSlots.allocate(REPLICA_METRICS, 1);
   const replica = await startReplica({
     db: dbSection.parse({ path }),
     gossip: gossipSection.parse({
@@ -77,7 +78,7 @@ export async function startHost(
       nowMs: () => 0,
       write: (line) => record((JSON.parse(line) as { event: string }).event),
     }),
-    metrics: MetricSlots.allocate(REPLICA_METRICS, 1).writer(0),
+    metrics: metrics.writer(0),
     recovery: { aloneMs, calmMs: 50, silentMs: 20_000, retryMs: 100 },
     admin: {
       ...adminSocket,
@@ -99,7 +100,7 @@ export async function startHost(
     await store.close();
     throw error;
   });
-  await options.beforeJoin?.(replica);
+  await options.beforeJoin?.(replica, metrics);
   await replica.listen();
   const client = await StoreClient.connect(store.connect());
   let isStopped = false;

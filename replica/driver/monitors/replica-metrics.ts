@@ -66,6 +66,8 @@ export class ReplicaMetrics {
       if (type === "counter") this.#counters.set(name, { counter: metrics.counter(name), last: 0 });
       else this.#gauges.set(name, metrics.gauge(name));
     }
+    // The store is open. A scrape during the first report must not see members and a store that is not writable.
+    this.#set("patina_store_writable", 1);
   }
 
   /** Updates all metrics from the current values. */

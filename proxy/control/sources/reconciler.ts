@@ -10,7 +10,7 @@
  * The steps that only one source needs are in its `SourcePolicy`.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorCode, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { HostnameDocument, StoredObject } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
@@ -416,7 +416,7 @@ export class Reconciler {
         await publisher.putClaimed(kind, document, claim);
       } catch (error) {
         // Another host's equal object may have arrived since the check above.
-        if (mayBeProvided && isOwnerError(error) && (await this.#isProvided(wanted)))
+        if (mayBeProvided && errorCode(error) === "STORE_OWNER" && (await this.#isProvided(wanted)))
           return "later";
         throw error;
       }
@@ -480,7 +480,7 @@ export class Reconciler {
         await publisher.backend.remove(kind, id);
         this.#counts.removed += 1;
       } catch (error) {
-        if (!isOwnerError(error)) throw error;
+        if (errorCode(error) !== "STORE_OWNER") throw error;
         // Another host has taken the object over.
         await publisher.forget(kind, id);
       }
@@ -552,10 +552,6 @@ export class Reconciler {
       appByMessage,
     };
   }
-}
-
-function isOwnerError(error: unknown): boolean {
-  return error instanceof PatinaError && error.code === "STORE_OWNER";
 }
 
 const COALESCE_MS = 10;

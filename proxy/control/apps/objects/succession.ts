@@ -2,7 +2,7 @@
  * Passes the apps and hostnames of an expired host to this host, if its operator declares them. See
  * docs/internals/decisions/0066-host-expiry.md.
  */
-import { PatinaError } from "#base/errors.ts";
+import { errorCode } from "#base/errors.ts";
 import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import type {
   AppDocument,
@@ -28,7 +28,7 @@ export function withSuccession(
     ...backend,
     put: (kind, document, conditions) =>
       backend.put(kind, document, conditions).catch(async (error: unknown) => {
-        if (!(error instanceof PatinaError) || error.code !== "STORE_OWNER") throw error;
+        if (errorCode(error) !== "STORE_OWNER") throw error;
         const owner = await findPredecessor(backend, hosts, kind, document);
         if (owner === null) throw error;
         const result = await backend.put(kind, document, { ...conditions, takeOverFrom: owner });

@@ -2,7 +2,7 @@
  * Takes over the hostnames that the operator has moved from a shared site to another site on this host. A new
  * first hostname is such a move, because it changes the ID of the site's app.
  */
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorCode, errorText } from "#base/errors.ts";
 import { siteRecordId } from "#model/rows/site-records.ts";
 import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
 import type { Wanted } from "../../source-update.ts";
@@ -49,7 +49,7 @@ export class MovedHostnames {
         this.#moves.delete(id);
       } catch (error) {
         // The owner rule has rejected the move. The reconciler keeps reporting the conflict.
-        if (error instanceof PatinaError && error.code === "STORE_OWNER") this.#moves.delete(id);
+        if (errorCode(error) === "STORE_OWNER") this.#moves.delete(id);
         problems.push(`${declared?.unit}: ${id} stays in the site ${appId}: ${errorText(error)}`);
       }
     }

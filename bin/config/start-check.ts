@@ -29,6 +29,7 @@ import {
 } from "../../proxy/process/replicas/global-replica-config.ts";
 import { hostShortage } from "../../proxy/listeners/host-limits.ts";
 import { readSchemaFiles, readSchemaPaths } from "../../proxy/process/replicas/schema-sources.ts";
+import { assertRelayCertificate } from "../../proxy/relay/relay-peers.ts";
 import { watchGatewayTls, watchMachineTls } from "../../proxy/tls/reloading-tls.ts";
 import { resolveBootstrap } from "../../replica/bootstrap.ts";
 import { checkDatabase, assertNotLocked } from "../../replica/database/database-check.ts";
@@ -103,6 +104,8 @@ class StartCheck {
     if (mode === "edge") await this.#checkListeners(config.proxy);
     await this.#attempt(() => this.#warnings.push(...checkEdgeKeyFile(config.certificates, mode)));
     await this.#checkReplica();
+    if (!this.#hasUnusableGossipCertificates)
+      await this.#attempt(() => assertRelayCertificate(config));
     await this.#checkAdminSocket();
     await this.#checkSigner();
     await this.#checkDns();

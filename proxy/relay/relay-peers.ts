@@ -2,11 +2,12 @@
  * Holds this host's credentials for relay connections, and identifies the peers at their other ends. There
  * is one instance per thread. After its construction, it never blocks on a file.
  */
+import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { PeerGate } from "../removals/peer-gate.ts";
 import { readCertificate } from "../tls/certificate-files.ts";
-import { type Host, HOST_POLICIES } from "../tls/host-verifier.ts";
+import { type Host, HOST_POLICIES, identifyHost } from "../tls/host-verifier.ts";
 import type { PeerConnection } from "../tls/peer-check.ts";
 import { certificatesIn } from "../tls/pem-files.ts";
 import { ReloadingTls } from "../tls/reloading-tls.ts";
@@ -81,4 +82,25 @@ export class RelayPeers {
 /** A host presents its client certificate at both ends, because a restricted host has no other. */
 export function credentialFilesOf({ uplink, gossip: { tls } }: PatinaConfig) {
   return uplink ?? { ca_file: tls?.ca_file ?? "", cert_file: "", key_file: "", ...tls?.client };
+}
+
+/** Throws `CONFIG_INVALID` if the relay is enabled, but this host has no signer's certificate for its name. */
+export function assertRelayCertificate(config: PatinaConfig): void {
+  if (config.relay.mode === "off") return;
+  const { cert_file, ca_file } = credentialFilesOf(config);
+  const { node } = config.replica;
+  const authorities = certificatesIn(ca_file);
+  const names = certificatesIn(cert_file).flatMap((one) => {
+    const host = identifyHost(one, HOST_POLICIES.relay, authorities);
+    return host.ok ? [host.value.name] : [];
+  });
+  if (names.includes(node)) return;
+  const [name] = names;
+  throw new PatinaError(
+    "CONFIG_INVALID",
+    name === undefined
+      ? `relay.mode: ${cert_file} is not a signer's certificate for ${node}; run patina join, or set the mode to "off"`
+      : `replica.node is ${node}, but the relay's certificate ${cert_file} is for ${name}; restore that name,` +
+          " or delete this host's config and data directory, and run patina join under the new name",
+  );
 }

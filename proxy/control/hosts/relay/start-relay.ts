@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
 import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
-import { credentialFilesOf } from "../../../relay/relay-peers.ts";
+import { assertRelayCertificate } from "../../../relay/relay-peers.ts";
 import {
   type EdgeList,
   EDGES_LISTED,
@@ -11,8 +11,6 @@ import {
   SERVICES_WANTED,
 } from "../../../relay/topics.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
-import { HOST_POLICIES, identifyHost } from "../../../tls/host-verifier.ts";
-import { certificatesIn } from "../../../tls/pem-files.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import type { ControlContext, ServiceHooks } from "../../service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
@@ -26,7 +24,7 @@ export async function startRelay(
   const { config, log } = context;
   const stopping = new AbortController();
   const { signal } = stopping;
-  if (config.relay.mode !== "off") assertCertified(context);
+  assertRelayCertificate(config);
   const bus = new ThreadBus(config);
   signal.addEventListener("abort", () => bus.close());
   if (hasCopiedName(config)) {
@@ -76,20 +74,6 @@ function followEdges({ find }: ControlContext, bus: ThreadBus, signal: AbortSign
     list = { edges, instance: uplink.instance };
     send();
   });
-}
-
-function assertCertified({ config }: ControlContext): void {
-  const { cert_file, ca_file } = credentialFilesOf(config);
-  const { node } = config.replica;
-  const authorities = certificatesIn(ca_file);
-  const hosts = certificatesIn(cert_file).map((one) =>
-    identifyHost(one, HOST_POLICIES.relay, authorities),
-  );
-  if (hosts.some((host) => host.ok && host.value.name === node)) return;
-  throw new PatinaError(
-    "CONFIG_INVALID",
-    `relay.mode: ${cert_file} is not a signer's certificate for ${node}; run patina join, or set the mode to "off"`,
-  );
 }
 
 /**

@@ -41,7 +41,7 @@ export async function renewIfCloned(options: CloneProbeOptions): Promise<void> {
   log.error(
     "replica-cloned",
     `the host at ${address} has this replica's ID, so this database is a clone; the replica restarts` +
-      " with a new ID. Give this host its own replica.node, unless it already has one",
+      " with a new ID. This host must not keep the original's name",
     { address, actorId: core.swim.self.id },
   );
   // The new ID comes last, because the clone is no longer detected once it has that ID.

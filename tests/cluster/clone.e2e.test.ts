@@ -4,7 +4,9 @@ import { dirname } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
+import { callPatina } from "../support/command-fixture.ts";
 import { RelayHosts } from "../support/relay-hosts-fixture.ts";
+import { awaitProblem } from "../support/remedy-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 test("a clone that has the original's name changes neither its address nor its services", async () => {
@@ -34,9 +36,22 @@ test("a clone that has the original's name changes neither its address nor its s
     "the clone follows the cluster",
     async () => (await send(api!, "/v1/hostnames/later.test")).status === 200,
   );
+  await awaitProblem(hosts.configFile("first"), new RegExp(`the clone at 127.0.0.1:${gossip} `));
   await hosts.supervisor("clone").end();
   for (const host of ["clone", "first"]) expect(readRows(hosts, host)).toEqual(before);
   expect(await hosts.request("worker")).toBe("ok");
+}, 300_000);
+
+test("patina check rejects a name that differs from the relay's certificate", async () => {
+  const hosts = await RelayHosts.create("worker", "restricted");
+  onTestFinished(() => hosts.close());
+  for (const host of ["worker", "restricted"]) {
+    const check = ["check", "--agent", "--config", hosts.configFile(host)];
+    expect(await callPatina(check)).toMatchObject({ code: 0 });
+    const { code, stderr } = await callPatina([...check, "--set", "replica.node=other"]);
+    expect(code).not.toBe(0);
+    expect(stderr).toMatch(new RegExp(`replica.node is other, but .* is for ${host};`));
+  }
 }, 300_000);
 
 /** Returns the rows by which edges reach the worker host, from the database of `host`. */

@@ -18,7 +18,7 @@ export const SOURCES_SERVICE: ControlService = {
     if (cluster === "global" || objects === null || board === null || !(files ?? docker ?? consul))
       return null;
     if (hasCopiedName(config)) {
-      const problem = "nothing is published until this clone restarts with its own replica.node";
+      const problem = "nothing is published while this clone has the original's name";
       for (const [source, settings] of Object.entries({ files, docker, consul }))
         if (settings) board.setSource(source, { problems: [problem], warnings: [] });
       return null;

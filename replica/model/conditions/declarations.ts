@@ -381,6 +381,13 @@ const DECLARATIONS = {
     remedy: "Change `replica.node` on one of the hosts, and {restart} there",
     subject: "peer",
   },
+  "node-name-copied": {
+    severity: "problem",
+    label: "CONFLICT",
+    kind: "edge-fault",
+    meaning: "A clone still has the original's name",
+    remedy: "Stop the clone, and follow the steps that it has logged with `node-name-copied`",
+  },
   "identity-conflict": {
     severity: "error",
     label: "CONFLICT",

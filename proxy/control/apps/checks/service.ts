@@ -1,6 +1,7 @@
 /** Runs the health checks of this host's machines, and reports their metrics. */
 import { errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { listCondition } from "#model/conditions/conditions.ts";
 import { copiedNameFile, hasCopiedName } from "../../../../replica/database/copied-name.ts";
 import { ownListenersOf } from "../../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
@@ -15,12 +16,13 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
   start({ config, mode, replica, log, metrics, stateFolder }) {
     const [{ path }, { node }] = [config.db, config.replica];
     if (hasCopiedName(config)) {
+      const text = `the clone at ${replica.gossipAddress} still has the original's name ${node}, so it runs no sources, health checks, relay or autostart`;
+      listCondition(log, "node-name-copied", text);
       log.error(
         "node-name-copied",
-        `this host is a clone that still has the original's name ${node}, so it runs no sources, health checks,` +
-          " relay or autostart. If its certificates come from patina init or join, delete its config and data, and" +
-          " join under another name. Otherwise, restart it, after changing replica.node if that is set. To keep" +
-          ` the name because the original no longer exists, delete ${copiedNameFile(path)}, and repeat any init or join`,
+        `${text}. If the original no longer exists, delete ${copiedNameFile(path)}, and repeat any init or join.` +
+          " Otherwise, a clone with certificates from init or join must join under another name, with a new" +
+          " config and data directory. Restart any other clone, after changing replica.node if that is set",
         { node },
       );
       return null;

@@ -24,7 +24,7 @@ export const KUBERNETES_SERVICE: ControlService = {
     if (cluster === "global") return new LostPeers(context);
     if (!objects || !board || !certificates) return (onChecked(), null);
     if (hasCopiedName(config)) {
-      const problem = "nothing is published until this clone restarts with its own replica.node";
+      const problem = "nothing is published while this clone has the original's name";
       board.setSource("kubernetes", { problems: [problem], warnings: [] });
       onChecked();
       return null;

@@ -69,6 +69,14 @@ export class AlertMetrics {
     this.#isFirstRead = false;
   }
 
+  /**
+   * Returns whether a metric may be exported. Before the first read, the counters are 0, so Prometheus would
+   * mistake the saved totals for new alerts.
+   */
+  isKnown(name: string): boolean {
+    return !this.#isFirstRead || !SAVED_COUNTERS.has(name);
+  }
+
   #count({ totals, waiting }: AlertState): void {
     const before = this.#counted;
     for (const kind of Object.keys(ALERT_KINDS) as AlertKind[]) {
@@ -85,3 +93,5 @@ export class AlertMetrics {
     this.#counted = totals;
   }
 }
+
+const SAVED_COUNTERS = new Set(["patina_alerts_total", "patina_alert_posts_total"]);

@@ -155,6 +155,7 @@ class WatchdogThread implements HealthSource {
       if (polls % POLLS_PER_STARTUP_REPORT === 0) this.#reportStartup();
       if (polls % POLLS_PER_ALERTS_READ === 0) void this.#alertMetrics.read();
     }, POLL_PERIOD_MS);
+    void this.#alertMetrics.read();
     void this.#loadDecoder();
     if (this.#data.isServing) this.#healthPort.open();
     else this.#post({ kind: "started", socket: null });
@@ -226,7 +227,9 @@ class WatchdogThread implements HealthSource {
       loop?.heapUsed.set(region.vitals[VITAL.heapUsed] ?? 0);
     }
     this.#metrics.readProcess();
-    return this.#slots.flatMap((slots) => slots.snapshot());
+    return this.#slots
+      .flatMap((slots) => slots.snapshot())
+      .filter(({ declaration }) => this.#alertMetrics.isKnown(declaration.name));
   }
 
   #readStartup(): Parameters<StartupProgress["observe"]>[0] {

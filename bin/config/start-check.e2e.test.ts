@@ -58,6 +58,12 @@ test("checkStart finds no problems on a correctly configured host and creates no
   expect(readdirSync(folder)).toEqual(before);
 });
 
+test("checkStart warns if the gossip certificate lacks the host's address", async () => {
+  const { problems, warnings } = await check("gossip.addr=127.0.0.2:0");
+  expect(problems).toEqual([]);
+  expect(warnings).toContainEqual(expect.stringContaining("cert_file does not name 127.0.0.2,"));
+});
+
 test("checkStart reports all problems together, in startup order", async () => {
   const port = await takePort();
   mkdirSync(join(folder, "schema"));

@@ -3,7 +3,9 @@
  * startup. The check writes nothing. If a process is already running with the same config, its
  * ports and locks are not reported as conflicts.
  */
+import { X509Certificate } from "node:crypto";
 import { accessSync, constants, existsSync, statSync } from "node:fs";
+import { isIP } from "node:net";
 import { dirname } from "node:path";
 import { errorText, PatinaError, withCode } from "#base/errors.ts";
 import { type Expiring, ExpiryLog } from "#model/conditions/expiry-log.ts";
@@ -217,6 +219,7 @@ class StartCheck {
       this.#rejectGossipCertificates(unusable);
       const expiries = unusable.length > 0 ? [] : expiriesOf(gossip, certificates);
       for (const expiry of expiries) this.#expires(expiry);
+      if (unusable.length === 0) this.#warnings.push(...addressWarnings(gossip, certificates));
     }
     const current = this.#running?.config.gossip;
     const held = current === undefined || current.standalone ? [] : [splitHostPort(current.addr)];
@@ -389,6 +392,20 @@ function avoidingOwnPorts<Address extends ReturnType<typeof splitHostPort>>(
       (host === address.host || isWildcard(host) || isWildcard(address.host)),
   );
   return isOccupied ? { ...address, port: 0 } : address;
+}
+
+/** Returns a warning if peers would reject the gossip certificate, because it lacks this host's address. */
+function addressWarnings(
+  gossip: PatinaConfig["gossip"],
+  { server, checksServers }: ReturnType<typeof transportCertificates>,
+): string[] {
+  const { host } = splitHostPort(gossip.external_addr ?? gossip.addr);
+  if (!checksServers || isIP(host) === 0 || isWildcard(host)) return [];
+  if (new X509Certificate(server.certificatePem).checkIP(host) !== undefined) return [];
+  return [
+    `gossip.tls.cert_file does not name ${host}, so peers will reject this host; if its address has changed,` +
+      " repeat its patina join or patina init, or issue a new certificate",
+  ];
 }
 
 /** Converts a JSON log line to a human-readable warning. */

@@ -7,6 +7,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
+import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import type { z } from "zod";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
@@ -96,9 +97,26 @@ async function renewMember(
   options: RenewalOptions,
 ): Promise<RenewalOutcome> {
   const { signer, response } = await requestRenewal(config, renewal, options);
+  if (options.boot === undefined) await assertNotMoved(config.gossip, response.cluster);
   const replaced = await installRenewal(config, response, options);
   const host = recordIn(response.cluster.client);
   return { signer, replaced, host, arrival: response.arrival };
+}
+
+/**
+ * Throws `SIGNER_REFUSED` if a copy of this host has joined from another address. Peers would reject this
+ * host if it installed the certificate for that address.
+ */
+async function assertNotMoved(gossip: GossipConfig, { server }: Credentials): Promise<void> {
+  const { host } = splitHostPort(gossip.external_addr ?? gossip.addr);
+  const next = new X509Certificate(server);
+  if (isIP(host) === 0 || next.checkIP(host) !== undefined) return;
+  if ((await readCertificate(filesOf(gossip).server)).checkIP(host) === undefined) return;
+  throw new PatinaError(
+    "SIGNER_REFUSED",
+    `a copy of this host has joined from ${ownRecordOf(next)?.cluster.address ?? "another address"}; stop one` +
+      " of the two hosts permanently, and repeat the join on the other",
+  );
 }
 
 /** Stores a signer's response to a member, and returns the certificate and CA files that it replaced. */

@@ -123,6 +123,8 @@ export interface Replica {
   onTransaction(listener: () => void): void;
   /** Returns the round-trip time to a member, or null if it has not been measured. */
   rttMs(member: ActorId): number | null;
+  /** Returns the gossip addresses of the other members that are alive or suspect. */
+  memberAddresses(): Address[];
   /** Returns the members, heads and needed versions as a JSON-serializable value. */
   status(): unknown;
   /**
@@ -346,6 +348,10 @@ class RunningReplica implements Replica {
 
   rttMs(member: ActorId): number | null {
     return this.#core?.rings.rttMs(this.#core.swim.memberById(member)?.actor.addr ?? "") ?? null;
+  }
+
+  memberAddresses(): Address[] {
+    return this.#core?.swim.peers.map(({ actor }) => actor.addr) ?? [];
   }
 
   status(): unknown {

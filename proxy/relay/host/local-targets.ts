@@ -155,7 +155,8 @@ export class LocalTargets {
   }
 }
 
-function endpointOf({ gossip, relay, uplink }: PatinaConfig): Place {
+/** Returns the address at which other hosts reach this host's relay. */
+export function endpointOf({ gossip, relay, uplink }: PatinaConfig): Place {
   // Such a host has no public address, so only its own programs reach it.
   if (uplink?.outbound_only === true) return { host: "127.0.0.1", port: relay.port };
   if (uplink !== undefined && relay.mode !== "off") {

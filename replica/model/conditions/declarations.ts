@@ -378,7 +378,7 @@ const DECLARATIONS = {
     label: "CONFLICT",
     kind: "edge-fault",
     meaning: "Another running host has the same name",
-    remedy: "Change `replica.node` on one of the hosts, and {restart} there",
+    remedy: "Stop one of the hosts permanently, or change its `replica.node` and {restart} there",
     subject: "peer",
   },
   "node-name-copied": {

@@ -23,10 +23,11 @@ export interface RelayTaskParts {
   readonly onError: (error: unknown) => void;
 }
 
-/** Resolves when the first complete list has been sent. */
+/** Resolves when the first complete list has been sent. Passes the `via` of each listed service to `onVia`. */
 export async function followServices(
   { config, replica: { store } }: ControlContext,
   { publisher, bus, signal, onError }: RelayTaskParts,
+  onVia: (via: string | undefined) => void,
 ): Promise<void> {
   const all = new Map<string, NamedService[]>();
   const recordsOf = (id: unknown) =>
@@ -37,10 +38,11 @@ export async function followServices(
       const [id = "", appId = "", name = "", column = "", protocol = "", connectAs] =
         row.map(String);
       const services = byMachine.getOrInsert(id, []);
-      const { address } = splitVia(column);
+      const { address, via } = splitVia(column);
       const place = parseTarget(address);
       if (place === null || !recordsOf(id)?.includes(recordOf({ appId }, { name, address })))
         continue;
+      onVia(via);
       const machineId = config.uplink ? restrictedMachineId(publisher.nodeId, id) : id;
       const choice = sourceChoiceOf({ ...place, protocol }, connectAs || undefined);
       const sourceIp = sourceIpOf(choice, config.local_services.tcp_connect_as);

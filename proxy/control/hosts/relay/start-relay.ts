@@ -2,7 +2,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
+import { placeText } from "#model/rows/service-via.ts";
 import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
+import { endpointOf } from "../../../relay/host/local-targets.ts";
 import { assertRelayCertificate } from "../../../relay/relay-peers.ts";
 import {
   type EdgeList,
@@ -14,6 +16,7 @@ import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import type { ControlContext, ServiceHooks } from "../../service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
+import { ForeignEndpoints } from "./foreign-endpoints.ts";
 import { followServices, sendServices } from "./service-feed.ts";
 import { watchAddressOwners } from "./address-bindings.ts";
 
@@ -38,9 +41,15 @@ export async function startRelay(
     const text = `cannot update the relay's services, and will retry: ${errorText(error)}`;
     if (times > 0) log.warn?.("relay-not-updated", text, { times });
   };
+  const foreign = new ForeignEndpoints({
+    node: config.replica.node,
+    ownEndpoint: placeText(endpointOf(config)),
+    memberAddresses: () => context.replica.memberAddresses(),
+    signal,
+  });
   if (config.relay.mode !== "off") {
     const parts = { publisher, bus, signal, onError };
-    await followServices(context, parts);
+    await followServices(context, parts, (via) => foreign.note(via));
     await watchAddressOwners(context, parts);
   }
   if (config.uplink?.outbound_only === true) followEdges(context, bus, signal);
@@ -58,7 +67,13 @@ export async function startRelay(
       }
     }
   };
-  void applyUntilDone();
+  const keepApplied = async (): Promise<void> => {
+    while (!signal.aborted) {
+      await applyUntilDone();
+      await foreign.awaitAbandoned();
+    }
+  };
+  void keepApplied();
   return { stop: () => stopping.abort() };
 }
 

@@ -7,7 +7,8 @@
  * buffers. Its owner fills the unused one and then increments the version, so a reader never waits.
  */
 import type { ConditionInstance } from "#base/condition-sink.ts";
-import { CONDITION_CODES, type ConditionCode, CONDITIONS, SEVERITIES } from "./declarations.ts";
+import { SEVERITIES } from "./declaration-format.ts";
+import { CONDITION_CODES, type ConditionCode, CONDITIONS } from "./declarations.ts";
 
 export interface TimedInstance extends ConditionInstance {
   /** Unix time at which the instance was first raised. */

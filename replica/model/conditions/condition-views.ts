@@ -1,6 +1,7 @@
 /** Converts raised conditions to the entries that `patina status` and the dashboard show. */
 import type { RaisedCondition } from "./condition-table.ts";
-import { type ConditionCode, CONDITIONS, type Severity } from "./declarations.ts";
+import type { Severity } from "./declaration-format.ts";
+import { type ConditionCode, CONDITIONS } from "./declarations.ts";
 import { type Installation, remedyOf } from "./remedies.ts";
 
 /** An entry has everything that is needed to print it, so a command can show a later release's codes. */

@@ -1,0 +1,26 @@
+/** Defines the fields of an entry in `declarations.ts`. */
+import type { PROBLEM_KINDS } from "./problem-kinds.ts";
+
+/**
+ * Severities, the highest first. Every condition is listed, and only the first two raise an alert. A
+ * `problem` can affect visitors, but is a single customer's or is covered by another alert.
+ */
+export const SEVERITIES = ["critical", "error", "problem", "warning"] as const;
+export type Severity = (typeof SEVERITIES)[number];
+
+export interface ConditionDeclaration {
+  readonly severity: Severity;
+  /** The word that starts the condition's line in `patina status`. */
+  readonly label: string;
+  readonly kind: (typeof PROBLEM_KINDS)[number];
+  /** The description in the runbook. */
+  readonly meaning: string;
+  /** An instruction. `{restart}` and `{log}` are replaced with phrases that fit the installation. */
+  readonly remedy: string;
+  /** The field that distinguishes the instances of a condition that can have several. */
+  readonly subject?: string;
+  /** Whether the subject is another host, which all edges of the cluster report in the same words. */
+  readonly isShared?: true;
+  /** The time after which the condition expires, if its owner cannot observe its end. */
+  readonly lastsMs?: number;
+}

@@ -47,17 +47,15 @@ test("the remaining host gets the services when one of two hosts with the same n
   await until("the services lead to the moved host", leadsToCopy);
 
   await hosts.start("worker");
-  await until("the old computer has a new ID", () => hosts.count("worker", "edge-bounced") > 0);
-  await hosts.put("first", "hostnames/later.test", { app: "worker" });
-  await until("the old computer has caught up", () =>
-    JSON.stringify(select(hosts, "worker", "SELECT * FROM hostnames")).includes("later.test"),
-  );
+  // The hosts compare their names once a minute.
+  const hasReported = (host: string): boolean => hosts.count(host, "node-name-conflict") > 0;
+  await until("both report the conflict", () => ["worker", "clone"].every(hasReported), 240_000);
   // The old computer overwrites the services only if it has synced before its relay starts.
   const hasCopyWon = leadsToCopy();
   await hosts.supervisor(hasCopyWon ? "clone" : "worker").end();
   await until("the services lead to the remaining host", () => leadsToCopy() !== hasCopyWon);
   await until("the edge serves the app", async () => (await hosts.request("worker")) === "ok");
-}, 300_000);
+}, 600_000);
 
 test("a host keeps its certificate after a copy has joined from another address", async () => {
   await using platform = await Platform.create();

@@ -189,7 +189,8 @@ async function applyObject({ declaration, body }: FileObject, run: Run): Promise
       const isChanged = !dryRun && kind === "apps" && (await putAgain(api, url, body));
       return { result: isChanged ? "changed" : "unchanged", lines, warnings: [] };
     }
-    const warnings = dryRun ? [] : await put(api, { url, body, label });
+    const warnings = dryRun ? [] : await put(api, { url, body, label, wanted });
+    if (warnings === null) return { result: "unchanged", lines: [], warnings: [] };
     const weakened =
       !isNew && kind === "apps" ? comparePrinted(document.id, found, wanted).weakened : [];
     if (weakened.length > 0)
@@ -224,12 +225,30 @@ async function readStored(api: ApiOptions, path: string, dryRun: boolean): Promi
   return response.status === 404 ? "absent" : "unknown";
 }
 
-/** Returns the warnings about the hostnames in the app's rules, and prints the others. */
+/**
+ * Returns the warnings about the hostnames in the app's rules, and prints the others. Returns null if another
+ * host has just published an object that equals `wanted`.
+ */
 async function put(
   api: ApiOptions,
-  { url, body, label }: { readonly url: string; readonly body: unknown; readonly label: string },
-): Promise<string[]> {
+  {
+    url,
+    body,
+    label,
+    wanted,
+  }: {
+    readonly url: string;
+    readonly body: unknown;
+    readonly label: string;
+    readonly wanted: Record<string, unknown>;
+  },
+): Promise<string[] | null> {
   const response = await callApi(api, { method: "PUT", path: `${url}?strict=true`, body });
+  const stored = response.status === 409 ? await readStored(api, url, false) : "absent";
+  if (typeof stored !== "string" && diffObjects(stored, wanted).length === 0) {
+    await response.text();
+    return null;
+  }
   const { warnings } = JSON.parse(await requireSuccess(response)) as { warnings: string[] };
   // Warnings about one field were printed with their position when the file was read.
   const ofApp = warnings.filter((line) => /^(?:services?|default_service): /.test(line));

@@ -10,9 +10,11 @@ test("a foreign endpoint is abandoned only when this host has peers, and none ha
     memberAddresses: () => views.shift() ?? expect.unreachable("the wait has not ended"),
     signal: new AbortController().signal,
   });
-  for (const via of [undefined, "worker", "other@192.0.2.1:1", "worker@192.0.2.2:1"])
-    foreign.note(via);
-  foreign.note("worker@192.0.2.3:1");
+  foreign.note("own", ["worker", "other@192.0.2.1:1", "worker@192.0.2.2:1"]);
+  foreign.note("foreign", ["worker@192.0.2.3:1"]);
+  // This host's former address has passed to a live member, but the machine no longer uses it.
+  foreign.note("moved", ["worker@192.0.2.1:1"]);
+  foreign.note("moved", ["worker@192.0.2.2:1"]);
   await foreign.awaitAbandoned();
   expect(views).toEqual([]);
 });

@@ -17,7 +17,7 @@ interface ForeignEndpointOptions {
 
 export class ForeignEndpoints {
   readonly #options: ForeignEndpointOptions;
-  readonly #endpoints = new Set<string>();
+  readonly #endpointByMachine = new Map<string, string>();
   #noted = Promise.withResolvers<void>();
   #repairs = 0;
   #repairedAtMs = -Infinity;
@@ -26,12 +26,12 @@ export class ForeignEndpoints {
     this.#options = options;
   }
 
-  /** Records the current `via` of one of this host's services. */
-  note(via: string | undefined): void {
+  /** Records the current `via` of every service of one of this host's machines. */
+  note(id: string, vias: readonly string[]): void {
     const { node, ownEndpoint } = this.#options;
-    const [name, endpoint = ownEndpoint] = via?.split("@") ?? [];
-    if (name !== node || endpoint === ownEndpoint) return;
-    this.#endpoints.add(endpoint);
+    const via = vias.find((one) => one.startsWith(`${node}@`) && one !== `${node}@${ownEndpoint}`);
+    if (via === undefined) return void this.#endpointByMachine.delete(id);
+    this.#endpointByMachine.set(id, via.slice(node.length + 1));
     this.#noted.resolve();
   }
 
@@ -47,14 +47,15 @@ export class ForeignEndpoints {
       await sleep(POLL_MS, undefined, { ref: false });
     this.#repairs += 1;
     this.#repairedAtMs = performance.now();
-    this.#endpoints.clear();
+    this.#endpointByMachine.clear();
     this.#noted = Promise.withResolvers();
   }
 
   #isAbandoned(): boolean {
     const members = this.#options.memberAddresses();
+    const endpoints = new Set(this.#endpointByMachine.values());
     // A host without peers cannot know whether the other host runs.
-    return members.length > 0 && !members.some((address) => this.#endpoints.has(address));
+    return members.length > 0 && !members.some((address) => endpoints.has(address));
   }
 }
 

@@ -49,7 +49,7 @@ export async function startRelay(
   });
   if (config.relay.mode !== "off") {
     const parts = { publisher, bus, signal, onError };
-    await followServices(context, parts, (via) => foreign.note(via));
+    await followServices(context, parts, (id, vias) => foreign.note(id, vias));
     await watchAddressOwners(context, parts);
   }
   if (config.uplink?.outbound_only === true) followEdges(context, bus, signal);

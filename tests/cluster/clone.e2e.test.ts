@@ -2,7 +2,9 @@
 import { cpSync, lstatSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
+import { stateFolderOf } from "../../bin/config/config-file.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
+import { recordMove } from "../../proxy/control/hosts/addresses/former-addresses.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { Platform } from "../support/enrollment-fixture.ts";
 import { RelayHosts } from "../support/relay-hosts-fixture.ts";
@@ -40,6 +42,8 @@ test("the remaining host gets the services when one of two hosts with the same n
   await hosts.serve("worker");
   await hosts.supervisor("worker").end();
   copyWorker(hosts.platform);
+  await recordMove(stateFolderOf(hosts.platform.config("worker")), "192.0.2.1", "127.0.0.1");
+  await recordMove(stateFolderOf(hosts.platform.config("clone")), "192.0.2.2", "127.0.0.1");
   const { gossip, env } = await otherPorts();
   await hosts.start("clone", { env });
   const leadsToCopy = (): boolean =>
@@ -50,6 +54,9 @@ test("the remaining host gets the services when one of two hosts with the same n
   // The hosts compare their names once a minute.
   const hasReported = (host: string): boolean => hosts.count(host, "node-name-conflict") > 0;
   await until("both report the conflict", () => ["worker", "clone"].every(hasReported), 240_000);
+  // The hosts have different former addresses, and without a backoff each writes them twice a second.
+  const mostWrites = "SELECT 1 FROM apps__crsql_clock WHERE col_version > 40";
+  expect(select(hosts, "first", mostWrites)).toEqual([]);
   // The old computer overwrites the services only if it has synced before its relay starts.
   const hasCopyWon = leadsToCopy();
   await hosts.supervisor(hasCopyWon ? "clone" : "worker").end();

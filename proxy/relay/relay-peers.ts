@@ -100,7 +100,6 @@ export function assertRelayCertificate(config: PatinaConfig): void {
     "CONFIG_INVALID",
     name === undefined
       ? `relay.mode: ${cert_file} is not a signer's certificate for ${node}; run patina join, or set the mode to "off"`
-      : `replica.node is ${node}, but the relay's certificate ${cert_file} is for ${name}; restore that name,` +
-          " or delete this host's config and data directory, and run patina join under the new name",
+      : `replica.node is ${node}, but the relay's certificate ${cert_file} is for ${name}; restore that name, because a host with the relay cannot be renamed`,
   );
 }

@@ -146,8 +146,8 @@ export class OwnNode {
     }
     const msg =
       `two hosts use the node name ${node}: this one (actor ${self.id} at ${self.addr}) and` +
-      ` actor ${peer} at ${address}. They overwrite each other's rows; set a different` +
-      " replica.node on one of them";
+      ` actor ${peer} at ${address}. They overwrite each other's rows; stop one of them,` +
+      " or change its replica.node if it has no relay";
     const fields = { node, actorId: self.id, ownAddress: self.addr, peer, address };
     listCondition(
       log,

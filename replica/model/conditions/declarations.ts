@@ -354,7 +354,8 @@ const DECLARATIONS = {
     label: "CONFLICT",
     kind: "edge-fault",
     meaning: "Another running host has the same name",
-    remedy: "Stop one of the hosts permanently, or change its `replica.node` and {restart} there",
+    remedy:
+      "Stop one of the hosts permanently. Without the relay, you can instead change its `replica.node` and {restart} there. The report ends within four minutes",
     subject: "peer",
   },
   "node-name-copied": {

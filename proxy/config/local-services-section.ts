@@ -5,26 +5,23 @@ import { CONNECT_AS } from "#model/rows/source-address.ts";
 export const localServicesSection = z.strictObject({
   tcp_connect_as: z
     .enum(CONNECT_AS)
-    .optional()
+    .default("remote")
     .describe(
-      "Default of `connect_as` for TCP services on loopback. With `remote`, which `patina init`" +
-        " sets, connections come from 127.64.0.1. With `local`, they come from 127.0.0.1, which" +
-        " databases trust. If unset, it acts as `local`, and `patina status` reports each such service.",
+      "Default of `connect_as` for TCP services on loopback. With `remote`, connections come from" +
+        " 127.64.0.1. With `local`, they come from 127.0.0.1, which databases trust.",
     ),
   token_containers: z
     .enum(["own", "all"])
-    .optional()
+    .default("own")
     .describe(
-      "Containers in its networks that an app token may publish. With `own`, which `patina init` sets," +
-        " a label must assign them to its app. `all` includes those without a label. If unset, it acts" +
-        " as `all`, and `patina status` reports the tokens that this concerns.",
+      "Containers in its networks that an app token may publish. With `own`, a label must assign" +
+        " them to its app. `all` includes those without a label.",
     ),
   token_ports: z
     .enum(["granted", "all"])
-    .optional()
+    .default("granted")
     .describe(
-      "Ports that an app token may use on the addresses of a host with a relay. With `granted`," +
-        " which `patina init` sets, these are the ports in `--loopback-port`. If unset, it acts as" +
-        " `all`, and `patina status` reports the tokens that this concerns.",
+      "Ports that an app token may use on a host's own addresses. `granted` allows only the ports" +
+        " in `--loopback-port`. `all` allows every port, except on loopback.",
     ),
 });

@@ -29,6 +29,7 @@ import {
   translateNames,
 } from "./corrosion-config.ts";
 import { isTable, valueAt } from "./config-values.ts";
+import { withExplicitLimits } from "./explicit-limits.ts";
 import { rejectSharedFiles, withDefaultGlobalPath } from "./global-files.ts";
 import { type MemoryBudget, withMemoryBudget } from "./memory-budget.ts";
 import { memoryLimitOf } from "./memory-limit.ts";
@@ -141,7 +142,10 @@ export function loadConfig(options: {
       describeIssues(parsed.error.issues, written).join("\n"),
     );
   }
-  const { config: absolute, ...remarks } = withAbsolutePaths(parsed.data, dirname(file));
+  const { config: absolute, ...remarks } = withAbsolutePaths(
+    withExplicitLimits(parsed.data, raw),
+    dirname(file),
+  );
   const formatRemark = ({ key, found, text }: PathRemark, before: string): string =>
     `${sourceByKey.get(key) ?? file}: ${key}: found ${JSON.stringify(found)}; ${before}${text}`;
   if (remarks.problems.length > 0) {

@@ -91,10 +91,17 @@ export function hostConfigText(source: HostConfigSource): string {
   return [header, ...sections].join("\n");
 }
 
-/** Omits the keys of a newer signer, which this version would reject. The chart's values configure its nodes. */
+/**
+ * Omits default values, and the keys of a newer signer, which this version would reject. The chart's values
+ * configure its nodes.
+ */
 function inheritedBy({ grant, isChart }: HostConfigSource): Record<string, unknown> {
   const entries = isChart === true ? [] : Object.entries(grant.inherited ?? {});
-  return Object.fromEntries(entries.filter(([key]) => Object.hasOwn(NEW_CLUSTER_KEYS, key)));
+  return Object.fromEntries(
+    entries.filter(
+      ([key, value]) => Object.hasOwn(NEW_CLUSTER_KEYS, key) && value !== NEW_CLUSTER_KEYS[key],
+    ),
+  );
 }
 
 function restrictedTables({ members }: RestrictedJoin, dataPath: string): Record<string, unknown> {
@@ -205,8 +212,8 @@ const COMMENTS: Readonly<Record<string, readonly string[]>> = {
   acme: ["The edge orders certificates from this CA, and thereby accepts its terms of service."],
   uplink: ["This host is restricted. It sends its machines to one of these members, over TCP."],
   relay: ["Other edges reach this host's apps with mutual TLS, over TCP on the gossip port."],
-  sites: ["Sites have no limit on uploads, and ten minutes for slow responses and downloads."],
-  local_services: ["Visitors and app tokens do not get the access that local users have."],
+  sites: ["The default limits of the sites in this host's files."],
+  local_services: ["The access that visitors and app tokens get to the programs on this host."],
   renewal: ["These hosts renew this host's certificates automatically."],
   signer: [
     "This host has the CA keys and issues certificates, over TCP. Back up `ca_dir`.",

@@ -19,3 +19,15 @@ test("missing sections and nested keys get their defaults", () => {
   const earlier = { ...sections, proxy: { ...proxy, overload } } as PatinaConfig;
   expect(withMissingDefaults(earlier, "edge")).toEqual(CONFIG);
 });
+
+test("a config that 0.8 saved keeps that version's behaviour for the keys that it left unset", () => {
+  const saved = {
+    ...CONFIG,
+    local_services: { token_ports: "granted" },
+    sites: {},
+  } as PatinaConfig;
+  expect(withMissingDefaults(saved, "edge")).toMatchObject({
+    local_services: { tcp_connect_as: "local", token_containers: "all", token_ports: "granted" },
+    sites: { limit_profile: "standard" },
+  });
+});

@@ -1,13 +1,13 @@
 /**
- * Lists the safer defaults that only new clusters get, because they could break an existing one. `patina init`
- * writes them to the config and to the CA directory, and each host that joins inherits them from its signer.
+ * Lists the config keys that each joining host inherits from its signer. The signer also sends default values,
+ * and `patina init` stores them in the CA directory, because hosts of 0.8 have other defaults.
  */
 import type { PatinaConfig } from "./config.ts";
 
 /** Config values by their dotted keys. */
 export type InheritedKeys = Readonly<Record<string, string | boolean>>;
 
-/** The schema must leave each of these keys unset by default, with the behaviour of earlier versions. */
+/** The values are the defaults in the schema. */
 export const NEW_CLUSTER_KEYS: InheritedKeys = {
   "local_services.tcp_connect_as": "remote",
   "local_services.token_containers": "own",

@@ -4,9 +4,10 @@ import { z } from "zod";
 export const sitesSection = z.strictObject({
   limit_profile: z
     .enum(["standard", "relaxed"])
-    .optional()
+    .default("relaxed")
     .describe(
-      "Default of the app setting `limit_profile` for sites. `relaxed`, which new clusters have, removes the" +
-        " limit on uploads and allows ten minutes for slow responses. Use the same value on all hosts.",
+      "Default of the app setting `limit_profile` for sites. `relaxed` removes the limit on uploads and" +
+        " allows ten minutes for slow responses. A limit that an edge sets in `[proxy]` still applies," +
+        " unless that edge also sets this key to `relaxed`. Use the same value on all hosts.",
     ),
 });

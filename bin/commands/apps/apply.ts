@@ -2,6 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { usageError } from "../../errors.ts";
+import { sitesSection } from "../../../proxy/config/sites-section.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import {
   type SiteDefaults,
@@ -46,7 +47,7 @@ interface ApplyOptions extends DeployLimits {
 export async function apply(
   path: string,
   api: ApiOptions,
-  { dryRun = false, readSiteDefaults = () => ({}), ...limits }: ApplyOptions,
+  { dryRun = false, readSiteDefaults = () => sitesSection.parse({}), ...limits }: ApplyOptions,
 ): Promise<void> {
   const { objects, handovers } = await loadObjects(path, api, readSiteDefaults);
   const counts = { created: 0, changed: 0, unchanged: 0 };

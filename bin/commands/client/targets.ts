@@ -10,6 +10,7 @@ import { usageError } from "../../errors.ts";
 import { adminPathOf } from "../../../proxy/process/effective-config.ts";
 import { globalReplicaConfig } from "../../../proxy/process/replicas/global-replica-config.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
+import { sitesSection } from "../../../proxy/config/sites-section.ts";
 import {
   checkpointsSection,
   type CheckpointsConfig,
@@ -154,7 +155,7 @@ export function nodeTarget(options: GlobalOptions): string | null {
 
 /** Returns the `[sites]` section, which is empty if there is no config file. */
 export function siteDefaultsTarget(options: GlobalOptions): PatinaConfig["sites"] {
-  return hasConfig(options) ? configOf(options).sites : {};
+  return hasConfig(options) ? configOf(options).sites : sitesSection.parse({});
 }
 
 /** Returns the `[gossip]` section of the config file. */

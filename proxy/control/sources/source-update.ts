@@ -13,6 +13,8 @@ export interface Declaration {
   readonly document: DocumentByKind[DeclaredKind];
   /** Hash of the document. */
   readonly digest: string;
+  /** For the app of a site, the result of `appDigestOf` before the defaults in `[sites]` were added. */
+  readonly digestWithoutDefaults?: string;
   /**
    * Identifies the process behind a machine, such as one run of a container. When it changes, the
    * machine is recreated, so that it inherits neither a cordon nor the results of checks.

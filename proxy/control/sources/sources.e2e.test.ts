@@ -16,7 +16,7 @@ test("an object that the first sync deletes is published again at the next retry
   const sources = await startSources({
     config: {
       sources: { files: { path, env: [] } },
-      sites: {},
+      sites: { limit_profile: "relaxed" },
       relay: { mode: "off" },
       replica: { node: "here", region: "" },
     },

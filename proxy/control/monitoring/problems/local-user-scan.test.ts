@@ -5,14 +5,13 @@ import { watchLocalUsers } from "./local-user-scan.ts";
 import type { Problem } from "../../problem.ts";
 
 test.each([
-  ["127.0.0.1:5432", "tcp", null, undefined, "tcp_connect_as"],
-  ["127.0.0.2:5432 via w@192.0.2.2:8787", "tls", null, undefined, "tcp_connect_as"],
-  ["127.0.0.1:5432", "tcp", "local", undefined, null],
-  ["127.0.0.1:5432", "tcp", "remote", undefined, null],
+  ["127.0.0.2:5432 via w@192.0.2.2:8787", "tls", null, "remote", null],
+  ["127.0.0.1:5432", "tcp", "local", "remote", null],
+  ["127.0.0.1:5432", "tcp", "remote", "remote", null],
   ["127.0.0.1:5432", "tcp", null, "local", null],
   ["127.0.0.1:5432", "tcp", null, "remote", null],
-  ["127.0.0.1:3000", "http", null, undefined, null],
-  ["192.0.2.2:5432", "tcp", null, undefined, null],
+  ["127.0.0.1:3000", "http", null, "remote", null],
+  ["192.0.2.2:5432", "tcp", null, "remote", null],
   ["[::1]:5432", "tcp", null, "remote", "Publish it at 127.0.0.1, or accept"],
   ["unix:/run/db.sock via w", "tcp", null, "remote", "Publish it at 127.0.0.1, or accept"],
   ["unix:/run/db.sock via w", "tcp", "local", "remote", null],
@@ -31,7 +30,7 @@ function scan(service: {
   readonly address: string;
   readonly protocol: string;
   readonly connectAs: ConnectAs | null;
-  readonly configured: ConnectAs | undefined;
+  readonly configured: ConnectAs;
 }): Promise<readonly Problem[]> {
   const { address, protocol, connectAs, configured } = service;
   const database = new Database(":memory:");

@@ -1,8 +1,8 @@
-/** Finds this host's TCP services that take visitors for local users, unless the operator has chosen that. */
+/** Finds this host's TCP services on `::1` or a Unix socket, which cannot tell visitors from local users. */
 import { errorText } from "#base/errors.ts";
 import { LOOPBACK } from "#base/net/network-set.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
-import { type ConnectAs, REMOTE_SOURCE_IP } from "#model/rows/source-address.ts";
+import type { ConnectAs } from "#model/rows/source-address.ts";
 import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import { parseTarget } from "../../../../routing/table/service-place.ts";
@@ -18,7 +18,7 @@ interface LocalUserScanOptions {
   readonly store: Pick<StoreClient, "select">;
   readonly node: string;
   /** The value of `local_services.tcp_connect_as`. */
-  readonly configured: ConnectAs | undefined;
+  readonly configured: ConnectAs;
   readonly report: (problems: readonly Problem[]) => void;
 }
 
@@ -62,22 +62,19 @@ async function findProblems({ store, node, configured }: LocalUserScanOptions): 
 /** Returns the end of a sentence about a service, or null if nothing is to be reported. */
 function describeRisk(
   { address, protocol, connectAs }: Pick<OwnService, "address" | "protocol" | "connectAs">,
-  configured: ConnectAs | undefined,
+  configured: ConnectAs,
 ): string | null {
   if (connectAs === undefined && !isTcpProtocol(protocol)) return null;
   const place = parseTarget(address);
   if (place === null || (connectAs ?? configured) === "local") return null;
   if (!isSocketPlace(place) && !LOOPBACK.has(place.host)) return null;
-  if (place.host.startsWith("127."))
-    return (connectAs ?? configured) === "remote" ? null : UNDECIDED;
+  if (place.host.startsWith("127.")) return null;
   return connectAs === "remote" && !isSocketPlace(place) ? UNREACHABLE : NO_OTHER_SOURCE;
 }
 
-const RISK = "sees visitors as local users, whom a database may admit without a password.";
-const UNDECIDED =
-  `${RISK} Allow logins from ${REMOTE_SOURCE_IP} and set the service's connect_as = "remote", or accept` +
-  ' the risk with "local". local_services.tcp_connect_as decides for all services.';
-const NO_OTHER_SOURCE = `${RISK} Publish it at 127.0.0.1, or accept the risk with connect_as = "local".`;
+const NO_OTHER_SOURCE =
+  "sees visitors as local users, whom a database may admit without a password. Publish it at" +
+  ' 127.0.0.1, or accept the risk with connect_as = "local".';
 const UNREACHABLE =
   'is unreachable, because connect_as = "remote" needs IPv4. Publish it at 127.0.0.1.';
 /** Leaves space for other warnings among the problems that a host sends to the edges. */

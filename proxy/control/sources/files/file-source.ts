@@ -81,7 +81,7 @@ export class FileSource {
     published: readonly string[],
     node?: string,
     variables: readonly string[] = [],
-    defaults: SiteDefaults = {},
+    defaults: SiteDefaults = { limit_profile: "standard" },
   ) {
     this.#defaults = defaults;
     this.#environment = { allowed: variables, values: process.env };

@@ -3,6 +3,7 @@ import { isObject } from "#model/settings/setting-values.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
+import { appDigestOf } from "../document-digest.ts";
 import type { FileObject } from "../files/document-file.ts";
 
 export type SiteDefaults = PatinaConfig["sites"];
@@ -20,5 +21,7 @@ export function withSiteDefaults<Found extends FileObject>(
   const body = { ...object.body, settings: { limit_profile: "relaxed", ...own } };
   const read = declare({ kind, id: document.id, body }, APP_SETTINGS);
   // Only settings that are within a few characters of their maximum length can fail.
-  return read.ok ? { ...object, body, declaration: read.value.declaration } : object;
+  if (!read.ok) return object;
+  const digestWithoutDefaults = appDigestOf(declaration);
+  return { ...object, body, declaration: { ...read.value.declaration, digestWithoutDefaults } };
 }

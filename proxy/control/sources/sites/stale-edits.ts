@@ -10,7 +10,7 @@ import { lackedRules } from "../app-holds.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
-import { definitionsIn, type SiteDefinition } from "./coordination/site-states.ts";
+import { definitionsIn, isSameFile, type SiteDefinition } from "./coordination/site-states.ts";
 
 export interface StaleEdits {
   /** The keys of the published objects that must stay, although they are not in `wanted`. */
@@ -33,7 +33,7 @@ export async function rejectStaleEdits(
     if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) continue;
     if (publisher.origins.get(objectKey("apps", id))?.claim?.digest.endsWith(HELD)) continue;
     for (const appId of await findReplacedApps(publisher, definition)) {
-      const problem = await findProblem(publisher, appId, definition.app);
+      const problem = await findProblem(publisher, appId, definition);
       if (problem === null) continue;
       problems.push({ text: problem, apps: [id, appId] });
       sites.add(id).add(appId);
@@ -67,14 +67,17 @@ async function findReplacedApps(
 async function findProblem(
   publisher: Publisher,
   appId: string,
-  { document, unit }: Wanted,
+  definition: SiteDefinition,
 ): Promise<string | null> {
+  const { document, unit } = definition.app;
   const previous = recordClaimOf(publisher, appId);
   // Without a previous copy this is not an edit, and the rules for a new or restored file apply.
   const stored = previous?.digest ? await publisher.backend.get("apps", appId) : null;
   if (stored === null) return null;
   const { id, settings } = document as AppDocument;
   const isOwner = stored.nodeId === publisher.nodeId;
+  // Only the owner writes the app again when the default profile is added.
+  if (!isOwner && isSameFile(definition, previous?.digest)) return null;
   // An owner has no claim after `patina apps take-over`. Version 0.6 did not record the entries.
   if (isOwner && !(publisher.origins.has(objectKey("apps", appId)) && previous?.accessEntries))
     return null;

@@ -14,6 +14,8 @@ class Host {
   readonly fixture: PublishingFixture;
   /** Number of this host's commits that the other hosts have received. */
   sent = 0;
+  /** Applies after a restart. A host of 0.8 without the key has `standard`. */
+  profile: "standard" | "relaxed" = "standard";
   #source!: FileSource;
   #reconciler!: Reconciler;
 
@@ -112,7 +114,10 @@ class Host {
   #open(): void {
     this.#reconciler = this.fixture.reconciler("files");
     const published = this.#reconciler.publishedUnits();
-    this.#source = new FileSource(this.directory, published, this.fixture.publisher.nodeId);
+    const { nodeId } = this.fixture.publisher;
+    this.#source = new FileSource(this.directory, published, nodeId, [], {
+      limit_profile: this.profile,
+    });
   }
 }
 
@@ -144,6 +149,9 @@ afterEach(async () => {
     host.fixture.protectsOwners = false;
     host.fixture.isCurrent = true;
     host.delete();
+    if (host.profile === "standard") continue;
+    host.profile = "standard";
+    await host.restart();
   }
   await settle();
   testCount += 1;
@@ -747,6 +755,57 @@ test("a rejected edit fails the deploy of its site, but not of another site in t
   expect(await b.deployProblems(app())).toEqual([expect.stringContaining("lacks the ip_allow")]);
   expect(await b.deployProblems(other.hostnames)).toEqual([]);
 });
+
+test("an upgrade that adds the default profile is not an edit, and the owner publishes the profile", async () => {
+  await publishOn(a, b);
+  await upgrade(b);
+  expect([await owner(), b.fixture.currentProblems]).toEqual(["a", []]);
+  await upgrade(a);
+  expect((await b.servingApp())?.settings).toContain('"limit_profile":"relaxed"');
+  expect([await owner(), a.fixture.currentProblems, b.fixture.currentProblems]).toEqual([
+    "a",
+    [],
+    [],
+  ]);
+});
+
+test.each(["a follower", "the owner"])(
+  "an upgrade of %s does not publish its outdated copy",
+  async (role) => {
+    await publishOn(a, b);
+    b.write(1, { compression: true });
+    await settle();
+    if (role === "the owner") b.delete();
+    await settle();
+    await upgrade(a);
+    expect((await a.servingApp())?.settings).toContain("compression");
+  },
+);
+
+test("an upgrade of a host whose copy lacks an access rule keeps the rule, and does not freeze its backends", async () => {
+  await publishOn(a, b);
+  b.write(2);
+  await settle();
+  await upgrade(a);
+  expect(await settle()).toBe("2 2");
+  expect(a.fixture.currentProblems).toEqual([expect.stringContaining("differs from the version")]);
+});
+
+test("an upgrade of the owner keeps an access rule that was added through the API", async () => {
+  await publishOn(a);
+  const { backend } = a.fixture.publisher;
+  const settings = JSON.stringify({ ip_allow: ["10.1.0.0/16"], ip_deny: ["10.1.2.0/24"] });
+  await backend.put("apps", { id: app(), name: app(), settings });
+  await upgrade(a);
+  expect((await a.servingApp())?.settings).toContain("ip_deny");
+});
+
+/** Restarts a host with the default profile, as an upgrade from 0.8 does. */
+async function upgrade(host: Host): Promise<void> {
+  host.profile = "relaxed";
+  await host.restart();
+  await settle();
+}
 
 async function publishOn(...declaring: Host[]): Promise<void> {
   for (const host of declaring) {

@@ -35,12 +35,14 @@ import { formerOf, isDeclaring, roleOf } from "./site-role.ts";
 import {
   definitionsIn,
   type HostRecord,
+  isSameFile,
   keysOf,
   readSiteStates,
   settingsDigestOf,
   type SiteDefinition,
   type SitesReview,
   type SiteState,
+  withDigestsOf,
 } from "./site-states.ts";
 import type { SiteWaits } from "./site-waits.ts";
 import { StagedChanges } from "./staged-changes.ts";
@@ -212,13 +214,14 @@ export class SharedSites {
       for (const appId of unitByApp.keys()) skip(appId, null);
     }
     const isCurrent = this.#options.isCurrent();
-    for (const [appId, state] of states) {
+    for (const [appId, stored] of states) {
       const { nodeId } = this.#publisher;
+      const definition = definitions.get(appId);
+      const state = definition ? withDigestsOf(definition, stored) : stored;
       const own = state.records.find(({ host }) => host === nodeId);
       const others = state.records.filter((record) => record !== own);
       const unit = unitByApp.get(appId) ?? "";
       const site = { ...state, appId, unit, own, others, obsoleteKeys, lostRules, review };
-      const definition = definitions.get(appId);
       const wasSite = state.records.length > 0 || obsoleteKeys.has(this.#recordKey(appId));
       if (definition === undefined && !wasSite) continue;
       const isAmbiguous = ambiguous.some(({ document }) => document.id === appId);
@@ -297,7 +300,7 @@ export class SharedSites {
     const { digest } = definition;
     if (own?.declared === digest) return false;
     const seen = this.#publisher.origins.get(this.#recordKey(appId))?.claim?.digest ?? "";
-    if (seen !== "") return seen !== digest;
+    if (seen !== "") return !isSameFile(definition, seen);
     if (!this.#added.has(appId) || records.some(({ former }) => former.includes(digest)))
       return false;
     return !this.#isWeaker(definition, await this.#publisher.backend.get("apps", appId));

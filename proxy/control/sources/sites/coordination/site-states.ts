@@ -10,7 +10,7 @@ import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/publisher.ts";
-import { digestOf as documentDigestOf } from "../../document-digest.ts";
+import { appDigestOf } from "../../document-digest.ts";
 import type { Wanted } from "../../source-update.ts";
 import type { SiteWaits } from "./site-waits.ts";
 
@@ -20,6 +20,8 @@ export interface SiteDefinition {
   readonly hostnames: readonly Wanted[];
   /** Omits the machines, so that a change to one host's backends does not apply that host's settings. */
   readonly digest: string;
+  /** The digest of the same file on a host without the default `limit_profile`, such as one of 0.8. */
+  readonly digestWithoutDefaults: string;
 }
 
 export interface HostRecord extends SiteRecord {
@@ -56,10 +58,35 @@ export function definitionsIn(wanted: Iterable<Wanted>): Map<string, SiteDefinit
   const definitions = new Map<string, SiteDefinition>();
   for (const app of ofSites.filter(({ kind }) => kind === "apps")) {
     const hostnames = hostnamesByApp.get(app.document.id) ?? [];
-    const digests = [appDigestOf(app), ...hostnames.map(({ digest }) => digest)].toSorted();
-    definitions.set(app.document.id, { app, hostnames, digest: digestOf(digests.join()) });
+    const combine = (ofApp: string): string =>
+      digestOf([ofApp, ...hostnames.map(({ digest }) => digest)].toSorted().join());
+    const digest = combine(appDigestOf(app));
+    const digestWithoutDefaults = app.digestWithoutDefaults
+      ? combine(app.digestWithoutDefaults)
+      : digest;
+    definitions.set(app.document.id, { app, hostnames, digest, digestWithoutDefaults });
   }
   return definitions;
+}
+
+/**
+ * Returns whether a digest stands for the same file as a definition. An upgrade that only adds the default
+ * profile must not look like an edit, which would publish an outdated copy.
+ */
+export function isSameFile(definition: SiteDefinition, digest: string | null | undefined): boolean {
+  return digest === definition.digest || digest === definition.digestWithoutDefaults;
+}
+
+/** Replaces each digest that stands for the same file as `definition` with that definition's digest. */
+export function withDigestsOf(definition: SiteDefinition, state: SiteState): SiteState {
+  const translate = <Digest extends string | null>(digest: Digest) =>
+    isSameFile(definition, digest) ? definition.digest : digest;
+  const records = state.records.map((record) => {
+    const published = translate(record.published);
+    const former = record.former.map(translate).filter((digest) => digest !== published);
+    return { ...record, declared: translate(record.declared), published, former };
+  });
+  return { owner: state.owner, records };
 }
 
 /** Returns the keys of a site's app and hostnames. */
@@ -69,12 +96,6 @@ export function keysOf({ app, hostnames }: SiteDefinition): string[] {
 
 export function settingsDigestOf({ settings }: Pick<AppDocument, "id" | "settings">): string {
   return digestOf(settings === EMPTY_SETTINGS ? "" : (settings ?? ""));
-}
-
-/** Hosts of 0.6 store empty settings as null, and must get the same digests for the same site. */
-function appDigestOf({ document, digest }: Wanted): string {
-  const isEmpty = (document as AppDocument).settings === EMPTY_SETTINGS;
-  return isEmpty ? documentDigestOf({ ...document, settings: null }) : digest;
 }
 
 /** Returns an entry for each of the apps. */

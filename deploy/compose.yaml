@@ -117,8 +117,14 @@ services:
   publish:
     <<: *on-worker
     healthcheck: { disable: true }
-    volumes: ["./machines.json:/etc/patina/machines.json:ro"]
-    command: [publish, /etc/patina/machines.json, --api-addr, "127.0.0.1:8081"]
+    # The command finds the API's token in the worker host's volume.
+    volumes:
+      [
+        "./machines.json:/etc/patina/machines.json:ro",
+        "./worker.toml:/etc/patina/patina.toml:ro",
+        "worker:/var/lib/patina:ro",
+      ]
+    command: [publish, /etc/patina/machines.json]
 
 networks:
   pops:

@@ -6,6 +6,7 @@
  */
 import { z } from "zod";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
+import { isApiOpen } from "./api/api-access.ts";
 import {
   domain,
   hostPattern,
@@ -63,7 +64,7 @@ export const dbSection = z.strictObject({
     ),
 });
 
-/** The `[api]` section for a standalone replica, which allows any address without a token. */
+/** The `[api]` section of an agent, which may open the API on any address, as Corrosion does. */
 export const openApiSection = z.strictObject({
   addr: z
     .union([hostPort, z.array(hostPort).min(1, "at least one address")], {
@@ -71,15 +72,15 @@ export const openApiSection = z.strictObject({
     })
     .default("127.0.0.1:8081")
     .describe(
-      "TCP address of the HTTP API, or a list of addresses. A non-loopback address requires" +
-        " `api.authz.bearer-token`, except with `patina agent`, which only logs a warning.",
+      "TCP address of the HTTP API, or a list of addresses. With `api.authz.required = false`," +
+        " an edge accepts only loopback addresses.",
     ),
   allowed_hosts: z
     .array(hostPattern)
     .optional()
     .describe(
-      "Additional hosts that the API accepts in `Host` and `Origin` headers when no token" +
-        " is set. Each entry is `name`, `*.name`, or `*` for any host. See" +
+      "Additional hosts that the API accepts in `Host` and `Origin` headers if it requires" +
+        " no token. Each entry is `name`, `*.name`, or `*` for any host. See" +
         " docs/operations/security.md#without-a-token.",
     ),
   reserved_domains: z
@@ -117,26 +118,32 @@ export const openApiSection = z.strictObject({
     .optional(),
   authz: z
     .strictObject({
-      "bearer-token": required(
-        secret("a token"),
-        "Admin token. With it set, every request must send this token or a scoped one as" +
-          " `Authorization: Bearer TOKEN`.",
-      ),
+      "bearer-token": secret("a token")
+        .optional()
+        .describe(
+          "Admin token. Every request must send this token or a scoped one as" +
+            " `Authorization: Bearer TOKEN`. If unset, Patina generates one, which" +
+            " `patina tokens admin` prints.",
+        ),
+      required: z
+        .boolean()
+        .optional()
+        .describe(
+          "With `false`, the API ignores tokens, and every client that can connect has admin access." +
+            " Use it only for Corrosion's clients that cannot send a token. If unset, it acts as `true`.",
+        ),
     })
     .optional(),
 });
 
-/** Arguments for `refine` that require a bearer token if any API address is not loopback. */
-export const REQUIRES_TOKEN = [
-  (api: Parameters<typeof unprotectedAddresses>[0]) => unprotectedAddresses(api).length === 0,
-  {
-    path: ["addr"],
-    message: "a loopback address, or any address together with [api.authz] bearer-token",
-  },
-] as const satisfies Parameters<typeof openApiSection.refine>;
+/** The values of `addr` that an edge allows, for its error messages. */
+export const PROTECTED_ADDRESS = "a loopback address, because authz.required is false";
 
 /** The `[api]` section: the replica's HTTP API. */
-export const apiSection = openApiSection.refine(...REQUIRES_TOKEN);
+export const apiSection = openApiSection.refine((api) => unprotectedAddresses(api).length === 0, {
+  path: ["addr"],
+  message: PROTECTED_ADDRESS,
+});
 
 /** The `[admin]` section: the Unix socket for operator commands. */
 export const adminSection = z.strictObject({
@@ -486,6 +493,6 @@ export type ReplicaIdentityConfig = z.infer<typeof replicaSection>;
 
 /** Returns the API addresses that are neither loopback nor protected by a token. */
 export function unprotectedAddresses(api: ApiConfig): readonly string[] {
-  if (api.authz !== undefined) return [];
+  if (!isApiOpen(api)) return [];
   return [api.addr].flat().filter((addr) => !isLoopbackHost(splitHostPort(addr).host));
 }

@@ -65,7 +65,7 @@ export async function startHost(
       plaintext: true,
       ...options.gossip,
     }),
-    api: apiSection.parse({ addr: "127.0.0.1:0" }),
+    api: apiSection.parse({ addr: "127.0.0.1:0", authz: { required: false } }),
     perf: perfSection.parse({}),
     identity: replicaSection.parse({ node: nodeId, region: "here" }),
     kind: "worker",

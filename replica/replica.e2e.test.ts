@@ -396,7 +396,10 @@ async function startHost(
         },
       },
     }),
-    api: apiSection.parse({ addr: `127.0.0.1:${options.apiPort ?? 0}` }),
+    api: apiSection.parse({
+      addr: `127.0.0.1:${options.apiPort ?? 0}`,
+      authz: { required: false },
+    }),
     perf: perfSection.parse({}),
     identity: replicaSection.parse({ node, region: "here", ...(brake ? { brake } : {}) }),
     kind: "worker",

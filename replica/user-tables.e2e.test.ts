@@ -105,7 +105,7 @@ async function startHost(
   const replica = await startReplica({
     db: dbSection.parse({ path }),
     gossip: gossipSection.parse({ addr: "127.0.0.1:0", bootstrap, preset: "lan", plaintext: true }),
-    api: apiSection.parse({ addr: "127.0.0.1:0" }),
+    api: apiSection.parse({ addr: "127.0.0.1:0", authz: { required: false } }),
     perf: perfSection.parse({}),
     identity: replicaSection.parse({ node, region: "here", publish_node: false }),
     kind: "worker",

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import type { EffectiveConfig } from "../../proxy/process/effective-config.ts";
 import { runningSupervisor } from "../../watchdog/supervisor/state-folder.ts";
+import { withSavedAdminToken } from "./admin-token.ts";
 import { type LoadedConfig, loadConfig } from "./config-file.ts";
 import { isTable, valueAt } from "./config-values.ts";
 import { memoryLimitOf } from "./memory-limit.ts";
@@ -62,10 +63,11 @@ export function planReload(
     kept.length === 0
       ? wanted
       : loadConfig({ ...options, overrides: [...overrides, ...structuredClone(kept)] });
+  const next = withSavedAdminToken(loaded.config);
   return {
     loaded,
-    applied: changesBetween(running, loaded.config),
-    needsRestart: changesBetween(loaded.config, wanted.config),
+    applied: changesBetween(running, next),
+    needsRestart: changesBetween(next, withSavedAdminToken(wanted.config)),
   };
 }
 

@@ -58,8 +58,8 @@ export interface LoadedConfig {
   readonly warnings: readonly string[];
   /** True if `replica.node` is neither configured nor saved, so that it has a new default. */
   readonly hasNewNodeName: boolean;
-  /** True if `proxy.drain_timeout_ms` is configured. Its default does not apply to a replaced relay. */
-  readonly hasDrainTimeout: boolean;
+  /** Returns whether the file, the environment or a flag sets a dotted key. */
+  readonly isSet: (key: string) => boolean;
   /** Undefined for an agent. */
   readonly memory: MemoryBudget | undefined;
 }
@@ -180,18 +180,17 @@ export function loadConfig(options: {
     const source = sourceByKey.get("api.addr") ?? file;
     warnings.push(
       `${source}: api.addr: OPEN TO ALL: any client that can reach ${addr} can read and write` +
-        " the database; set api.authz.bearer-token",
+        " the database; remove api.authz.required = false",
     );
   }
   const hash = createHash("sha256").update(JSON.stringify(config)).digest("hex");
-  const hasDrainTimeout = valueAt(raw, ["proxy", "drain_timeout_ms"]) !== undefined;
   return {
     config,
     file,
     hash,
     warnings,
     hasNewNodeName: knownNode === null,
-    hasDrainTimeout,
+    isSet: (key) => valueAt(raw, key.split(".")) !== undefined,
     memory,
   };
 }

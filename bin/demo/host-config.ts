@@ -35,6 +35,8 @@ export interface Host extends HostSpec {
 interface Surroundings {
   /** Port of the demo's ACME CA. */
   readonly caPort: number;
+  /** The admin token of every host's API. */
+  readonly token: string;
   readonly hosts: Iterable<Host>;
   readonly machines: Iterable<{ readonly place: Place; readonly port: number }>;
 }
@@ -45,7 +47,7 @@ interface Surroundings {
  */
 export function configOf(
   host: Host,
-  { caPort, hosts, machines }: Surroundings,
+  { caPort, token, hosts, machines }: Surroundings,
 ): Record<string, unknown> {
   const all = [...hosts];
   const seed = all.find(({ place }) => place.region === host.place.region);
@@ -53,7 +55,7 @@ export function configOf(
   const common = {
     db: { path: DATABASE },
     gossip: gossipOf(host.gossipPort, seed?.gossipPort, TLS_DIRECTORY.cluster),
-    api: { addr: loopback(host.apiPort) },
+    api: { addr: loopback(host.apiPort), authz: { "bearer-token": token } },
     replica: { node: host.name, region: host.place.region },
     telemetry: { prometheus: { addr: loopback(host.metricsPort) } },
     log: { level: "info" },

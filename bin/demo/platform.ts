@@ -14,6 +14,7 @@ import { fileURLToPath } from "node:url";
 import { stringify } from "smol-toml";
 import { request } from "undici";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { newAdminToken } from "../config/admin-token.ts";
 import { enrollHosts } from "./enrollment.ts";
 import type { Place } from "./geography.ts";
 import { configOf, loopback, type Host, type HostSpec } from "./host-config.ts";
@@ -29,6 +30,12 @@ interface Machine {
   readonly capacity?: { readonly workers: number; readonly serviceMs: number };
 }
 
+interface ApiCall {
+  readonly method: "PUT" | "POST" | "DELETE";
+  readonly path: string;
+  readonly body?: unknown;
+}
+
 /** Receives one line of text for each platform event. */
 type EventListener = (line: string) => void;
 
@@ -39,6 +46,8 @@ export class Platform {
   readonly folder: string;
   /** Port of the ACME CA, which listens only during its step of the tour. */
   caPort = 0;
+  /** The admin token of every host's API. */
+  readonly token = newAdminToken();
   readonly #appId = "hello";
   readonly #onEvent: EventListener;
   readonly #processByName = new Map<string, ChildProcess>();
@@ -288,6 +297,7 @@ export class Platform {
   #writeConfig(host: Host): void {
     const surroundings = {
       caPort: this.caPort,
+      token: this.token,
       hosts: this.hosts.values(),
       machines: this.machines.values(),
     };
@@ -329,19 +339,21 @@ export class Platform {
     return this.#send(hostName, { method: "POST", path, body });
   }
 
-  /** Sends a request to a host's API and returns the response body. */
-  async #send(
-    hostName: string,
-    { method, path, body }: { method: "PUT" | "POST"; path: string; body: unknown },
-  ): Promise<string> {
-    const response = await request(`http://${loopback(this.host(hostName).apiPort)}${path}`, {
+  /** Sends a request to a host's API with the admin token, and returns the response whatever its status. */
+  callApi(hostName: string, { method, path, body }: ApiCall): ReturnType<typeof request<null>> {
+    return request(`http://${loopback(this.host(hostName).apiPort)}${path}`, {
       method,
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify(body),
+      headers: { authorization: `Bearer ${this.token}`, "content-type": "application/json" },
+      body: body === undefined ? null : JSON.stringify(body),
     });
+  }
+
+  /** Sends a request to a host's API and returns the response body. */
+  async #send(hostName: string, call: ApiCall): Promise<string> {
+    const response = await this.callApi(hostName, call);
     const text = await response.body.text();
     if (response.statusCode < 300) return text;
-    const what = `${method} ${path} at ${hostName}`;
+    const what = `${call.method} ${call.path} at ${hostName}`;
     throw new PatinaError(
       "DEMO_FAILED",
       `the demo's API request ${what} failed: ${response.statusCode} ${text}`,

@@ -46,18 +46,17 @@ async function confineRestrictedHost(
   if (!(await eventually(isRouted, () => true)))
     return { facts: [], faults: [`${pop} did not return a response from ${id}`] };
   const [facts, faults]: [string[], string[]] = [[`${pop} -> ${id} on ${host}`], []];
-  const api = `http://${loopback(platform.host(host).apiPort)}/v1`;
   const attempts = [
     ["a machine for hello", "machines/intruder", { ...machine, app: "hello" }],
     ["the hostname of hello", `hostnames/${platform.hostname}`, { app: "blog" }],
   ] as const;
   for (const [what, path, document] of attempts) {
-    const headers = { "content-type": "application/json" };
-    const sent = { method: "PUT", headers, body: JSON.stringify(document) } as const;
-    const { statusCode, body } = await request(`${api}/${path}`, sent);
+    const call = { method: "PUT", path: `/v1/${path}`, body: document } as const;
+    const { statusCode, body } = await platform.callApi(host, call);
     const { error = "" } = (await body.json()) as { error?: string };
     (statusCode === 403 ? facts : faults).push(`${what}: ${statusCode} ${error.split(";")[0]}`);
   }
-  await (await request(`${api}/machines/intruder`, { method: "DELETE" })).body.dump();
+  const removal = await platform.callApi(host, { method: "DELETE", path: "/v1/machines/intruder" });
+  await removal.body.dump();
   return { facts, faults };
 }

@@ -163,7 +163,8 @@ export class View implements TourListener {
           : []),
       ]);
     }
-    return `${table.toString()}\n${ansis.dim("Dashboard:")} ${platform.dashboardUrl}\n`;
+    const dashboard = `${ansis.dim("Dashboard:")} ${platform.dashboardUrl}`;
+    return `${table.toString()}\n${dashboard}\n${ansis.dim("Its token:")} ${platform.token}\n`;
   }
 
   /** Returns the request rate, measured over intervals of about one second. */

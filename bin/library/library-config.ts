@@ -12,31 +12,28 @@ import { stringify } from "smol-toml";
 export type LibraryConfig = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
 
 /**
- * Fills in defaults that make Patina reachable only from this host. Gossip defaults to plaintext on
- * loopback, unless the config sets its address or TLS. `node` is the default node name, needed
+ * Fills in defaults that make Patina reachable only from this host. Gossip is off unless the config
+ * sets its address, peers or protection, because any local user could join a plaintext cluster. `node` is the default node name, needed
  * because several replicas on one host cannot all use the hostname.
  */
 export function withLoopback(config: LibraryConfig, node: string): LibraryConfig {
   const { replica = {}, gossip = {}, proxy, api, telemetry } = config;
-  const isOpen = gossip["addr"] === undefined && gossip["tls"] === undefined;
-  const protection = isOpen ? { plaintext: true } : {};
+  const standalone = ["addr", "bootstrap", "plaintext", "tls"].every(
+    (key) => gossip[key] === undefined,
+  );
+  const isLocal = gossip["addr"] === undefined && gossip["tls"] === undefined;
   // Treat a generated name like no name: do not publish a node row, because the replica might join
   // a Corrosion cluster.
-  const publish_node = isOpen ? false : gossip["tls"] === undefined || "auto";
+  const publish_node = isLocal ? false : gossip["tls"] === undefined || "auto";
   const name = replica["node"] === undefined ? { node, publish_node } : {};
   return {
     ...config,
     replica: { ...name, ...replica },
-    gossip: { addr: ANY_PORT, preset: "lan", ...protection, ...gossip },
+    gossip: { addr: ANY_PORT, preset: "lan", standalone, ...gossip },
     proxy: { http: ANY_PORT, ...proxy },
     api: { addr: ANY_PORT, ...api },
     telemetry: { prometheus: { addr: ANY_PORT }, ...telemetry },
   };
-}
-
-/** Returns whether `withLoopback` turns on plaintext gossip that the config does not ask for. */
-export function isOpenByDefault({ gossip = {} }: LibraryConfig): boolean {
-  return ["addr", "tls", "plaintext", "standalone"].every((key) => gossip[key] === undefined);
 }
 
 /** Serializes a config as TOML. Throws a `TypeError` for a value that TOML cannot represent. */

@@ -8,14 +8,13 @@
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { mkdtempSync } from "node:fs";
+import { mkdtempSync, readFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import {
   configText,
-  isOpenByDefault,
   nameOf,
   withLoopback,
   writeConfigText,
@@ -58,6 +57,8 @@ export interface Ending {
 export interface Replica {
   /** Base URL of the HTTP API, such as `http://127.0.0.1:41233`. */
   readonly api: string;
+  /** The admin token at startup. Send it to the API as `Authorization: Bearer TOKEN`. */
+  readonly token: string;
   /** Gossip address as `host:port`, for other replicas' `gossip.bootstrap`. */
   readonly gossip: string;
   /** Base URL of `/metrics`, `/healthz` and `/readyz`. */
@@ -116,6 +117,7 @@ class SupervisedPatina implements Edge {
   readonly #child: ChildProcess;
   readonly #follower: LogFollower;
   #isClosing = false;
+  #token = "";
   /** The error that made this class stop a startup, or null. */
   #startupError: PatinaExitError | null = null;
   #setReady: () => void = () => undefined;
@@ -127,7 +129,9 @@ class SupervisedPatina implements Edge {
       generatedFile: typeof options.config === "string" ? null : file,
       onLog: options.onLog,
       onReady: () => {
-        if (!this.#isClosing) this.#setReady();
+        if (this.#isClosing) return;
+        this.#token = readAdminToken(this.#follower.effectiveConfigFile);
+        this.#setReady();
       },
       onCrashLoop: (error) => {
         this.#startupError = error;
@@ -161,6 +165,10 @@ class SupervisedPatina implements Edge {
 
   get api(): string {
     return this.#follower.urlOf("api");
+  }
+
+  get token(): string {
+    return this.#token;
   }
 
   get gossip(): string {
@@ -216,22 +224,16 @@ function writeConfig({ config = {}, folder }: PatinaOptions): {
   const text = configText(
     withLoopback(config, nameOf(folder === undefined ? randomUUID() : resolve(folder))),
   );
-  if (isOpenByDefault(config)) warnAboutOpenGossip();
   const home = folder === undefined ? mkdtempSync(join(tmpdir(), "patina-")) : resolve(folder);
   return { file: writeConfigText(home, text), temporaryFolder: folder === undefined ? home : "" };
 }
 
-let hasWarned = false;
-
-/** Uses Node's warnings, because a program without `onLog` never sees Patina's log. */
-function warnAboutOpenGossip(): void {
-  if (hasWarned) return;
-  hasWarned = true;
-  process.emitWarning(
-    "Patina's gossip is plaintext, so any local user can join this replica and change its routes. Set" +
-      " gossip.tls and api.authz to prevent that, or gossip.plaintext to accept it.",
-    { code: "PATINA_GOSSIP_OPEN" },
-  );
+/** Reads the token from the effective config, which has it whether it is configured or generated. */
+function readAdminToken(effectiveConfigFile: string): string {
+  const { config } = JSON.parse(readFileSync(effectiveConfigFile, "utf8")) as {
+    config: { api: { authz: { "bearer-token": string } } };
+  };
+  return config.api.authz["bearer-token"];
 }
 
 /**

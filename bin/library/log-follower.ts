@@ -51,6 +51,8 @@ interface LogFollowerOptions {
 export class LogFollower {
   /** The replica's gossip address, or the empty string until it has been logged. */
   gossip = "";
+  /** Path of the effective config, or the empty string until it has been logged. */
+  effectiveConfigFile = "";
   readonly #options: LogFollowerOptions;
   readonly #log: LogLine[] = [];
   /** Listener addresses by name. Only the metrics port can change on a restart. */
@@ -157,6 +159,7 @@ export class LogFollower {
       if (metrics !== null) this.#urls.set("metrics", `${reachable(metrics.host)}:${metrics.port}`);
       if (line["isApiTls"] === true) this.#tlsNames.add("api");
       this.gossip = String(line["gossip"]);
+      this.effectiveConfigFile = String(line["effectiveConfig"]);
       this.#hasReplica = true;
     } else if (event === "edge-ready") {
       this.#isServing = true;

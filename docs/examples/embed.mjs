@@ -7,6 +7,7 @@ import { createEdge, createReplica } from "patina";
 const machine = createServer((_, res) => res.end("hello")).listen(0, "127.0.0.1");
 await once(machine, "listening");
 
+// Any local user can join a plaintext cluster, so use `gossip.tls` on a shared computer.
 const gossip = { plaintext: true };
 const edge = await createEdge({ config: { gossip } });
 const worker = await createReplica({ config: { gossip: { ...gossip, bootstrap: [edge.gossip] } } });
@@ -33,7 +34,7 @@ machine.close();
 async function publish(path, document) {
   const result = await fetch(`${worker.api}/v1/${path}`, {
     method: "PUT",
-    headers: { "content-type": "application/json" },
+    headers: { authorization: `Bearer ${worker.token}`, "content-type": "application/json" },
     body: JSON.stringify(document),
   });
   if (!result.ok) throw new Error(await result.text());

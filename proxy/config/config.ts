@@ -15,6 +15,8 @@ import {
   dbSection,
   gossipSection,
   openApiSection,
+  PROTECTED_ADDRESS,
+  unprotectedAddresses,
   perfSection,
   replicaSection,
   type GossipConfig,
@@ -31,6 +33,7 @@ import { checkEnrollment, renewalSection, signerSection } from "./enrollment-sec
 import { uplinkSection } from "./uplink-section.ts";
 import { type CertificatesConfig, certificatesSection } from "./certificates-section.ts";
 import { type GlobalConfig, globalSection } from "./global-section.ts";
+import { globalApiOf } from "./host-role.ts";
 import { type ListeningConfig, portConflicts } from "./port-conflicts.ts";
 import { proxySection } from "./proxy-section.ts";
 import { cacheSection } from "./cache-section.ts";
@@ -117,6 +120,7 @@ const sections = {
 export const configFile = z
   .strictObject({ ...sections, api: prefaulted(apiSection) })
   .superRefine(checkCrossKeyRules)
+  .superRefine(checkGlobalApi)
   .superRefine(checkOwnerRule)
   .superRefine(checkEnrollment)
   .superRefine(checkRelay)
@@ -126,6 +130,7 @@ export const configFile = z
 export const agentConfigFile = z
   .strictObject({ ...sections, api: prefaulted(openApiSection) })
   .superRefine(checkCrossKeyRules)
+  .superRefine(checkGlobalApi)
   .superRefine(checkOwnerRule)
   .superRefine(checkEnrollment)
   .superRefine(checkRelay);
@@ -134,6 +139,7 @@ export const agentConfigFile = z
 export type PatinaConfig = z.infer<typeof configFile>;
 
 interface ParsedSections {
+  readonly api: z.infer<typeof openApiSection>;
   readonly certificates: CertificatesConfig;
   readonly acme?: AcmeConfig | undefined;
   readonly replica: z.infer<typeof replicaSection>;
@@ -143,6 +149,14 @@ interface ParsedSections {
   readonly fault: z.infer<typeof faultSection>;
   readonly watchdog: z.infer<typeof watchdogSection>;
   readonly global?: GlobalConfig | undefined;
+}
+
+function checkGlobalApi({ api, global }: ParsedSections, context: z.RefinementCtx): void {
+  if (global === undefined) return;
+  for (const input of unprotectedAddresses(globalApiOf(api, global.api))) {
+    const path = ["global", "api", "addr"];
+    context.addIssue({ code: "custom", path, input, message: PROTECTED_ADDRESS });
+  }
 }
 
 /** Validates constraints that involve more than one key. */

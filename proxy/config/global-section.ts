@@ -7,7 +7,6 @@ import {
   checkpointsSection,
   dbSection,
   gossipSection,
-  REQUIRES_TOKEN,
   openApiSection,
 } from "../../replica/config.ts";
 import { hostPort, ipPort, path } from "../../replica/config-fields.ts";
@@ -64,10 +63,9 @@ export const globalSection = z.strictObject({
         .default("127.0.0.1:8082")
         .describe(
           "TCP address, or list of addresses, of the global replica's HTTP API; see `api.addr`." +
-            " Unless `global.api.authz` is set, it requires the token in `api.authz`.",
+            " Unless `global.api.authz` is set, `api.authz` applies to it.",
         ),
     })
-    .refine(...REQUIRES_TOKEN)
     .prefault({}),
   checkpoints: checkpointsSection.optional(),
   gateway: gateway.prefault({}),

@@ -106,7 +106,7 @@ export class Components {
       onReplicaStatus: (event) => {
         if (event.kind === "started") {
           this.replica.started();
-          logAddresses(effective.config, event.gossip, this.watchdog.healthSocket?.port);
+          logAddresses(effective, event.gossip, this.watchdog.healthSocket?.port);
         }
         this.status.handleReplicaEvent(event);
       },

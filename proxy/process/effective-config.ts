@@ -288,7 +288,10 @@ export async function loadEffectiveConfig(path: string): Promise<EffectiveConfig
   if (process.env["PATINA_AWAITS"] === "takeOver") requireCurrentLibraries(effective);
   // The schema is large, so an edge does not normally load it.
   const { withMissingDefaults } = await import("../config/missing-defaults.ts");
-  return { ...effective, config: withMissingDefaults(effective.config, effective.mode) };
+  const config = withMissingDefaults(effective.config, effective.mode);
+  // Only 0.8 and earlier write no `authz`. Their API stays open until `patina upgrade` has made the operator decide.
+  const api = { ...config.api, authz: config.api.authz ?? { required: false } };
+  return { ...effective, config: { ...config, api } };
 }
 
 /** Returns the last time that a file was added to or replaced in a directory of the config schema. */

@@ -4,14 +4,11 @@
  * a firewall may restrict it further.
  */
 import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { isApiOpen } from "../../replica/api/api-access.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { adminPathOf, type EffectiveConfig } from "./effective-config.ts";
-import { acceptsRestrictedHosts, metricsAddressOf } from "../config/host-role.ts";
-import {
-  aboutGlobalReplica,
-  globalApiOf,
-  globalReplicaConfig,
-} from "./replicas/global-replica-config.ts";
+import { acceptsRestrictedHosts, globalApiOf, metricsAddressOf } from "../config/host-role.ts";
+import { aboutGlobalReplica, globalReplicaConfig } from "./replicas/global-replica-config.ts";
 
 export interface ListenerAccess {
   /** A name such as `http`, `dns` or `global-api`. */
@@ -82,10 +79,10 @@ export function accessWarnings({ api, proxy, fault, global }: PatinaConfig): rea
 
 function apiWarnings(api: PatinaConfig["api"]): string[] {
   const warnings: string[] = [];
-  if (api.authz === undefined && api.allowed_hosts?.includes("*")) {
+  if (isApiOpen(api) && api.allowed_hosts?.includes("*")) {
     warnings.push("api.allowed_hosts: * lets any web page use the API through a visitor's browser");
   }
-  for (const addr of api.authz === undefined || api.tls !== undefined ? [] : [api.addr].flat()) {
+  for (const addr of isApiOpen(api) || api.tls !== undefined ? [] : [api.addr].flat()) {
     if (isLoopbackHost(splitHostPort(addr).host)) continue;
     warnings.push(
       `api.addr: the token for ${addr} is sent in plain text; set api.tls.cert_file to use HTTPS`,
@@ -178,7 +175,7 @@ function apiListeners({ addr, authz, tls }: PatinaConfig["api"]): ListenerAccess
     name: "api",
     ...at(one),
     protocol: tls === undefined ? "HTTP" : "HTTPS",
-    protectedBy: authz === undefined ? NOTHING : "token",
+    protectedBy: isApiOpen({ authz }) ? NOTHING : "token",
     allows: "read and write every row",
   }));
 }

@@ -9,6 +9,7 @@ import { QueryThread } from "../query/query-thread.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import { SubscriptionThread } from "../subscriptions/subscription-thread.ts";
 import type { Address } from "../types.ts";
+import { adminTokenOf } from "./api-access.ts";
 import type { ApiBackend, Health } from "./api-types.ts";
 import { REPLICA_ROUTES } from "./routes/replica-routes.ts";
 import { type VersionSources, VersionWaiters } from "./routes/version-waiters.ts";
@@ -104,7 +105,7 @@ export class ReplicaApi {
       routes: [...REPLICA_ROUTES, ...handlers.routes],
       connectionsMax: apiConnectionsMax,
       addresses: [api.addr].flat().map((one, at) => ({ ...splitHostPort(one), fd: apiFds[at] })),
-      bearerToken: api.authz?.["bearer-token"] ?? null,
+      bearerToken: adminTokenOf(api),
       allowedHosts: api.allowed_hosts,
       endpointName: api.endpoint_name ?? null,
       certificate: this.certificate,

@@ -21,6 +21,7 @@ import { createCertificateAuthority } from "../../replica/driver/certificates/ce
 import {
   clientFiles,
   type ConfigSections,
+  generatedToken,
   issueMemberFiles,
   loopbackConfig,
   PATIENT_WATCHDOG,
@@ -163,7 +164,13 @@ export class TestHost {
     this.httpPort = http;
     const { ip, configFile } = this;
     const { name, kind } = options;
-    this.#replica = new ReplicaClient({ host: name, cluster: "test", ip, port: api });
+    this.#replica = new ReplicaClient({
+      host: name,
+      cluster: "test",
+      ip,
+      port: api,
+      token: () => this.token,
+    });
     this.#runner = new HostRunner({
       name,
       isEdge: kind === "edge",
@@ -185,6 +192,17 @@ export class TestHost {
   /** The API address as `host:port`, for use in command-line flags. */
   get apiAddress(): string {
     return joinHostPort(this.ip, this.ports.api);
+  }
+
+  /** The configured or generated admin token. Undefined if the host has not generated one yet. */
+  get token(): string | undefined {
+    const authz = this.options.config?.["api"]?.["authz"] as Record<string, string> | undefined;
+    return authz?.["bearer-token"] ?? generatedToken(this.databaseFile);
+  }
+
+  /** The header that gives a request to the host's API admin access. */
+  get authorization(): { authorization: string } {
+    return { authorization: `Bearer ${this.token}` };
   }
 
   get configFile(): string {

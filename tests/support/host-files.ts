@@ -1,5 +1,5 @@
 /** Builds the certificates and config files of the hosts that tests and benchmarks start. */
-import { mkdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { joinHostPort } from "#base/net/host-port.ts";
 import {
@@ -84,6 +84,12 @@ export function writeFiles(directory: string, files: Readonly<Record<string, str
   for (const [name, text] of Object.entries(files)) {
     writeFileSync(join(directory, name), text, { mode: 0o600 });
   }
+}
+
+/** Returns the admin token that the host of this database has generated, if it has. */
+export function generatedToken(databaseFile: string): string | undefined {
+  const file = `${databaseFile}.admin-token`;
+  return existsSync(file) ? readFileSync(file, "utf8").trim() : undefined;
 }
 
 /** Returns a config with the `lan` preset and mTLS. The keys of later overrides take priority. */

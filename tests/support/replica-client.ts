@@ -7,7 +7,8 @@ export interface ReplicaClientOptions {
   readonly cluster: string;
   readonly ip: string;
   readonly port: number;
-  readonly token?: string;
+  /** A function is called for each request, because a host generates its token at startup. */
+  readonly token?: string | (() => string | undefined);
 }
 
 /** The fields of `GET /v1/status` that tests read. */
@@ -33,7 +34,8 @@ export class ReplicaClient {
 
   /** Sends a request with a JSON body and returns the response, whatever its status. */
   async request(method: string, path: string, document?: unknown): Promise<TestResponse> {
-    const { ip, port, token } = this.#options;
+    const { ip, port, token: source } = this.#options;
+    const token = typeof source === "function" ? source() : source;
     const headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
     const body = document === undefined ? {} : { body: JSON.stringify(document) };
     return await send(port, path, { ip, method, headers, ...body });

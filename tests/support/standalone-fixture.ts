@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
+import { generatedToken } from "./host-files.ts";
 import { startPatina } from "./process-fixture.ts";
 import { get, send, until } from "./request-fixture.ts";
 
@@ -30,6 +31,8 @@ export async function startStandalone(env: Record<string, string>, listener: Req
   stack.defer(() => edge.end());
   await until("the edge is ready", async () => (await get(health, "/readyz")).status === 200);
   const address = `127.0.0.1:${(app.address() as AddressInfo).port}`;
+  const token = generatedToken(join(directory.path, "patina.db"));
+  const authorization = { authorization: `Bearer ${token}` };
   const services = [{ name: "web", address }];
   const documents = {
     "/v1/hostnames/shop.test": { app: "shop", service: "web" },
@@ -38,6 +41,7 @@ export async function startStandalone(env: Record<string, string>, listener: Req
   for (const [path, document] of Object.entries(documents)) {
     const { status, text } = await send(api, path, {
       method: "PUT",
+      headers: authorization,
       body: JSON.stringify(document),
     });
     if (status !== 200) throw new Error(`${path}: ${status} ${text}`);
@@ -51,6 +55,7 @@ export async function startStandalone(env: Record<string, string>, listener: Req
     config,
     http,
     api,
+    authorization,
     health,
     ask,
     [Symbol.asyncDispose]: () => resources.disposeAsync(),

@@ -135,7 +135,7 @@ export async function requireSuccess(answer: {
   if (answer.status < 300) return text;
   const hint =
     answer.status === 401
-      ? " (specify the API's bearer token with --token, or use sudo so that the command can read it from the config)"
+      ? " (set PATINA_API_TOKEN, or use sudo and the host's --config so that the command finds the token)"
       : "";
   const reason = visibleText(reasonIn(text));
   throw new PatinaError("API_REFUSED", `the API returned ${answer.status}: ${reason}${hint}`);

@@ -5,18 +5,20 @@
 import { dirname, join, resolve } from "node:path";
 import { readStrictPem } from "#base/net/pem.ts";
 import { errorText } from "#base/errors.ts";
-import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { usageError } from "../../errors.ts";
 import { adminPathOf } from "../../../proxy/process/effective-config.ts";
 import { globalReplicaConfig } from "../../../proxy/process/replicas/global-replica-config.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { sitesSection } from "../../../proxy/config/sites-section.ts";
+import { isApiOpen } from "../../../replica/api/api-access.ts";
 import {
   checkpointsSection,
   type CheckpointsConfig,
   openApiSection,
 } from "../../../replica/config.ts";
 import type { ApiOptions } from "./api-client.ts";
+import { findAdminToken } from "../../config/admin-token.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import type { Override } from "../../config/overrides.ts";
 import { defaultConfigFile, hasDefaultConfig } from "../../config/system-host.ts";
@@ -55,28 +57,40 @@ export function overridesFromGlobals(options: GlobalOptions): Override[] {
 /**
  * Returns the HTTP API to call, taken from the flags, the config file or the default address, in
  * that order. Uses HTTPS if the address starts with `https://`, `api.tls` is configured, or
- * `--api-ca` is given. The token comes from `--token`, `PATINA_API_TOKEN` or the config file.
- * Throws `USAGE` if the CA file cannot be read.
+ * `--api-ca` is given. The token comes from `--token`, `PATINA_API_TOKEN` or the host's files.
+ * Throws `USAGE` if the CA file cannot be read, and `CONFIG_UNREADABLE` if the token's file cannot.
  */
 export function apiTarget(options: GlobalOptions & { readonly token?: string }): ApiOptions {
   const { apiAddr, token = process.env["PATINA_API_TOKEN"]?.trim() || undefined } = options;
-  const given = token === undefined ? {} : { token };
-  if (apiAddr !== undefined || !hasConfig(options)) {
-    const [, scheme, address = DEFAULT_API] = /^(https?:\/\/)?(.+?)\/?$/.exec(apiAddr ?? "") ?? [];
-    if (!openApiSection.shape.addr.safeParse(address).success) {
-      throw usageError(`--api-addr ${apiAddr}: expected host:port`);
-    }
-    return { apiAddr: address, ...given, ...caOptionOf(options, scheme === "https://") };
+  if (apiAddr === undefined && hasConfig(options)) return configuredApi(options, token);
+  const [, scheme, address = DEFAULT_API] = /^(https?:\/\/)?(.+?)\/?$/.exec(apiAddr ?? "") ?? [];
+  if (!openApiSection.shape.addr.safeParse(address).success) {
+    throw usageError(`--api-addr ${apiAddr}: expected host:port`);
   }
-  return apiOf(configOf(options).api, { apiCa: options.apiCa, token });
+  const known = token ?? ownTokenFor(address, options);
+  return {
+    apiAddr: address,
+    ...(known === undefined ? {} : { token: known }),
+    ...caOptionOf(options, scheme === "https://"),
+  };
 }
 
 /**
  * Returns the API of this edge's global replica. Throws `USAGE` if the config has no `[global]`
  * section.
  */
-export function globalApiTarget(options: GlobalOptions): ApiOptions {
-  return apiOf(configOf({ ...options, global: true }).api, options);
+export function globalApiTarget(options: GlobalOptions & { readonly token?: string }): ApiOptions {
+  return configuredApi({ ...options, global: true }, options.token);
+}
+
+/** Returns the configured or generated admin token, if there is one. Throws like `findAdminToken`. */
+export function adminTokenTarget(
+  options: GlobalOptions,
+  config = configOf(options),
+): string | undefined {
+  // The global replica uses the token that is stored next to the regional database.
+  const regional = options.global === true ? configOf({ ...options, global: false }) : config;
+  return config.api.authz?.["bearer-token"] ?? findAdminToken(regional);
 }
 
 /** Whether the command addresses the regional replica of an edge that also has a global one. */
@@ -86,17 +100,30 @@ export function hasGlobalReplica(options: GlobalOptions): boolean {
   return configOf(options).global !== undefined;
 }
 
-function apiOf(
-  api: PatinaConfig["api"],
-  { apiCa, token }: { readonly apiCa?: string | undefined; readonly token?: string | undefined },
-): ApiOptions {
-  const known = token ?? api.authz?.["bearer-token"];
+function configuredApi(options: GlobalOptions, token: string | undefined): ApiOptions {
+  const config = configOf(options);
+  const { api } = config;
+  const known = token ?? (isApiOpen(api) ? undefined : adminTokenTarget(options, config));
   const [addr = DEFAULT_API] = [api.addr].flat();
   return {
     apiAddr: dialable(addr),
     ...(known === undefined ? {} : { token: known }),
-    ...caOptionOf({ apiCa: apiCa ?? api.tls?.ca_file }, api.tls !== undefined),
+    ...caOptionOf({ apiCa: options.apiCa ?? api.tls?.ca_file }, api.tls !== undefined),
   };
+}
+
+/** Returns the host's admin token only for an address of its own API, so that no other server receives it. */
+function ownTokenFor(address: string, options: GlobalOptions): string | undefined {
+  if (!hasConfig(options)) return undefined;
+  const { host, port } = splitHostPort(address);
+  const config = configOf(options);
+  const isOwn = [config.api.addr].flat().some((one) => {
+    const own = splitHostPort(dialable(one));
+    const isSameHost = own.host === host || (host === "localhost" && isLoopbackHost(own.host));
+    // With port 0, the system chooses the port.
+    return isSameHost && (own.port === port || own.port === 0);
+  });
+  return isOwn && !isApiOpen(config.api) ? adminTokenTarget(options, config) : undefined;
 }
 
 function caOptionOf(

@@ -127,7 +127,6 @@ const without = (flag: string): Pick<Mode, "condition" | "when"> => ({
 });
 
 const MODES: readonly Mode[] = [
-  { commands: API_CLIENTS, flags: CONFIG, ...withFlags("--api-addr") },
   { commands: ADMIN_CLIENTS, flags: CONFIG, ...withFlags(ADMIN) },
   { commands: "proxy", flags: ["--https-listen", "--local-ca"], ...without("--https") },
   { commands: "query", flags: ["--columns", "--timer"], ...withFlags("--json") },

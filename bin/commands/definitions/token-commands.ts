@@ -30,6 +30,12 @@ export function addTokenCommands(patina: Command): void {
     .description("list this host's tokens, without their secrets")
     .action(async (_options, command: Command) => (await load()).list(command.optsWithGlobals()));
   tokens
+    .command("admin")
+    .description("print the admin token from this host's files")
+    .action(async (_options, command: Command) =>
+      (await import("../cluster/admin-token.ts")).printAdminToken(command.optsWithGlobals()),
+    );
+  tokens
     .command("revoke")
     .description("revoke tokens and abort their open requests")
     .argument("<names...>", "the names of the tokens")

@@ -48,6 +48,7 @@ export async function demo(options: {
     if (isStarted) {
       view.event(`sending ${RATE_PER_SECOND} requests per second to each edge`);
       view.line(`Watch the tour in the dashboard: ${platform.dashboardUrl}`);
+      view.line(`Sign in with the token ${platform.token}`);
       view.follow(platform, () => running.trafficByPop.values());
       const isFinished = await Promise.race([running.run().then(() => true), interrupted]);
       if (isFinished && !isOnce) {
@@ -91,6 +92,7 @@ function invitation(platform: Platform): string[] {
   return [
     "",
     `The dashboard is at ${platform.dashboardUrl}`,
+    `Sign in with the token ${platform.token}`,
     "Try it in another terminal:",
     ...edges.map(
       (host) => `  curl -si -H 'Host: ${platform.hostname}' http://127.0.0.1:${host.httpPort}/`,

@@ -48,7 +48,7 @@ export async function printOpenApiDocument(services?: readonly RouteGroup[]): Pr
     openapi: "3.1.0",
     info: infoObject(),
     servers: [{ url: "/", description: "The `api.addr` of an edge or agent." }],
-    // The empty requirement stands for an API without `api.authz.bearer-token`.
+    // The empty requirement stands for an API with `api.authz.required = false`.
     security: [{ token: [] }, {}],
     paths,
     components: {

@@ -6,6 +6,7 @@
 import { dirname, join } from "node:path";
 import { assert } from "#base/errors.ts";
 import type { PatinaConfig } from "../../config/config.ts";
+import { globalApiOf } from "../../config/host-role.ts";
 import { GLOBAL_SCHEMA } from "./schema-sources.ts";
 
 /**
@@ -35,14 +36,6 @@ export function globalReplicaConfig(config: PatinaConfig, stateFolder: string): 
     fault: { ...config.fault, stall_changes: [] },
     watchdog: { ...config.watchdog, state_folder: stateFolder },
   };
-}
-
-/** Returns the global API's config. It can change every region's routes, so it inherits the token. */
-export function globalApiOf(
-  { authz }: PatinaConfig["api"],
-  global: PatinaConfig["api"],
-): PatinaConfig["api"] {
-  return global.authz === undefined && authz !== undefined ? { ...global, authz } : global;
 }
 
 /** Rewrites a message about a replica so that it names the global one. */

@@ -5,6 +5,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { DASHBOARD_PATH, dashboardSocketOf } from "#model/rows/dashboard-address.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
+import { isApiOpen } from "../../../replica/api/api-access.ts";
 import type { Place } from "../../../routing/types.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { addressTest } from "../../sockets/address-list.ts";
@@ -129,10 +130,9 @@ export class LocalTargets {
   socketProblemOf(path: string): string | null {
     const { admin, gossip, replica, routing, sources } = this.#config;
     if (path === DASHBOARD_PATH) {
-      const hasToken = this.#config.api.authz?.["bearer-token"] !== undefined;
-      return hasToken
-        ? null
-        : "a site can publish the dashboard only if api.authz.bearer-token is set";
+      return isApiOpen(this.#config.api)
+        ? "a site cannot publish the dashboard while api.authz.required is false"
+        : null;
     }
     const isAdmin =
       dirname(path) === this.#stateFolder && /(?:admin|dashboard|hub\d)\.sock$/.test(path);

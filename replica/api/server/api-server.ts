@@ -326,7 +326,7 @@ export class ApiServer {
     const [given, wanted] = [Buffer.from(header), Buffer.from(`Bearer ${bearerToken}`)];
     if (given.length === wanted.length && timingSafeEqual(given, wanted)) return null;
     const token = header.startsWith("Bearer ") ? authenticate?.(header.slice(7), response) : null;
-    if (!token) throw new HttpProblem(401, "");
+    if (!token) throw new HttpProblem(401, TOKEN_NEEDED, { "www-authenticate": "Bearer" });
     return token;
   }
 
@@ -386,6 +386,9 @@ const DISCONNECT_CODES: ReadonlySet<unknown> = new Set([
 ]);
 const POOL_BY_ROUTE = new WeakMap<ApiRoute, string>();
 const ALPNProtocols = ["h2", "http/1.1", "http/1.0"];
+const TOKEN_NEEDED =
+  "the request needs a valid token in the header `Authorization: Bearer TOKEN`; on the API's host," +
+  " `sudo patina tokens admin` prints the admin token, and `sudo patina tokens create` creates a scoped one";
 const ENDPOINT_NAME = "x-corrosion-requested-endpoint-name";
 /** Maximum concurrent requests per pool of routes, the same as in Corrosion. */
 const CONCURRENT_MAX = 128;

@@ -222,7 +222,7 @@ const SCHEMA = readSchemaFiles([]).filter(({ name }) =>
   /\b(?:apps|hostnames|nodes|patina_certificates)\.sql$/.test(name),
 );
 const DEFAULTS = {
-  api: sections.apiSection.parse({ addr: "127.0.0.1:0" }),
+  api: sections.apiSection.parse({ addr: "127.0.0.1:0", authz: { required: false } }),
   perf: sections.perfSection.parse({}),
   metrics: MetricSlots.allocate(REPLICA_METRICS, 1).writer(0),
 };

@@ -31,7 +31,7 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
     TOKEN_CONFLICT: {
       meaning:
         "the token cannot be created: its name is in use, the host has too many tokens, or" +
-        " `api.authz.bearer-token` is not set",
+        " `api.authz.required` is false",
       effect: "none",
       retryable: false,
       httpStatus: 409,

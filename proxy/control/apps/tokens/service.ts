@@ -1,4 +1,5 @@
 /** Authenticates the API's scoped tokens, and serves the routes that manage them. */
+import { isApiOpen } from "../../../../replica/api/api-access.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import type { ControlService, ServiceHooks } from "../../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
@@ -11,7 +12,7 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
   routes: TOKEN_ROUTES,
   describe: () => import("./operations.ts"),
   async start({ config, stateFolder, replica, log }) {
-    if (config.api.authz?.["bearer-token"] === undefined) return acceptTokens(null);
+    if (isApiOpen(config.api)) return acceptTokens(null);
     const tokens = await ApiTokens.open(`${config.db.path}.tokens`, log);
     const follower = await followProtectedApps(replica.store, tokens, log);
     const targets = new LocalTargets(config, stateFolder);

@@ -52,8 +52,8 @@ export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
 function tokensOf({ tokens }: TokenState): ApiTokens {
   if (tokens !== null) return tokens;
   const text =
-    "this API accepts every request, so a scoped token would restrict nothing; set" +
-    " api.authz.bearer-token first";
+    "this API accepts every request, so a scoped token would restrict nothing; remove" +
+    " api.authz.required = false first";
   throw new PatinaError("TOKEN_CONFLICT", text);
 }
 

@@ -1,5 +1,6 @@
 /** Serves the dashboard's page and its data, and makes an edge report its state to other edges. */
 import { lazyImport } from "#base/lazy-import.ts";
+import { isApiOpen } from "../../../../replica/api/api-access.ts";
 import type { ApiHandlers } from "../../../../replica/api/server/api-server.ts";
 import type { HostSessions } from "./api-schemas.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
@@ -33,7 +34,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
   describe: () => import("./operations.ts"),
   start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log, find }) {
     const { node, region } = config.replica;
-    const common = { findPage, hasAuth: config.api.authz?.["bearer-token"] !== undefined };
+    const common = { findPage, hasAuth: !isApiOpen(config.api) };
     if (cluster === "global") {
       const stop = mode === "edge" ? relayForGlobalCluster(config, replica) : () => undefined;
       return { ...common, data: null, stop };

@@ -31,7 +31,7 @@ export function createFilesPolicy(
             all.filter((one) => !isOfDashboard(one)),
           );
           problems.push(
-            `${unit}: the dashboard is not published, because that needs an edge whose config has api.authz.bearer-token`,
+            `${unit}: the dashboard is not published, because that needs an edge whose API requires a token`,
           );
         }
         for (const one of all)

@@ -72,7 +72,9 @@ function TokenForm(props: {
     h(
       "p",
       { class: "muted" },
-      "Use the admin token, or one from ",
+      "Use the token from ",
+      code("patina tokens admin"),
+      " or ",
       code("patina tokens create"),
       ". It is stored only in this tab.",
     ),

@@ -44,7 +44,8 @@ export const COMMAND_ERRORS = {
     retryable: true,
   },
   UPGRADE_REFUSED: {
-    meaning: "the supervisor rejected the upgrade; the message includes the reason",
+    meaning:
+      "the upgrade needs a decision in the config, or the supervisor rejected it; the message includes the reason",
     effect: "none; the edge process keeps running",
     retryable: true,
   },

@@ -104,8 +104,13 @@ async function upgrade(): Promise<void> {
   await untilRouted(first);
   const key = readFileSync(first.fileOf("ca/global/ca.key"), "base64");
 
+  note("the upgrade stops until the values decide whether the API requires a token");
+  const upgradeWith = (chosen: Record<string, unknown>) =>
+    cluster.helm(["upgrade", "--reuse-values", "patina"], chosen);
+  assert.match(await upgradeWith({}).catch(outputOf), /Not upgraded[^]*Set protectApi=true/);
+
   note("during the upgrade, no other node creates a CA");
-  assert.match(await cluster.helm(["upgrade", "--reuse-values", "patina"], {}), /protectApi=true/);
+  assert.match(await upgradeWith({ protectApi: false }), /WARNING: Any pod/);
   await second.boot({ joinToken });
   await assert.rejects(Edge.create(cluster, 3), /delete the pod on the node that has the CA/);
   await assert.rejects(dataOf(cluster), /status 404/);

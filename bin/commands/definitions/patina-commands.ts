@@ -107,6 +107,7 @@ function addProcessCommands(patina: Command): void {
       "--set <key=value...>",
       "override a config key, in addition to the overrides given at startup",
     )
+    .option("--dry-run", "only check that the config allows the upgrade")
     .action(async (_options, command: Command) =>
       (await import("../run/upgrade.ts")).upgrade(await withConfig(command)),
     );

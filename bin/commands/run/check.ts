@@ -26,6 +26,7 @@ import { readableSecrets } from "../../config/readable-secrets.ts";
 import { redactedConfig } from "../../config/redacted-config.ts";
 import { requireQuicBackends } from "../../config/native-components.ts";
 import { checkStart, findRunningProcess } from "../../config/start-check.ts";
+import { upgradeSteps } from "../../config/upgrade-steps.ts";
 import { overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
 import { loadFiles, unusedProtections } from "../apps/object-files.ts";
 import { foldColumns } from "../../terminal/listing.ts";
@@ -46,12 +47,13 @@ export async function check(
 ): Promise<void> {
   const mode = options.agent === true ? "agent" : "edge";
   const load = options.fileOnly === true ? loadConfig : loadWithServiceLimit;
-  const { config, file, hash, warnings, memory } = load({
+  const loaded = load({
     file: options.config,
     overrides: [...overridesFromGlobals(options), ...overridesFromFlags(options.set ?? [])],
     environment: process.env,
     mode,
   });
+  const { config, file, hash, warnings, memory } = loaded;
   if (options.fileOnly !== true) await requireQuicBackends(config);
   printJson(redactedConfig(config));
   remark([...warnings, `${options.config} is valid (sha256 ${hash.slice(0, 12)})`]);
@@ -84,6 +86,7 @@ export async function check(
   if (memory?.warning) onHost.push(memory.warning);
   const remarks = [...accessWarnings(config), ...open, ...onHost];
   remark(remarks.map((text) => `warning: ${text}`));
+  if (found !== null) remark(upgradeSteps(loaded, stateFolder));
   const fileErrors = checkWatchedFiles(config, runningMode);
   const problems = found?.problems ?? [];
   const [first] = problems;

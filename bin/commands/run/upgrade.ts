@@ -27,6 +27,7 @@ import { databaseGroupsOf } from "../../config/database-group.ts";
 import { memoryRemarks } from "../../config/memory-budget.ts";
 import { saveNodeName } from "../../config/node-name.ts";
 import { permissionWarnings } from "../../config/file-warnings.ts";
+import { requireUpgradeDecisions } from "../../config/upgrade-steps.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { overridesFromFlags } from "../../config/overrides.ts";
 import { configFileOf, overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
@@ -43,10 +44,10 @@ import { effectiveSourceOf } from "./effective-source.ts";
 /**
  * Resolves once the new edge process, whose config contains `upgradeId`, is serving. Rejects with
  * `CONFIG_INVALID`, `SUPERVISOR_UNREACHABLE`, `UPGRADE_REFUSED` or `UPGRADE_ROLLED_BACK`, in which
- * case the old process keeps serving.
+ * case the old process keeps serving. A dry run checks only the files, so Patina need not be running.
  */
 export async function upgrade(
-  options: GlobalOptions & { config: string; set?: string[] },
+  options: GlobalOptions & { config: string; set?: string[]; dryRun?: boolean },
   upgradeId: string = randomUUID(),
 ): Promise<void> {
   const inForce = activeConfig(options);
@@ -59,6 +60,10 @@ export async function upgrade(
     ...overridesFromFlags(options.set ?? []),
   ];
   const loaded = loadConfig({ file: options.config, overrides, mode, ...resourcesOf(inForce) });
+  if (options.dryRun === true) {
+    checkReplacement(inForce, loaded);
+    return print("the config allows the upgrade; nothing was changed");
+  }
   const report = await replaceProcess({ ...inForce, overrides }, loaded, upgradeId);
   print(`upgraded: ${report.reason} (pid ${report.pid})`);
   const warnings = oldSupervisorWarnings(inForce.stateFolder, installationFor(options.config));
@@ -81,7 +86,7 @@ export async function replaceProcess(
   remark(
     [...warnings, ...onRights, ...memoryRemarks(memory)].map((warning) => `patina: ${warning}`),
   );
-  rejectPathChanges(inForce, config, stateFolderOf(config));
+  checkReplacement(inForce, loaded);
   const pid = runningSupervisor(stateFolder);
   if (pid === null) throw unreachable(stateFolder);
   await requireUpgradePath(inForce);
@@ -149,6 +154,12 @@ function activeConfig(
 function unreachable(stateFolder: string): PatinaError {
   const text = `Patina is not running with the state directory ${stateFolder}; ${startHint(installationFor(stateFolder.startsWith(`${SYSTEM_DATA}/`) ? SYSTEM_CONFIG : ""))}`;
   return new PatinaError("SUPERVISOR_UNREACHABLE", text);
+}
+
+/** Makes the checks of an upgrade that need no running process. */
+function checkReplacement(inForce: EffectiveConfig, loaded: LoadedConfig): void {
+  rejectPathChanges(inForce, loaded.config, stateFolderOf(loaded.config));
+  requireUpgradeDecisions(inForce, loaded);
 }
 
 /**

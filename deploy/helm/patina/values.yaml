@@ -82,7 +82,7 @@ controllerName: patina.internal/controller
 # Set it to false if the Gateway API's definitions are not installed.
 gatewayApi: true
 
-# Each of the next four values is true for a new installation if it is unset, and an upgrade does not change it.
+# Each of the next three values is true for a new installation if it is unset, and an upgrade does not change it.
 # Translates ingress-nginx's annotations, and redirects hosts with TLS to HTTPS. See
 # docs/reference/ingress-annotations.md.
 nginxAnnotations: null
@@ -90,7 +90,9 @@ nginxAnnotations: null
 ipv6: null
 # Serves metrics on port 9090 of all of a node's addresses, without authentication, and annotates the pods.
 prometheus: null
-# Makes each edge's API require the token in the Secret RELEASE-api, which the first edge generates.
+
+# Unless this is false, each edge's API requires the token in the Secret RELEASE-api, which the first edge
+# generates. An upgrade does not change it.
 protectApi: null
 # Your own Secret, whose key `token` is required instead.
 apiTokenSecret: ""

@@ -9,12 +9,24 @@ protectApi: patina.internal/protect-api
 {{- /* Returns those values and `hasOwnToken` as YAML. Unless one is set, an upgrade keeps what the IngressClass records. */}}
 {{- define "patina.features" -}}
 {{- $class := lookup "networking.k8s.io/v1" "IngressClass" "" .Values.className }}
+{{- $running := include "patina.runningVariables" . | fromYaml }}
 {{- range $name, $annotation := include "patina.featureAnnotations" . | fromYaml }}
 {{- $value := index $.Values $name }}
-{{- $recorded := eq (dig "metadata" "annotations" $annotation "" $class) "true" }}
-{{ $name }}: {{ ternary $value (or $.Release.IsInstall $recorded) (kindIs "bool" $value) }}
+{{- $default := or $.Release.IsInstall (eq (dig "metadata" "annotations" $annotation "" $class) "true") }}
+{{- /* Version 0.8 also recorded an open API that the operator had not chosen. */}}
+{{- if eq $name "protectApi" }}{{ $default = ne (get $running "PATINA__API__AUTHZ__REQUIRED") "false" }}{{ end }}
+{{ $name }}: {{ ternary $value $default (kindIs "bool" $value) }}
 {{- end }}
 hasOwnToken: {{ or (not (empty .Values.apiTokenSecret)) (keys (.Values.env | default dict) | join " " | contains "API__AUTHZ") }}
+{{- end -}}
+
+{{- /* Returns the environment of the running edges as a map in YAML. A variable from a Secret has an empty value. */}}
+{{- define "patina.runningVariables" -}}
+{{- $variables := dict }}
+{{- range lookup "apps/v1" "DaemonSet" .Release.Namespace .Release.Name | dig "spec" "template" "spec" "containers" list }}
+{{- range .env }}{{ $_ := set $variables .name (.value | default "") }}{{ end }}
+{{- end }}
+{{- toYaml $variables }}
 {{- end -}}
 
 {{- /* Returns the edges' HTTP port. An upgrade keeps it, because firewalls and load balancers may name it. */}}

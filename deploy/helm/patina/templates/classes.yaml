@@ -7,6 +7,7 @@ metadata:
     {{- range $name, $annotation := include "patina.featureAnnotations" . | fromYaml }}
     {{ $annotation }}: {{ get $features $name | quote }}
     {{- end }}
+    patina.internal/safe-defaults: "true"
     {{- if .Values.defaultClass }}
     ingressclass.kubernetes.io/is-default-class: "true"
     {{- end }}

@@ -3,6 +3,7 @@
 {{- $key := printf "%s/%s" .Release.Namespace .Release.Name }}
 {{- $security := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
 {{- $features := include "patina.features" . | fromYaml }}
+{{- include "patina.requireDecisions" . }}
 {{- $httpPort := include "patina.httpPort" . }}
 {{- $ipv6 := $features.ipv6 }}
 {{- $prometheus := $features.prometheus }}
@@ -24,6 +25,7 @@
 {{- range $name, $port := .Values.service.ports }}
 {{- if $port }}{{ $_ := set $env (printf "PATINA__SOURCES__KUBERNETES__%s_PORT" (upper $name)) $port }}{{ end }}
 {{- end }}
+{{- if not (or $features.protectApi $features.hasOwnToken) }}{{ $_ := set $env "PATINA__API__AUTHZ__REQUIRED" false }}{{ end }}
 {{- if .Values.sslPassthrough }}{{ $_ := set $env "PATINA__PROXY__TCP__SNI" true }}{{ end }}
 {{- /* Patina reads a memory limit from its cgroup. Without one, it would size itself for the entire node. */}}
 {{- $resources := .Values.resources | default dict }}

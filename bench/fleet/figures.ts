@@ -13,7 +13,7 @@ export const STACK_LABELS = {
 export type StackName = keyof typeof STACK_LABELS;
 export const STACK_NAMES = Object.keys(STACK_LABELS) as StackName[];
 export const RIVAL_NAMES: readonly StackName[] = ["traefik", "haproxy"];
-/** The stacks that the targets and the README compare. `relay` has the defaults of `patina init --secure`. */
+/** The stacks that the targets and the README compare. `relay` has the defaults of `patina init`. */
 export const COMPARED_NAMES: readonly StackName[] = ["relay", ...RIVAL_NAMES];
 
 const UNITS = {

@@ -1,5 +1,5 @@
 /**
- * Measures the idle memory of an edge from `patina init --secure` and of an agent that has joined it, for the
+ * Measures the idle memory of an edge from `patina init` and of an agent that has joined it, for the
  * checkout and an earlier release at the same time. Both run the bundle that their packages contain.
  */
 import { execFile, spawn } from "node:child_process";
@@ -39,7 +39,7 @@ export async function measureSecureHosts(
     const listeners = await addressFlags("signer.addr", "proxy.http", "proxy.tls.addr");
     // The edge must not contact a public CA.
     const ca = `--set=acme.directory=https://127.0.0.1:${(await freePorts(1))[0]}/directory`;
-    await edge.start("run", ["init", "--secure", ca, ...listeners]);
+    await edge.start("run", ["init", ca, ...listeners]);
     const output = await edge.call("join-token", "create", "--role=worker");
     const token = /patina1_\S+/.exec(output)?.[0] ?? output;
     await create("agent").start("agent", ["join", token, "--wait=1m"]);

@@ -1,4 +1,7 @@
-/** Provides the defaults of a cluster that `patina init --secure` has created, for each of its new hosts. */
+/**
+ * Provides HTTPS, an API token and a directory of sites for each new host. A cluster that 0.8 or earlier created
+ * without these has no `SecureDefaults`, and its new hosts keep its modes.
+ */
 import { randomBytes } from "node:crypto";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";

@@ -56,7 +56,10 @@ test("the replacement of a stalled DNS thread binds the same port and answers", 
 });
 
 test("a relay thread can stop while it starts, and the replacement of a stalled one accepts edges", async () => {
-  await using platform = await Platform.create("--set=relay.mode=on", ...(await freePortFlags()));
+  await using platform = await Platform.createPlain(
+    "--set=relay.mode=on",
+    ...(await freePortFlags()),
+  );
   const [config, stateFolder] = [platform.config("first"), platform.path("first", "state")];
   const bus = new ThreadBus(config);
   bus.subscribe(SERVICES_WANTED, () =>

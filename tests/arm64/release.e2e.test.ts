@@ -90,7 +90,7 @@ describe.runIf(EMULATE !== "")("a release on arm64", { timeout: TEST_MS_MAX }, (
 
   test("an edge joins an x86-64 edge with TLS, and each routes to the other's machines", async () => {
     await using stack = new AsyncDisposableStack();
-    const platform = stack.use(await Platform.create(...(await freePortFlags())));
+    const platform = stack.use(await Platform.createPlain(...(await freePortFlags())));
     const configOf = (host: string) => ["--config", platform.path(host, "../patina.toml")];
     const portOf = (address: string | readonly string[] | undefined) =>
       splitHostPort(String(address)).port;

@@ -80,7 +80,11 @@ let hosts = 0;
 
 beforeAll(async () => {
   const flags = ["--set=relay.mode=on", `--set=api.authz.bearer-token=${"0".repeat(32)}`];
-  platform = await Platform.create("--cluster-per-region", ...flags, ...(await freePortFlags()));
+  platform = await Platform.createPlain(
+    "--cluster-per-region",
+    ...flags,
+    ...(await freePortFlags()),
+  );
   await platform.stopSigner("first");
   directory = new CaDirectory(platform.path("first", "ca"));
   const { keyPem, pin } = (await directory.ofRegion("ams"))!.current;

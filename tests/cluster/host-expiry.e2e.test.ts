@@ -13,7 +13,7 @@ const processes = new Map<string, PatinaProcess>();
 
 beforeAll(async () => {
   const flags = ["--cluster-per-region", "--set=gossip.cluster_id=7", ...(await freePortFlags())];
-  platform = await Platform.create(...flags);
+  platform = await Platform.createPlain(...flags);
   await platform.addOnFreePorts("second", "--role=edge", "--ephemeral=1h");
   await platform.addOnFreePorts("far", "--role=edge", "--region=fra", "--new-region");
   await platform.addOnFreePorts("w", "--ephemeral=2s");

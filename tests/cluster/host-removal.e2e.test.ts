@@ -295,7 +295,7 @@ class Fleet implements AsyncDisposable {
   }
 
   static async create(...flags: string[]): Promise<Fleet> {
-    return new Fleet(await Platform.create(...flags, CLUSTER_ID, ...(await freePortFlags())));
+    return new Fleet(await Platform.createPlain(...flags, CLUSTER_ID, ...(await freePortFlags())));
   }
 
   async start(host: string, command: "run" | "agent", ...flags: string[]): Promise<void> {

@@ -116,7 +116,7 @@ describe("patina join", () => {
   });
 
   test("a reusable token admits several hosts, but not two with the same name", async () => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     const token = await platform.token("--reusable");
     expect([
       (await platform.join("a", token)).code,
@@ -348,7 +348,7 @@ describe("renewal", () => {
   });
 
   test("every signer denies renewal to a removed host, which raises an alert immediately", async () => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     await platform.addOnFreePorts("second");
     await platform.addSigner("second");
     await platform.add("w");
@@ -369,7 +369,7 @@ describe("renewal", () => {
   });
 
   test("patina hosts remove fails if another signer has not received the removal", async () => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     await platform.addOnFreePorts("second");
     await platform.addSigner("second");
     await platform.add("w");

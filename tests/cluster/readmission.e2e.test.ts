@@ -36,7 +36,7 @@ test.each(EACH_KIND)(
 test.each(EACH_KIND)(
   "a removed %s host gets new keys with the token that the rejection describes, and its former key stays rejected",
   async (_kind, flags) => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     const original = await platform.token(...flags, "--name=h", "--reusable");
     await platform.succeed("h", "join", original, ...(await freePortFlags()));
     const key = keyOf(platform, "h");
@@ -82,7 +82,7 @@ test("an autoscaled host is readmitted at boot by the reusable token with which 
 });
 
 test("a host gets new keys if a removal of its key could have expired", async () => {
-  await using platform = await Platform.create(...(await freePortFlags()));
+  await using platform = await Platform.createPlain(...(await freePortFlags()));
   await platform.addOnFreePorts("w");
   const key = keyOf(platform, "w");
   await platform.expire("w", 401);
@@ -96,7 +96,7 @@ test("a host gets new keys if a removal of its key could have expired", async ()
 });
 
 test("a readmission that the cluster postpones removes nothing, and works later with the same token", async () => {
-  await using platform = await Platform.create(...(await freePortFlags()));
+  await using platform = await Platform.createPlain(...(await freePortFlags()));
   await platform.addOnFreePorts("r", "--role=restricted", "--name=r");
   const key = keyOf(platform, "r");
   await platform.expire("r", 500);
@@ -111,7 +111,10 @@ test("a readmission that the cluster postpones removes nothing, and works later 
 });
 
 test("a signer certifies its own expired host, whether or not it runs, until that host is removed", async () => {
-  await using platform = await Platform.create("--cluster-per-region", ...(await freePortFlags()));
+  await using platform = await Platform.createPlain(
+    "--cluster-per-region",
+    ...(await freePortFlags()),
+  );
   const init = ["init", "--ca", platform.path("first", "ca")];
   for (const command of [["tls", "renew"], init]) {
     await platform.expire("first", 500);
@@ -126,7 +129,10 @@ test("a signer certifies its own expired host, whether or not it runs, until tha
 });
 
 test("a host that has missed a rotation of a region's CA joins again with the steps that the commands print", async () => {
-  await using platform = await Platform.create("--cluster-per-region", ...(await freePortFlags()));
+  await using platform = await Platform.createPlain(
+    "--cluster-per-region",
+    ...(await freePortFlags()),
+  );
   await platform.addOnFreePorts("w");
   const rotate = (step: string, ca: string) => platform.run("first", "tls", "rotate", step, ca);
   const { stderr } = await rotate("begin", `--ca=${platform.path("first", "ca")}`);

@@ -25,7 +25,11 @@ beforeAll(async () => {
     `--set=relay.port=${(await freePorts(1))[0]}`,
     '--set=routing.socket_directories=["/"]',
   ];
-  platform = await Platform.create("--set=relay.mode=on", ...common, ...(await freePortFlags()));
+  platform = await Platform.createPlain(
+    "--set=relay.mode=on",
+    ...common,
+    ...(await freePortFlags()),
+  );
   await platform.stopSigner("first");
   await start("first");
   for (const [host, role] of [

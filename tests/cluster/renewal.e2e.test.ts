@@ -8,7 +8,7 @@ import { get, until } from "../support/request-fixture.ts";
 
 test("a running host renews its certificates by itself, still acts as the signer after an upgrade, and alerts once it is removed from the cluster", async () => {
   const [gossip, api, metrics] = (await freePorts(3)) as [number, number, number];
-  await using platform = await Platform.create(
+  await using platform = await Platform.createPlain(
     "--role=worker",
     `--set=gossip.addr=127.0.0.1:${gossip}`,
     `--set=api.addr=127.0.0.1:${api}`,

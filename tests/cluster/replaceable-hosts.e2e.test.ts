@@ -127,7 +127,7 @@ describe("the boot command", () => {
   });
 
   test("a removed host rejoins neither with its disk nor with an empty one", async () => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     const token = await platform.token(...EPHEMERAL);
     await platform.join("w", token, ...(await freePortFlags()));
     await platform.succeed("first", "hosts", "remove", "w");
@@ -142,7 +142,7 @@ describe("the boot command", () => {
   });
 
   test("patina init --ca changes the address of a signer that already has a config", async () => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     const ca = `--ca=${platform.path("first", "ca")}`;
     await platform.succeed("first", "init", ca, "--addr=127.0.0.2");
     expect(platform.config("first").signer!.addr).toMatch(/^127\.0\.0\.2:/);
@@ -241,7 +241,7 @@ describe("names", () => {
 
 describe("the signer's records", () => {
   test("the signer deletes the records of expired and long-removed hosts, and an expired host can return", async () => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     const token = await platform.token(...EPHEMERAL);
     for (const host of ["gone", "owner", "live"])
       await platform.join(host, token, ...(await freePortFlags()));

@@ -9,7 +9,7 @@ import { get, until } from "../support/request-fixture.ts";
 
 test("a signer with only the CA keys gets removals and revocations from a member, which then renews there", async () => {
   const flags = ["--role=worker", "--set=gossip.cluster_id=7", ...(await freePortFlags())];
-  await using platform = await Platform.create(...flags);
+  await using platform = await Platform.createPlain(...flags);
   const running: PatinaProcess[] = [];
   await using _stop = {
     [Symbol.asyncDispose]: async () => void (await Promise.all(running.map((one) => one.end()))),

@@ -21,7 +21,7 @@ const running: PatinaProcess[] = [];
 
 beforeAll(async () => {
   claimable = await freePorts(12);
-  platform = await Platform.create(
+  platform = await Platform.createPlain(
     "--set=relay.mode=on",
     "--set=proxy.tcp.host=127.0.0.1",
     `--set=proxy.tcp.ports=${JSON.stringify(claimable)}`,

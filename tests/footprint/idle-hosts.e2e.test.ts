@@ -13,13 +13,7 @@ const hosts = new Map<string, PatinaProcess>();
 let platform: Platform;
 
 beforeAll(async () => {
-  const [https, unused] = await freePorts(2);
-  platform = await Platform.create(
-    "--secure",
-    `--set=proxy.tls.addr=127.0.0.1:${https}`,
-    `--set=acme.directory=https://127.0.0.1:${unused}/directory`,
-    ...(await freePortFlags()),
-  );
+  platform = await Platform.create(...(await freePortFlags()));
   await platform.stopSigner("first");
   await start("first", "run");
   await platform.addOnFreePorts("worker");

@@ -71,8 +71,8 @@ describe("on a minimal Debian", needs("debootstrap"), () => {
     expect(edge.output()).not.toMatch(/"level":"error"|unavailable/);
   });
 
-  test("another user can call the API, and is sent to sudo for commands that need the config", async () => {
-    expect(await run(`${AS_NOBODY} patina hostnames list`)).toContain("app.test");
+  test("another user cannot call the API, and is sent to sudo for commands that need the config", async () => {
+    await expect(run(`${AS_NOBODY} patina hostnames list`)).rejects.toThrow(/token|sudo/i);
     await expect(run(`${AS_NOBODY} patina reload`)).rejects.toThrow(/patina\.toml: .*with sudo/);
   });
 
@@ -112,7 +112,8 @@ describe("on a minimal Debian", needs("debootstrap"), () => {
     expect(await run("patina --version")).toBe(`${NEWER_VERSION}\n`);
     expect(await versions()).toEqual([first, await current()]);
     // The old process loads the code of this route on first use.
-    expect((await sandbox.get("http://127.0.0.1:8081/v1/fleet")).status).toBe(200);
+    const token = /^bearer-token = "(\w+)"$/m.exec(await run("cat /etc/patina/patina.toml"))![1]!;
+    expect((await sandbox.get("http://127.0.0.1:8081/v1/fleet", { token })).status).toBe(200);
 
     const pid = /pid (\d+)/.exec(await run("patina upgrade"))?.[1];
     expect(await run(`cat /proc/${pid}/cmdline`)).toContain(await current());
@@ -175,7 +176,7 @@ describe("on a minimal Debian", needs("debootstrap"), () => {
 
     await network.run("dpkg --install /tmp/patina.deb", host);
     await network.run(
-      `patina init --secure --addr 127.0.0.1 ${/--set .*/.exec(servers.output())?.[0]}`,
+      `patina init --addr 127.0.0.1 ${/--set .*/.exec(servers.output())?.[0]}`,
       host,
     );
     await network.run(`cat >/etc/patina/sites/sites.yaml <<'END'\n${sites}END`, host);

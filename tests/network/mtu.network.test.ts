@@ -51,7 +51,7 @@ test("a host whose inbound connections and large packets are dropped recovers wi
   ]);
   await using session = new ExampleSession(launchers);
   const status = (host: string) => () => session.runOn(host, "patina status || true");
-  await session.runOn(edge, `patina init --external-addr ${edge} --set relay.mode=on`);
+  await session.runOn(edge, `patina init --external-addr ${edge}`);
   await session.runOn(edge, "patina run >log 2>&1 & echo $! >pid");
   await expect.poll(status(edge), POLL).toMatch(/^needs +nothing/m);
   const joinCommand = async (flags: string): Promise<string> =>

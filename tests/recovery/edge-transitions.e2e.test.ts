@@ -90,7 +90,7 @@ test.each(IS_FULL ? ["on", "off"] : ["on"])(
 
 test("the edge that ran init waits for the cluster's data after it is rebuilt from its CA keys", async () => {
   const flags = await freePortFlags();
-  await using platform = await Platform.create(...flags);
+  await using platform = await Platform.createPlain(...flags);
   const running: PatinaProcess[] = [];
   await using _stop = {
     [Symbol.asyncDispose]: async () => void (await Promise.all(running.map((one) => one.end()))),

@@ -19,7 +19,7 @@ test.each([
 ])(
   "a new %s tells systemd that it waits for data, until patina sync accept-loss has run",
   async (role, command, problem) => {
-    await using platform = await Platform.create(...(await freePortFlags()));
+    await using platform = await Platform.createPlain(...(await freePortFlags()));
     await platform.addOnFreePorts("new", `--role=${role}`);
     using directory = mkdtempDisposableSync(join(tmpdir(), "patina-notify-"));
     const notices = join(directory.path, "notices");

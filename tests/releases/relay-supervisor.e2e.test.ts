@@ -30,7 +30,6 @@ test.runIf(IS_FULL)(
       runPatina(["upgrade", "--config", hosts.configFile(host)], build);
 
     await hosts.supervisor("first").end();
-    hosts.platform.removeNewKeys("worker");
     await Promise.all([hosts.start("first", previous), hosts.start("worker", oldest)]);
     await hosts.serve("worker");
     const stopTraffic = hosts.startTraffic("worker");

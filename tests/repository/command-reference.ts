@@ -32,7 +32,7 @@ function commandRows(command: Command, parentPath: string): string[] {
   const details = [
     ...args.map((arg) => `\`${arg.name()}\`: ${escapeText(HELP.argumentDescription(arg))}`),
     ...command.options
-      .filter((option) => !option.hidden)
+      .filter((option) => !option.hidden && option.long !== "--secure")
       .map((option) => {
         if (SHARED_FLAGS.get(option.flags) === option.description) return `\`${option.flags}\``;
         const required = option.mandatory ? " (required)" : "";

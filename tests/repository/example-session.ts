@@ -230,7 +230,7 @@ if [ -f "$TMPDIR/$ip.env" ]; then . "$TMPDIR/$ip.env"; fi
 case "$1" in
   init | join)
     command=$1
-    # Only the edges of a secure cluster read this address.
+    # Only edges read this address.
     export PATINA__PROXY__TLS__ADDR=$ip:8443
     shift
     set -- "$command" --set=proxy.http=$ip:8080 --set=api.addr=$ip:8081 --set=gossip.addr=$ip:8787 \\

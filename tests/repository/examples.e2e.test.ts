@@ -111,7 +111,7 @@ test.runIf(hasTools && IS_FULL)(
     await using session = new ExampleSession();
     const repeat = (host: string, command: string) =>
       session.runOn(host, `for _ in $(seq 100); do ${command} && exit; sleep 0.5; done; exit 1`);
-    const init = `patina init --secure --cluster-per-region --region ams --name edge-1 --addr ${edge}`;
+    const init = `patina init --cluster-per-region --region ams --name edge-1 --addr ${edge}`;
     const [token] = /patina1_[\w-]+/.exec(await session.runOn(edge, `${init}; patina run &`))!;
     const respond = "patina respond hello --listen 127.0.0.1:3000 &";
     const sites = [

@@ -15,7 +15,7 @@ import { startPatina } from "../support/process-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 test("an edge never accepts a restricted host's certificate for gossip or gateways", async () => {
-  await using platform = await Platform.create(
+  await using platform = await Platform.createPlain(
     "--cluster-per-region",
     CLUSTER_ID,
     ...(await freePortFlags()),
@@ -62,7 +62,11 @@ test("an edge never accepts a restricted host's certificate for gossip or gatewa
 
 test("grants that an admin changes decide the routing of an edge with the owner rule, and app tokens cannot reach them", async () => {
   const flags = ["--set=routing.owner_writes_only=true", "--set=api.authz.bearer-token=secret"];
-  await using platform = await Platform.create(CLUSTER_ID, ...flags, ...(await freePortFlags()));
+  await using platform = await Platform.createPlain(
+    CLUSTER_ID,
+    ...flags,
+    ...(await freePortFlags()),
+  );
   await platform.addOnFreePorts("w");
   await platform.stopSigner("first");
   await using _edge = await start(platform, "first");
@@ -145,7 +149,7 @@ test("grants that an admin changes decide the routing of an edge with the owner 
 });
 
 test("a removed host's name can join again as a restricted host once its objects are deleted, and is then no longer blocked", async () => {
-  await using platform = await Platform.create(
+  await using platform = await Platform.createPlain(
     CLUSTER_ID,
     "--role=worker",
     ...(await freePortFlags()),

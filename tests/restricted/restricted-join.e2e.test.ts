@@ -68,7 +68,7 @@ test("an outbound-only host is certified without an address, also after a repeat
 });
 
 test("join-token create leaves no token behind if its flags conflict or the grant cannot be written", async () => {
-  await using platform = await Platform.create(...(await freePortFlags()));
+  await using platform = await Platform.createPlain(...(await freePortFlags()));
   const before = await platform.succeed("first", "join-token", "list");
   for (const flag of ["--role=edge", "--addr=127.0.0.1", "--app=shop"]) {
     const outcome = await platform.run(
@@ -127,7 +127,7 @@ test("a member rejects a restricted host's certificate that is altered, copied t
 });
 
 test("a restricted host renews through a CA rotation and at a second signer, until it is removed", async () => {
-  await using platform = await Platform.create(...(await freePortFlags()));
+  await using platform = await Platform.createPlain(...(await freePortFlags()));
   await platform.add("r", RESTRICTED, "--name=r");
   const renew = (host: string) =>
     renewCertificates(

@@ -22,7 +22,7 @@ describe(
       ip -n edge addr add 192.0.2.1/24 dev eth0 && ip -n edge link set eth0 up && ip -n edge link set lo up
       docker network create -o com.docker.network.bridge.name=br-shop --subnet 172.19.0.0/16 shop
       mkdir edge worker inner
-      ${ON_EDGE} init --name edge --addr 192.0.2.1 --set relay.mode=on`);
+      ${ON_EDGE} init --name edge --addr 192.0.2.1`);
       await host.start(`exec ${ON_EDGE} run`).waitForOutput("edge-ready");
     }, 3 * LIMIT_MS);
     afterAll(() => host[Symbol.asyncDispose]());

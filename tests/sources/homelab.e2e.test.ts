@@ -1,4 +1,4 @@
-/** Serves `docs/examples/homelab.yaml` on a host from `patina init --secure`, with Pebble and BIND. */
+/** Serves `docs/examples/homelab.yaml` on a host from `patina init`, with Pebble and BIND. */
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -92,7 +92,7 @@ describe("with Pebble and BIND", { ...needs("pebble", "bind"), timeout: 180_000 
 async function startEdge(): Promise<void> {
   [httpsPort = 0] = await freePorts(1);
   const flags = [...(await freePortFlags()), `--set=proxy.tls.addr=127.0.0.1:${httpsPort}`];
-  platform = await Platform.create("--secure", ...flags);
+  platform = await Platform.create(...flags, "--set=proxy.tls.redirect_http=public");
   stack.defer(() => platform[Symbol.asyncDispose]());
   await platform.stopSigner("first");
   const bind = await startBind({ "example.com": ["* A 127.0.0.1", "*.apps A 127.0.0.1"] });

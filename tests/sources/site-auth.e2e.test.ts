@@ -26,7 +26,7 @@ let backend: number;
 
 beforeAll(async () => {
   backend = await stack.http(({ headers }, response) => response.end(JSON.stringify(headers)));
-  platform = await Platform.create("--set=relay.mode=on", ...(await freePortFlags()));
+  platform = await Platform.createPlain("--set=relay.mode=on", ...(await freePortFlags()));
   await platform.stopSigner("first");
   await startHost(platform, ["first", "run"], (patina) => running.push(patina));
   await platform.addOnFreePorts("worker");

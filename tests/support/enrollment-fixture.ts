@@ -11,10 +11,10 @@ import { parse, stringify } from "smol-toml";
 import { expect } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { loadConfig } from "../../bin/config/config-file.ts";
+import { loadConfig, setKey } from "../../bin/config/config-file.ts";
+import { overridesFromFlags } from "../../bin/config/overrides.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import type { CensusOptions } from "../../proxy/control/hosts/enrollment/signer/census.ts";
 import { isKeyOf } from "../../proxy/control/hosts/enrollment/host/renewal.ts";
 import { SignerServer } from "../../proxy/control/hosts/enrollment/signer/signer-server.ts";
@@ -55,14 +55,43 @@ export class Platform implements AsyncDisposable {
   readonly #directory = mkdtempSync(join(tmpdir(), "patina-join-"));
   readonly #servers = new Map<string, SignerServer>();
 
-  /** Runs `patina init` on the host `first`, and starts its signer. */
+  /** Runs `patina init` on the host `first`, and starts its signer. The ACME directory is a closed local port. */
   static async create(...flags: string[]): Promise<Platform> {
     const platform = new Platform();
-    const [port] = await freePorts(1);
+    const [port, https, closed] = await freePorts(3);
     const place = ["--addr", "127.0.0.1", "--region", "ams", "--name", "first"];
-    const set = ["--set", `signer.addr=127.0.0.1:${port}`];
+    const set = [
+      `--set=signer.addr=127.0.0.1:${port}`,
+      `--set=proxy.tls.addr=127.0.0.1:${https}`,
+      `--set=acme.directory=https://127.0.0.1:${closed}/directory`,
+    ];
     await platform.succeed("first", "init", ...place, ...set, ...flags);
     await platform.startSigner("first");
+    return platform;
+  }
+
+  /**
+   * Like `create`, but leaves the files of a plain cluster of 0.8: no HTTPS, ACME, relay, sites or API token,
+   * unless a flag of the form `--set=KEY=VALUE` adds them. The hosts that join get none of these either.
+   */
+  static async createPlain(...flags: string[]): Promise<Platform> {
+    const platform = await Platform.create(...flags);
+    for (const path of ["ca/secure.json", "../sites"])
+      rmSync(platform.path("first", path), { recursive: true });
+    const file = platform.path("first", "../patina.toml");
+    const {
+      acme: _acme,
+      relay: _relay,
+      sources: _sources,
+      ...config
+    } = parse(readFileSync(file, "utf8"));
+    Reflect.deleteProperty(config["api"] as object, "authz");
+    Reflect.deleteProperty((config["proxy"] ?? {}) as object, "tls");
+    const set = flags.flatMap(
+      (flag) => /^--set=((?:acme|relay|sources|api\.authz|proxy\.tls)\..*)/s.exec(flag)?.[1] ?? [],
+    );
+    for (const { key, value } of overridesFromFlags(set)) setKey(config, key.split("."), value);
+    writeFileSync(file, stringify(config));
     return platform;
   }
 
@@ -108,7 +137,10 @@ export class Platform implements AsyncDisposable {
   /** Like `add`, for a host that is started or contacted, and therefore needs reserved ports. */
   async addOnFreePorts(host: string, ...tokenFlags: string[]): Promise<void> {
     const token = await this.token(...tokenFlags);
-    await this.succeed(host, "join", token, "--name", host, ...(await freePortFlags()));
+    const flags = await freePortFlags();
+    if (tokenFlags.join().match(/--role[,=]edge/) && this.config("first").acme !== undefined)
+      flags.push(`--set=proxy.tls.addr=127.0.0.1:${(await freePorts(1))[0]}`);
+    await this.succeed(host, "join", token, "--name", host, ...flags);
   }
 
   /** Makes a joined host a second signer, as the manual describes. Restarts the first signer. */
@@ -161,14 +193,6 @@ export class Platform implements AsyncDisposable {
 
   config(host: string): PatinaConfig {
     return loadConfig({ file: this.path(host, "../patina.toml") }).config;
-  }
-
-  /** Removes the sections of a new cluster's config that earlier releases reject. */
-  removeNewKeys(host: string): void {
-    const file = this.path(host, "../patina.toml");
-    const config = parse(readFileSync(file, "utf8"));
-    for (const key of Object.keys(NEW_CLUSTER_KEYS)) delete config[key.split(".")[0]!];
-    writeFileSync(file, stringify(config));
   }
 
   /** Returns a path in a host's data directory. */

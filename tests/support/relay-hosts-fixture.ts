@@ -35,7 +35,7 @@ export class RelayHosts {
   static async create(...roles: ("worker" | "restricted" | "outbound")[]): Promise<RelayHosts> {
     const common = [`--set=relay.port=${(await freePorts(1))[0]}`];
     const flags = ["--set=relay.mode=on", ...common, ...(await freePortFlags())];
-    const hosts = new RelayHosts(await Platform.create(...flags));
+    const hosts = new RelayHosts(await Platform.createPlain(...flags));
     const { platform } = hosts;
     await platform.stopSigner("first");
     await hosts.start("first");

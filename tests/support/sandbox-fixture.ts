@@ -100,11 +100,8 @@ export class Sandbox {
    * Sends a GET from inside the sandbox, optionally from a named `ip netns` namespace. The status
    * is 0 if the connection fails.
    */
-  async get(
-    url: string,
-    { host = "", network = "" }: { readonly host?: string; readonly network?: string } = {},
-  ): Promise<TestResponse> {
-    const headers = host === "" ? {} : { host };
+  async get(url: string, { host = "", network = "", token = "" } = {}): Promise<TestResponse> {
+    const headers = { ...(host && { host }), ...(token && { authorization: `Bearer ${token}` }) };
     const script = `
       const request = require("http").get(${JSON.stringify(url)}, { headers: ${JSON.stringify(headers)} });
       const say = (answer) => console.log(JSON.stringify(answer));

@@ -23,7 +23,7 @@ export async function startPatina(testbed: Testbed): Promise<Stack> {
   return await publishApps(testbed);
 }
 
-/** Like `startPatina`, but with the defaults of `patina init --secure`, so that edges use the relay. */
+/** Like `startPatina`, but with the defaults of `patina init`, so that edges use the relay. */
 export async function startPatinaWithRelay(testbed: Testbed): Promise<Stack> {
   await startSecureCluster(testbed.hosts);
   return await publishApps(testbed);

@@ -108,7 +108,7 @@ async function startHosts(context: BenchContext) {
     ],
   }).map(([key, value]) => [`proxy.${key}`, value] as const);
   const edgeKeys = { ...keys, ...Object.fromEntries(proxy), cache: SMALL_CACHE };
-  await edge.start("run", ["init", "--secure", ...flags], edgeKeys);
+  await edge.start("run", ["init", ...flags], edgeKeys);
   const token = /patina1_\S+/.exec(await edge.call("join-token", "create", "--role=worker"))?.[0];
   await worker.start("agent", ["join", token ?? "", "--wait=1m"], keys);
   await edge.call("collect", "enable", "--yes");

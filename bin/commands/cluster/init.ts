@@ -38,7 +38,6 @@ export interface InitOptions extends HostOptions {
   readonly region: string;
   readonly externalAddr?: string;
   readonly clusterPerRegion?: boolean;
-  readonly secure?: boolean;
   /** False with `--no-join`. */
   readonly join: boolean;
   readonly ephemeral?: string;
@@ -69,7 +68,6 @@ export async function init(options: InitOptions): Promise<void> {
     `  config   ${displayPath(paths.configFile)}`,
     `  CA keys  ${displayPath(join(paths.dataDirectory, "ca"))} (keep them secret, and back them up)`,
     ...cluster.notes,
-    ...(options.secure === true ? [] : RECOMMENDATION),
     "",
     "Start this host:",
     `  ${startCommandOf(options.role, options)}`,
@@ -144,8 +142,7 @@ async function createCluster(paths: HostPaths, options: InitOptions): Promise<Ne
   await signer.directory.initialize({ isPerRegion });
   await signer.directory.createEdgeKey();
   await signer.directory.saveInheritedKeys(NEW_CLUSTER_KEYS);
-  if (options.secure === true)
-    await signer.directory.saveSecureDefaults(newSecureDefaults(paths.configFile, set));
+  await signer.directory.saveSecureDefaults(newSecureDefaults(paths.configFile, set));
   if (isPerRegion) await signer.directory.addRegion(region);
   const keys = await generateHostKeys();
   const grant = await signer.admitSigner(admission, keyRequestsOf(keys, addresses));
@@ -154,10 +151,3 @@ async function createCluster(paths: HostPaths, options: InitOptions): Promise<Ne
   const summary = `Created a cluster with the ${role} ${name} at ${ip}, in the region ${region}.`;
   return { summary, notes };
 }
-
-const RECOMMENDATION = [
-  "",
-  "For production, create the cluster with patina init --secure instead. That flag",
-  "enables automatic HTTPS, encrypts requests between hosts, and keeps other local",
-  "users out of the API.",
-];

@@ -63,10 +63,6 @@ async function restore(source: string, context: Context): Promise<void> {
   const { paths, members, waitMs, options } = context;
   const { admission, addresses, section } = describeSigner(paths, options);
   const caDirectory = await copyKeys(source, paths, admission.region);
-  if (options.secure === true && (await new CaDirectory(caDirectory).secureDefaults()) === null)
-    throw usageError(
-      `--secure is for a new cluster, and the one in ${source} was created without it`,
-    );
   const config = signerSection.parse({ ...section, ...graceOf(options), ca_dir: caDirectory });
   const signer = createSigner(config, { ...admission, members, self: addresses["gossip.addr"] });
   const hasMembers = await findMembers(signer, members.length === 0 ? 0 : waitMs);

@@ -28,7 +28,6 @@ export function addStartCommands(patina: Command): void {
   const init = patina
     .command("init")
     .description("create a cluster, with this host as its first member")
-    .option("--secure", "enable automatic HTTPS, API tokens and the relay (recommended)")
     .addOption(roleOption("role of this host", ["edge", "worker"]).default("edge"))
     .option("--region <region>", "region of this host", "local")
     .option("--cluster-per-region", "give each region its own cluster, and the edges a global one")
@@ -41,7 +40,8 @@ export function addStartCommands(patina: Command): void {
     .option("--ephemeral <duration>", "expire this host when it has been gone for this long")
     .option("--ca <dir>", "become a signer of an existing cluster, with this copy of its CA keys")
     .option("--member <address...>", "with --ca, addresses or DNS names of running members")
-    .option("--wait <duration>", "with --ca, time to wait for this host's name (default: 10m)");
+    .option("--wait <duration>", "with --ca, time to wait for this host's name (default: 10m)")
+    .option("--secure", "ignored");
   addHostFlags(init).action(async (_options, command: Command) => {
     const options = command.optsWithGlobals<InitOptions>();
     if (options.ca === undefined) return (await import("../cluster/init.ts")).init(options);

@@ -24,7 +24,7 @@ export const APPS = { worker: ["w1", "w2", "w3"], restricted: ["r1", "r2", "r3"]
 interface FleetOptions {
   readonly random: Prng;
   readonly log: FleetLog;
-  /** Whether the cluster is created with `--secure`. */
+  /** False for a plain cluster of 0.8, which has neither a relay nor ACME. */
   readonly hasRelay: boolean;
 }
 
@@ -95,7 +95,8 @@ export class Fleet implements AsyncDisposable {
     const isPerRegion = others.some(({ region }) => region !== signer.region);
     const flags = `--ephemeral ${EXPIRY}${isPerRegion ? " --cluster-per-region" : ""}`;
     const init = `patina init --role worker --region "$REGION" --name "$NAME" --addr "$IP" ${flags}`;
-    host.boot(SHORT_GRACE, `${init}${this.hasRelay ? " --secure" : ""} && exec patina agent`);
+    const asPlain = " --set relay.mode=off && rm patina-data/ca/secure.json";
+    host.boot(SHORT_GRACE, `${init}${this.hasRelay ? "" : asPlain} && exec patina agent`);
     await until("the first host is ready", () => host.isReady());
     await this.#publishNames();
     const regions = new Set([signer.region]);

@@ -1,4 +1,4 @@
-/** Sets up and starts lab hosts with `patina init --secure` and `patina join`, which enables the relay. */
+/** Sets up and starts lab hosts with `patina init` and `patina join`, which enables the relay. */
 import { mkdirSync } from "node:fs";
 import { until } from "../../support/request-fixture.ts";
 import { cliScript } from "../../support/tested-code.ts";
@@ -13,7 +13,7 @@ export async function startSecureCluster(
   const start = (host: Host, command: readonly string[]): Promise<void> =>
     setUpHost(host, [...command, `--addr=${host.ip}`], keysOf(host));
   const layout = signer.global === null ? [] : ["--cluster-per-region"];
-  await start(signer, ["init", "--secure", `--region=${signer.region}`, ...layout]);
+  await start(signer, ["init", `--region=${signer.region}`, ...layout]);
   for (const host of others) {
     const isFirst = hosts.find(({ region }) => region === host.region) === host;
     const flags = [`--role=${host.isEdge ? "edge" : "worker"}`, `--region=${host.region}`];

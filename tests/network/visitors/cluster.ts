@@ -1,4 +1,4 @@
-/** Creates a cluster on the lab's network with `patina init --secure` and `patina join`. */
+/** Creates a cluster on the lab's network with `patina init` and `patina join`. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { waitForConvergence } from "../lab/convergence.ts";
@@ -50,7 +50,7 @@ export class Cluster implements AsyncDisposable {
     }
     const { signer } = cluster;
     const layout = hasRegions ? ["--cluster-per-region"] : [];
-    await signer.setUp("init", "--secure", "--region=ams", `--addr=${signer.ip}`, ...layout);
+    await signer.setUp("init", "--region=ams", `--addr=${signer.ip}`, ...layout);
     await signer.start();
     cluster.#joined.add(signer);
     const others = INITIAL_HOSTS.filter((name) => name !== signer.name);

@@ -177,7 +177,7 @@ export type GossipSettings = z.infer<typeof gossipSettings>;
 /** File name of an edge secret. It cannot contain a path. */
 export const secretName = name;
 
-/** The defaults of a cluster from `patina init --secure`. Only edges receive the `[acme]` keys. */
+/** The defaults of a cluster from `patina init`. Only edges receive the `[acme]` keys. */
 export const secureDefaults = z.object({ acme: z.record(z.string(), z.unknown()) });
 export type SecureDefaults = z.infer<typeof secureDefaults>;
 

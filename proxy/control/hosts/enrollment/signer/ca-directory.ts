@@ -6,7 +6,7 @@
  *     regions/REGION/          with a cluster per region: the CA of each region
  *     edge-secrets/            files that every joining edge receives, and no worker host
  *     defaults.json            the config keys that new hosts inherit, in a cluster created by 0.6 or later
- *     secure.json              after `patina init --secure`: the defaults of new hosts
+ *     secure.json              the ACME keys of new edges. Without it, new hosts get neither ACME nor a relay
  *
  * Each CA has the layout that `patina tls rotate` uses: `ca` signs, and `next` and `former` are
  * trusted too while they exist. Files are read on every use, so changes need no restart.
@@ -110,7 +110,7 @@ export class CaDirectory {
     await writePrivately(join(this.path, SECURE_FILE), `${JSON.stringify(defaults, null, 2)}\n`);
   }
 
-  /** Returns null unless `patina init --secure` has created the cluster. Rejects with `SIGNER_STATE`. */
+  /** Returns null for a plain cluster of 0.8, and for a cluster from Helm. Rejects with `SIGNER_STATE`. */
   async secureDefaults(): Promise<SecureDefaults | null> {
     const file = join(this.path, SECURE_FILE);
     const onDamage = (): never => {

@@ -36,7 +36,7 @@ export interface IssuerOptions {
     readonly relayMode?: JoinGrant["relayMode"];
     /** The current values of `NEW_CLUSTER_KEYS`, which replace the ones that `patina init` has stored. */
     readonly inherited?: JoinGrant["inherited"];
-    /** The current `[acme]` keys, which replace the ones that `patina init --secure` has stored. */
+    /** The current `[acme]` keys, which replace the ones that `patina init` has stored. */
     readonly acme?: Record<string, unknown> | undefined;
   };
   /** Returns the wall-clock time in milliseconds. */

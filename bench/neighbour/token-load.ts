@@ -69,6 +69,8 @@ export class TokenLoad {
       const machine = { app: "large", region: "lo", state: "started", services };
       await load.#call("admin", `PUT machines/large-${at}`, machine);
     }
+    // A token can use another app's address only if an admin has published its app there.
+    await load.#call("admin", "PUT machines/quiet-0", machineOn(machinePort, "quiet"));
     await load.#renewToken("quiet");
     await load.#deployDuring(sleep(WARM_UP_MS));
     return load;
@@ -158,7 +160,13 @@ export class TokenLoad {
   }
 
   async #renewToken(app: "quiet" | "large"): Promise<void> {
-    const grant = { name: `t${++this.#revision}`, scope: "app", app, networks: ["127.0.0.1"] };
+    const grant = {
+      name: `t${++this.#revision}`,
+      scope: "app",
+      app,
+      networks: ["127.0.0.1"],
+      loopback_ports: [String(this.#machinePort)],
+    };
     const text = await this.#call("admin", "POST tokens", { ...grant, settings_bytes_max: null });
     this.#tokens[app] = (JSON.parse(text) as { token: string }).token;
   }

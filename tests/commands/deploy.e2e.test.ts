@@ -114,6 +114,7 @@ test("an app token deploys a site without backends, but no other app and no othe
     scope: "app",
     app: "token",
     networks: ["127.0.0.1"],
+    loopback_ports: ["1024-65535"],
     machine_prefix: "ci-",
   };
   const { token } = (await (await api("POST", "tokens", grant)).json()) as { token: string };
@@ -126,6 +127,19 @@ test("an app token deploys a site without backends, but no other app and no othe
   for (const line of [`other --to ${port}`, `token --to 127.0.0.2:${port}`])
     expect((await deploy(line)).stderr).toContain("TOKEN_SCOPE");
   expect(await idsOf("token")).toEqual([expect.stringMatching(/^ci-/)]);
+});
+
+test("an app token's deploy is rejected before it probes an inherited check on a port that is not granted", async () => {
+  const [{ port }, closed] = [await startApp("open"), await startApp("closed")];
+  const services = [{ name: "web", address: `127.0.0.2:${port}` }];
+  const checks = [{ service: "web", name: "up", type: "http", port: closed.port }];
+  await api("PUT", "machines/probe-1", { app: "probe", state: "stopped", services, checks });
+  const grant = { app: "probe", networks: ["127.0.0.1"], loopback_ports: [String(port)] };
+  const created = await api("POST", "tokens", { name: "probe", scope: "app", ...grant });
+  const { token } = (await created.json()) as { token: string };
+  const { stdout, stderr } = await patina(worker, `deploy probe --to ${port} --token ${token}`);
+  expect(stderr).toContain(`does not grant the port ${closed.port}`);
+  expect(stdout + stderr).not.toContain("published as");
 });
 
 test("a deploy is rejected for a misspelled app or service, and for a machine whose other service would be lost", async () => {

@@ -110,6 +110,9 @@ async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Prom
   const plan = await (to
     ? planDeploy(deploy, { ...request, to })
     : planReplacement(deploy, request));
+  // The deploy probes a machine's checks before it publishes them.
+  if (deploy.grant !== null)
+    for (const { machine } of plan.next) await state.objects.addresses.admit(deploy.grant, machine);
   const { awaitOwnWrites, runDeploy } = await import("./deploy.ts");
   const result = await runDeploy(deploy, plan);
   if (kept && !replace && !deploy.isRestricted) await awaitOwnWrites(deploy);

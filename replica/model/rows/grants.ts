@@ -252,7 +252,7 @@ const NETWORKS_SHOWN = 5;
  * Addresses that no grant covers: unspecified, link-local, multicast and reserved ones (RFC 6890), NAT64's
  * spelling of IPv4 addresses, and the metadata services of AWS, Google, Alibaba, Azure and Oracle.
  */
-const NEVER_GRANTED = new NetworkSet([
+export const NEVER_GRANTED = new NetworkSet([
   "0.0.0.0/8",
   "169.254.0.0/16",
   "224.0.0.0/4",

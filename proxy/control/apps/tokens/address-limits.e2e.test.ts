@@ -5,12 +5,12 @@ import type { MachineDocument } from "../../../../replica/store/write/objects.ts
 import { until } from "../../../../tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../../config/config.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
+import { toCheck } from "../objects/documents/check-documents.ts";
 import { Publisher } from "../objects/publisher.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
 import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.ts";
 import { AddressLimits } from "./address-limits.ts";
 import { confineToApp } from "./app-backend.ts";
-import { containerWarningOf, portWarningOf } from "./port-warning.ts";
 import type { AppGrant } from "../../token-info.ts";
 
 const GRANT: AppGrant = {
@@ -22,6 +22,7 @@ const GRANT: AppGrant = {
   machine_prefix: "",
 };
 const TAKEN = "a container of another app";
+const IN_USE = "a backend of another app";
 const NOT_GRANTED = "--loopback-port";
 let host: PublishingFixture;
 
@@ -46,8 +47,9 @@ test.each([
   ["192.0.2.99:5432", "granted", NOT_GRANTED],
   ["198.51.100.1:5432", "granted", NOT_GRANTED],
   ["192.0.2.2:5432", "all", "published"],
-  ["192.0.2.2:5432", undefined, "published"],
+  ["192.0.2.2:5432", undefined, NOT_GRANTED],
   ["127.0.0.1:5432", undefined, NOT_GRANTED],
+  ["127.0.0.1:5432", "all", NOT_GRANTED],
 ] as const)(
   "a token's service at %s, with token_ports %s, is: %s",
   async (address, ports, expected) => {
@@ -123,15 +125,108 @@ test("the condition of a machine whose address was reused ends when it is uncord
 });
 
 test.each([
-  [undefined, "192.0.2.0/24", true],
-  [undefined, "198.51.100.0/24", true],
-  [undefined, "198.51.100.128/25", false],
-  [undefined, "127.0.0.1", false],
-  ["all", "192.0.2.0/24", false],
-] as const)("with token_ports %s, a token for %s causes a warning: %s", (ports, network, warns) => {
-  const config = configOf(ports);
-  const token = { ...GRANT, networks: [network], name: "ci", created_at: 0, expires_at: null };
-  expect(portWarningOf([token], config, targetsOf(config)) !== null).toBe(warns);
+  ["127.0.0.1:3000", "published"],
+  ["127.0.0.1:4000", NOT_GRANTED],
+  ["[::1]:4000", NOT_GRANTED],
+  ["[::ffff:7f00:1]:4000", NOT_GRANTED],
+  ["192.0.2.2:4000", NOT_GRANTED],
+  ["192.0.2.7:4000", "published"],
+  ["169.254.10.1:80", "link-local"],
+  ["[::ffff:a9fe:a01]:80", "link-local"],
+  ["[fe80::1]:80", "link-local"],
+  ["[64:ff9b::7f00:1]:80", "link-local"],
+  ["0.0.0.0:4000", "link-local"],
+  ["localhost:3000", "not an IP address"],
+])("without a relay, a token for all networks gets for %s: %s", async (address, expected) => {
+  expect(await startPlain().put(machineOf("mine", address))).toContain(expected);
+});
+
+test.each([
+  ["192.0.2.7:80", "192.0.2.7:80", IN_USE],
+  ["192.0.2.7:80", "192.0.2.7:080", IN_USE],
+  ["192.0.2.7:080", "[::ffff:192.0.2.7]:80", IN_USE],
+  ["[::FFFF:C000:207]:80", "192.0.2.7:80", IN_USE],
+  ["[2001:DB8:0::00A]:80", "[2001:db8::a]:80", IN_USE],
+  ["[2001:db8:1::]:80", "[2001:db8:1::0]:80", IN_USE],
+  ["127.0.0.1:3000", "127.0.0.2:3000", IN_USE],
+  ["[::1]:3000", "192.0.2.2:3000", IN_USE],
+  ["192.0.2.2:3000", "127.0.0.1:3000", IN_USE],
+  ["192.0.2.7:8080", "192.0.2.7:80", "published"],
+  ["198.18.0.7:80", "192.0.2.7:80", "published"],
+])("with another app at %s, a token's service at %s is: %s", async (theirs, address, expected) => {
+  const { put } = startPlain();
+  await host.publisher.backend.put("machines", { ...machineOf("other", theirs), state: "stopped" });
+  expect(await put(machineOf("mine", address))).toContain(expected);
+});
+
+test.each([
+  ["192.0.2.7:3000", "192.0.2.50", "192.0.2.7:3000", IN_USE],
+  ["192.0.2.50:3000 via far@192.0.2.50:8787", "192.0.2.50", "192.0.2.50:3000", IN_USE],
+  ["192.0.2.2:3000", "192.0.2.50", "127.0.0.1:3000", IN_USE],
+  ["127.0.0.1:3000", "192.0.2.2", "127.0.0.1:3000", IN_USE],
+  ["127.0.0.1:3000", "192.0.2.50", "127.0.0.1:3000", "published"],
+  ["127.0.0.1:3000 via far@192.0.2.50:8787", "192.0.2.50", "127.0.0.1:3000", "published"],
+  ["198.51.100.9:3000", "192.0.2.50", "198.51.100.9:3000", "published"],
+])(
+  "with another app at %s of the host %s, a token's service at %s is: %s",
+  async (theirs, ip, address, expected) => {
+    const { put } = startPlain();
+    const run = (...all: string[]) =>
+      host.base.store.transact(
+        all.map((sql) => ({ sql, params: [] })),
+        BigInt(Date.now()) << 22n,
+      );
+    await run(
+      `INSERT INTO nodes (id, address) VALUES ('far', '${ip}:8788')`,
+      "INSERT INTO machines (id, app_id, node_id, state) VALUES ('far', 'other', 'far', 'started')",
+      `INSERT INTO services (machine_id, name, node_id, address) VALUES ('far', 'web', 'far', '${theirs}')`,
+    );
+    const result = await put(machineOf("mine", address));
+    await run(
+      "DELETE FROM nodes WHERE id = 'far'",
+      "DELETE FROM services WHERE machine_id = 'far'",
+      "DELETE FROM machines WHERE id = 'far'",
+    );
+    expect(result).toContain(expected);
+  },
+);
+
+test("a token's check cannot probe another app's port, or a port that is not granted", async () => {
+  const { put } = startPlain();
+  await host.publisher.backend.put("machines", machineOf("other", "192.0.2.7:81"));
+  const probing = (address: string, port: number): MachineDocument => ({
+    ...machineOf("mine", address),
+    state: "stopped",
+    checks: [toCheck({ service: "web", name: "up", type: "http", port })],
+  });
+  expect(await put(probing("192.0.2.7:80", 81))).toContain(IN_USE);
+  expect(await put(probing("127.0.0.1:3000", 81))).toContain(NOT_GRANTED);
+});
+
+test("a token can update and stop a machine at a shared address, but not start it again", async () => {
+  const { put } = startPlain();
+  const machine = machineOf("mine", "192.0.2.7:80");
+  for (const one of [machine, machineOf("other", "192.0.2.7:80")])
+    await host.publisher.backend.put("machines", one);
+  expect(await put({ ...machine, version: "2" })).toBe("published");
+  expect(await put({ ...machine, state: "stopped" })).toBe("published");
+  for (const state of ["started", "detached"])
+    expect(await put({ ...machine, state })).toContain(IN_USE);
+});
+
+test("on a host with autostart, a token cannot publish a stopped machine at another app's address", async () => {
+  const { put } = startPlain({ autostart: { start_command: ["true"] } });
+  await host.publisher.backend.put("machines", machineOf("other", "192.0.2.7:80"));
+  expect(await put({ ...machineOf("mine", "192.0.2.7:80"), state: "stopped" })).toContain(IN_USE);
+});
+
+test("without a relay, only a token of a release without ports and quotas keeps all ports", async () => {
+  const { limits } = startPlain();
+  const machine = machineOf("mine", "127.0.0.1:4000");
+  const oldest = { ...GRANT, loopback_ports: undefined };
+  expect(await limits.admit(oldest, machine)).toEqual(machine);
+  for (const fields of [{ machines_max: 1_000 }, { loopback_ports: [] }])
+    await expect(limits.admit({ ...oldest, ...fields }, machine)).rejects.toThrow(NOT_GRANTED);
 });
 
 test("a token's machine is in service only while a container of its app has the address", async () => {
@@ -190,17 +285,20 @@ test("without the Docker source, a token can publish only the single bridge addr
   expect(await put(machineOf("mine", "192.0.2.7:80"))).toBe("published");
 });
 
-test.each([
-  ["198.51.0.0/16", true],
-  ["198.51.100.128/25", true],
-  ["198.51.100.2", false],
-  ["192.0.2.0/24", false],
-])("until token_containers is set, a token for %s causes a warning: %s", (network, warns) => {
-  const token = { ...GRANT, networks: [network], name: "ci", created_at: 0, expires_at: null };
-  const hasWarning = (config: PatinaConfig) =>
-    containerWarningOf([token], config, targetsOf(config)) !== null;
-  expect([configOf("all"), strictConfig({})].map(hasWarning)).toEqual([warns, false]);
-});
+/** Describes a host with default settings, which has no relay, and a token for all networks. */
+function startPlain(written: object = {}) {
+  const config = configFile.parse({
+    replica: { node: host.publisher.nodeId },
+    gossip: { addr: "192.0.2.2:8787", plaintext: true },
+    ...written,
+  });
+  const { limits } = start(undefined, config);
+  const grant = { ...GRANT, networks: ["0.0.0.0/0", "::/0", "198.51.100.9"] };
+  const backend = confineToApp(host.publisher.backend, grant, undefined, limits);
+  const put = (machine: MachineDocument) =>
+    backend.put("machines", machine).then(() => "published", String);
+  return { limits, put };
+}
 
 function strictConfig(written: object): PatinaConfig {
   const config = configOf("granted");
@@ -244,7 +342,7 @@ function configOf(ports: "granted" | "all" | undefined): PatinaConfig {
     replica: { node: "here" },
     gossip: { addr: "192.0.2.2:8787", external_addr: "192.0.2.99:8787", plaintext: true },
     relay: { local_networks: ["10.9.0.0/16"] },
-    local_services: { token_ports: ports, tcp_connect_as: "remote" },
+    local_services: { token_ports: ports, token_containers: "all" },
   });
   return { ...config, relay: { ...config.relay, mode: "on" } };
 }

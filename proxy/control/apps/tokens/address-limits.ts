@@ -1,5 +1,5 @@
 /**
- * Limits app tokens on this host's local addresses. A token's networks do not extend to other apps' containers,
+ * Limits the addresses of app tokens. A token's networks do not extend to other apps' backends and containers,
  * whose access rules it could otherwise bypass, or to the ports that a firewall closes on the host itself.
  */
 import { raiseCondition } from "#model/conditions/conditions.ts";
@@ -7,7 +7,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
-import { splitVia } from "#model/rows/service-via.ts";
+import { placeText, splitVia } from "#model/rows/service-via.ts";
 import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import { scopeError } from "../../../../replica/api/server/route-access.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
@@ -18,8 +18,10 @@ import type { PatinaConfig } from "../../../config/config.ts";
 import type { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { type MachineListener, pacedScan, readOwnServices } from "../objects/own-services.ts";
 import { objectKey, type Publisher } from "../objects/publisher.ts";
+import { findAddressUsers } from "./address-users.ts";
 import { assertPortGranted } from "./app-limits.ts";
 import { BOUND_SERVICES, boundStateOf, DETACHED, withBindings } from "./container-binding.ts";
+import { ReadPacer } from "./read-pacer.ts";
 import type { AppGrant } from "../../token-info.ts";
 
 /** The addresses of a running container. */
@@ -51,6 +53,7 @@ interface StartedService extends Place {
 export class AddressLimits {
   readonly #options: AddressLimitsOptions;
   readonly #review = pacedScan(() => this.#checkMachines());
+  readonly #searches = new ReadPacer();
   /** The containers that have an app. */
   #containers: readonly AppContainer[] = [];
   /** All containers by IP address. Null until the Docker source has reported them. */
@@ -76,15 +79,21 @@ export class AddressLimits {
       throw scopeError('only an admin token can set connect_as = "local" for a TCP service');
     let started: readonly StartedService[] | undefined;
     const bound = new Set<string>();
+    const unlabelled = new Map<string, { place: Place; isOwn: boolean }>();
     for (const { service, ...place } of placesOf(machine)) {
       const isOwn = await this.#isHostAddress(place.host);
-      const isLimited = LOOPBACK.has(place.host) || config.local_services.token_ports === "granted";
-      if (isOwn && isLimited && config.relay.mode !== "off") assertPortGranted(grant, place);
+      if (isOwn && this.#limitsPorts(grant, place.host)) assertPortGranted(grant, place);
       if (!isOwn && targets.isOnBridge(place.host)) started ??= await this.#readStarted();
       if (this.#isTaken({ ...place, app: grant.app }, isOwn, started ?? []))
         throw scopeError(`${place.host} (port ${place.port}) leads to a container of another app`);
       if (!isOwn && this.#needsBinding(grant, place.host)) bound.add(service);
+      // A label shows whose container it is, even if another app has a stale machine at its address.
+      else if (!this.#isOwnedBy(grant.app, place.host))
+        unlabelled.set(placeText(place), { place, isOwn });
     }
+    if (this.#mayConnectTo(machine))
+      for (const { place, isOwn } of unlabelled.values())
+        await this.#assertFree(grant, place, isOwn);
     const marked = withBindings(machine, bound);
     return { ...marked, state: this.#stateOf(marked) };
   }
@@ -116,6 +125,38 @@ export class AddressLimits {
   #reviewLater(): void {
     clearTimeout(this.#timer);
     this.#timer = setTimeout(this.#review, REVIEW_DELAY_MS).unref();
+  }
+
+  #limitsPorts(grant: AppGrant, host: string): boolean {
+    const { relay, local_services } = this.#options.config;
+    // The tokens of the first releases could not list ports, so their networks include all ports.
+    const predatesPorts =
+      (grant.loopback_ports ?? grant.machines_max ?? grant.writes_per_minute) === undefined;
+    if (predatesPorts && relay.mode === "off") return false;
+    return LOOPBACK.has(host) || local_services.token_ports === "granted";
+  }
+
+  /** Returns false if only another write can make a machine reachable, so that a token can always stop one. */
+  #mayConnectTo({ state, checks }: MachineDocument): boolean {
+    const { start_command, start_url } = this.#options.config.autostart;
+    return (
+      state === "started" ||
+      state === DETACHED ||
+      checks.some(({ definition }) => definition !== undefined) ||
+      (start_command ?? start_url) !== undefined
+    );
+  }
+
+  /** Throws if another app has a service at the place, unless the token's app already shares it. */
+  async #assertFree({ app }: AppGrant, place: Place, isOwn: boolean): Promise<void> {
+    const users = await this.#searches.run(app, () =>
+      findAddressUsers(this.#options, place, isOwn),
+    );
+    const isShared = users.some(
+      (one) => one.app === app && one.host === place.host && one.state === "started",
+    );
+    if (!isShared && users.some((one) => one.app !== app))
+      throw scopeError(`${placeText(place)} leads to a backend of another app`);
   }
 
   /** Throws if the address is in a container network, and cannot be shown to belong to the token's app. */

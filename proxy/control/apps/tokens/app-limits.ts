@@ -8,6 +8,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import { isPublicName, isWithin } from "#base/net/public-names.ts";
+import { NEVER_GRANTED } from "#model/rows/grants.ts";
 import { UNGUARDED } from "#model/rows/route-guards.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
@@ -99,13 +100,18 @@ export function assertServicesGranted({ networks }: AppGrant, { services }: Mach
   const granted = new NetworkSet(networks);
   for (const service of services) {
     assertKnownFields("services", service);
-    if (granted.has(splitHostPort(service.address).host)) continue;
+    const { host } = splitHostPort(service.address);
+    if (NEVER_GRANTED.has(host))
+      throw scopeError(
+        `${host} is a link-local, metadata or reserved address, which no token grants`,
+      );
+    if (granted.has(host)) continue;
     const text = `${service.address} is not an IP address in the token's networks`;
     throw scopeError(`${text}; it has ${listed(networks)}`);
   }
 }
 
-/** The relay can reach every port of its host, including those of other apps and of databases. */
+/** An edge or a relay can reach every port of its host, including those of other apps and of databases. */
 export function assertPortGranted({ loopback_ports: ranges = [] }: AppGrant, place: Place): void {
   const { host, port } = place;
   const covers = (range: string): boolean => {

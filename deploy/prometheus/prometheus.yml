@@ -18,7 +18,7 @@ scrape_configs:
   # each edge. Add `scheme: https` if the API uses TLS.
   - job_name: patina-apps-edge-1
     metrics_path: /v1/metrics/apps
-    # A read-only API token. Remove this section if the API requires no token.
+    # The output of `patina tokens create prometheus --metrics` on that edge.
     authorization:
       credentials_file: edge-1.token
     static_configs:

@@ -33,7 +33,7 @@ export function serviceHandlers(backend: ObjectBackend, parts: ServiceParts): Ap
   return apiHandlersOf(
     new Map<ControlService, object | null>([
       ...SERVICES.map((service) => [service, null] as const),
-      [OBJECTS_SERVICE, { backend, publisher, reservedDomains, findTokens: () => tokens }],
+      [OBJECTS_SERVICE, { backend, publisher, reservedDomains, findTokens: () => ({ tokens }) }],
       [TOKENS_SERVICE, acceptTokens(tokens)],
       [DASHBOARD_SERVICE, { data, hasAuth: bearerToken !== null, findPage }],
       [REQUESTS_SERVICE, { store: parts.requests ?? null }],

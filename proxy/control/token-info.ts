@@ -10,7 +10,7 @@ export interface AppGrant {
   readonly custom_domains?: boolean | undefined;
   /** Networks in which the token may publish services. */
   readonly networks: readonly string[];
-  /** Ports and ranges that the token may use on loopback and on the host's own addresses, if the host has a relay. */
+  /** Ports and ranges that the token may use on loopback and on the host's own addresses. */
   readonly loopback_ports?: readonly string[] | undefined;
   /** The required beginning of the IDs of machines that the token creates. */
   readonly machine_prefix: string;
@@ -23,7 +23,7 @@ export interface AppGrant {
   readonly wasProtected?: () => boolean;
 }
 
-type Grant = AppGrant | { readonly scope: "admin" | "read" };
+type Grant = AppGrant | { readonly scope: "admin" | "read" | "metrics" };
 
 /** A token as the API lists it. Times are in Unix milliseconds. */
 export type TokenInfo = Grant & {

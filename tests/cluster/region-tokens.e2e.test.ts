@@ -122,9 +122,8 @@ test("a worker host's token cannot replace an access rule in the edge's defaults
     "TOKEN_SCOPE",
     undefined,
   ]);
-  expect(await call("worker", "DELETE /v1/apps/blog")).toMatchObject({
-    warnings: [expect.stringContaining("(blog)")],
-  });
+  await call("worker", "DELETE /v1/apps/blog");
+  expect(JSON.stringify(await call("worker", "GET /v1/tokens"))).not.toContain("blog");
 });
 
 /** Waits until Amsterdam's edge responds to a request for the bank with this error. */

@@ -55,6 +55,8 @@ const TOKENS_FAIL = { error: expect.stringMatching(/^TOKEN_FILE/), event: "api-t
 const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
   ["tokens", listTokens, TOKENS_FAIL],
   ["tokens-protected", listProtectedTokens, TOKENS_FAIL],
+  ["tokens-metrics", listTokens, TOKENS_FAIL],
+  ["tokens-deletions", listProtectedTokens, TOKENS_FAIL],
   ["secure.json", (at) => new CaDirectory(at).secureDefaults(), SIGNER_FAILS],
   ["defaults.json", (at) => new CaDirectory(at).inheritedKeys(), SIGNER_FAILS],
   [`hosts/${HOST}.json`, (at) => new HostRegistry(at).find(HOST), SIGNER_FAILS],

@@ -9,6 +9,7 @@ import { success } from "#base/result.ts";
 import { MachineDrains } from "../../proxy/control/apps/objects/drain/machine-drains.ts";
 import { EdgeSurvey } from "../../proxy/control/apps/purges/edge-survey.ts";
 import { PurgeWaiter } from "../../proxy/control/apps/purges/purge-waiter.ts";
+import { AppDeletions } from "../../proxy/control/apps/tokens/app-deletions.ts";
 import { OtherRegions } from "../../proxy/control/apps/tokens/other-regions.ts";
 import { EdgeLink } from "../../proxy/control/certificates/acme/edge-link.ts";
 import { sharePlatformSettings } from "../../proxy/control/certificates/domains/platform-settings.ts";
@@ -137,6 +138,15 @@ test("claims keeps the bytes of 0.7", async () => {
   const isTaken = worker.isTaken({ app: "shop", hostname: "", rules: ["ip_allow"] });
   await respond("claims", `{"id":ID,${claim}}`, '{"id":ID,"verdict":"taken"}', "string");
   expect(await isTaken).toBe(true);
+});
+
+test("deletions keeps the bytes of 0.9", async () => {
+  const store = { select: () => Promise.resolve([["settings/@approval/@deleted/shop/1-0a"]]) };
+  const options = { direct, awaitRows: () => Promise.resolve(), node: "n", tokens: null, log };
+  await AppDeletions.start({ ...options, store: store as never });
+  expect(await send("deletions", '{"id":"a","app":"shop"}')).toEqual([
+    '{"id":"a","deletions":["1-0a"]}',
+  ]);
 });
 
 test("clock keeps the bytes of 0.7", async () => {

@@ -21,6 +21,7 @@ interface Token {
 interface CreateOptions extends ObjectOptions {
   readonly admin?: boolean;
   readonly readOnly?: boolean;
+  readonly metrics?: boolean;
   readonly app?: string;
   readonly hostname?: readonly string[];
   readonly customDomains?: boolean;
@@ -36,8 +37,8 @@ interface CreateOptions extends ObjectOptions {
 
 export async function create(name: string, options: CreateOptions): Promise<void> {
   const { admin, readOnly, app, hostname: hostnames, network: networks, machinePrefix } = options;
-  if ([admin, readOnly, app].filter((flag) => flag !== undefined).length !== 1) {
-    throw usageError("choose exactly one of --read-only, --app APP and --admin");
+  if ([admin, readOnly, options.metrics, app].filter((flag) => flag !== undefined).length !== 1) {
+    throw usageError("choose exactly one of --metrics, --read-only, --app APP and --admin");
   }
   if (app === undefined && (hostnames ?? networks ?? machinePrefix) !== undefined) {
     throw usageError("--hostname, --network and --machine-prefix need --app");
@@ -55,7 +56,7 @@ export async function create(name: string, options: CreateOptions): Promise<void
     settings_bytes_max: quotaOf("--settings-bytes-max", options.settingsBytesMax, app),
   };
   remark(ambiguousUnitWarning(options.expires ?? "") ?? []);
-  const scope = app !== undefined ? "app" : admin === true ? "admin" : "read";
+  const scope = app !== undefined ? "app" : admin ? "admin" : readOnly ? "read" : "metrics";
   const grant = {
     app,
     hostnames,

@@ -9,6 +9,7 @@ export function addTokenCommands(patina: Command): void {
     .command("create")
     .description("create a token for this host's API, and print it")
     .argument("<name>", "a name by which to list and revoke the token")
+    .option("--metrics", "allow only scraping the metrics of apps")
     .option("--read-only", "allow reading all data, including with SQL")
     .option("--app <app>", "allow managing one app")
     .option("--admin", "allow everything")

@@ -277,6 +277,7 @@ export class ChangeRecorder {
       }
       case "guard":
       case "approval":
+      case "deletion":
       case "site":
       case "other":
         return null;

@@ -113,6 +113,7 @@ export class TightenedRows {
         return after !== "";
       case "grant":
       case "approval":
+      case "deletion":
       case "site":
       case "other":
         return false;

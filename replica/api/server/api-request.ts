@@ -27,7 +27,7 @@ export interface ApiRequest {
 
 /** The part of a scoped token that the server needs. */
 export type ApiToken =
-  | { readonly scope: "admin" | "read" }
+  | { readonly scope: "admin" | "read" | "metrics" }
   | { readonly scope: "app"; readonly app: string };
 
 /** Whether a query started successfully. */

@@ -12,7 +12,7 @@ export interface ApiRoute {
    * The token scopes that may use the route, each with the query parameters that it may send. Admin
    * tokens may send anything. If this is omitted, the route needs an admin token.
    */
-  readonly allow?: { readonly read?: readonly string[]; readonly app?: readonly string[] };
+  readonly allow?: Readonly<Partial<Record<"read" | "app" | "metrics", readonly string[]>>>;
   /** Routes of one pool share a concurrency limit. Defaults to the path's segment after `/v1/`. */
   readonly pool?: string;
   /** Maximum number of requests in progress in the route's pool. Defaults to 128, as in Corrosion. */

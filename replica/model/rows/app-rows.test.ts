@@ -13,6 +13,7 @@ test.each([
   ],
   ["settings/@grant/moved/w1", { kind: "grant", key: { kind: "moved", name: "w1" } }, null],
   ["settings/@approval/shop/w1", { kind: "approval" }, null],
+  ["settings/@approval/@deleted/shop/1-0a", { kind: "deletion" }, null],
   ["settings/@site/shop/w1", { kind: "site" }, null],
   ["settings/@block/31/platform", { kind: "other" }, null],
   ["settings/@grant/later/w1", { kind: "other" }, null],

@@ -3,6 +3,7 @@
  * change. Switch on `kind` without a default, so that a new kind needs a decision in each caller.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
+import { DELETION_PREFIX } from "./app-deletions.ts";
 import { APPROVAL_PREFIX } from "./approvals.ts";
 import { BLOCK_LIST_ROWS } from "./block-list.ts";
 import { grantKeyOf, type GrantKey } from "./grants.ts";
@@ -14,7 +15,7 @@ type AppRow =
   | { readonly kind: "blockList" }
   | { readonly kind: "guard"; readonly guard: Guard }
   | { readonly kind: "grant"; readonly key: GrantKey }
-  | { readonly kind: "site" | "approval" }
+  | { readonly kind: "site" | "approval" | "deletion" }
   /** A hidden row of a later version, or one that only a routing table has. */
   | { readonly kind: "other" };
 
@@ -23,6 +24,7 @@ export function parseAppRowId(id: string): AppRow {
   const [, appId = ""] = id.split("/");
   if (!appId.startsWith("@")) return { kind: "longSettings", appId };
   if (id.startsWith(SITE_PREFIX)) return { kind: "site" };
+  if (id.startsWith(DELETION_PREFIX)) return { kind: "deletion" };
   if (id.startsWith(APPROVAL_PREFIX)) return { kind: "approval" };
   const guard = idToGuard(id);
   if (guard !== null) return { kind: "guard", guard };

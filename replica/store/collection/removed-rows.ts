@@ -82,6 +82,7 @@ function subjectOf(table: string, id: string): string {
     case "approval":
     case "grant":
       return "@grant";
+    case "deletion":
     case "site":
     case "other":
       return "@other";

@@ -70,6 +70,7 @@ function parentTablesOf(row: SavedRow): string[] {
     case "blockList":
     case "grant":
     case "approval":
+    case "deletion":
     case "site":
     case "other":
       return ["apps"];

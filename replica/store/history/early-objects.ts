@@ -241,6 +241,7 @@ function objectsOf({ table, pk }: RowName): (readonly [EarlyObjectWrite["kind"],
     case "guard":
     case "grant":
     case "approval":
+    case "deletion":
     case "site":
     case "other":
       return [];

@@ -31,6 +31,7 @@ import { isVersionRow, VERSION_ROW } from "#model/rows/machine-version.ts";
 import { joinVia } from "#model/rows/service-via.ts";
 import { BLOCKING_ROUTES, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppClocks } from "./app-clocks.ts";
+import { recordDeletion, resendDeletion } from "./deletion-records.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
   appIdOf,
@@ -310,7 +311,10 @@ export class ObjectStore {
    */
   delete(kind: ObjectKind, id: string, writer: ObjectWriter): boolean {
     const present = this.#checkOwner(kind, id, writer);
-    if (present === null) return false;
+    const deletion = kind === "apps" ? writer.deletion : undefined;
+    if (present === null && deletion?.needsRow !== false) return false;
+    if (deletion !== undefined) recordDeletion(this.#rows, id, deletion.id, writer);
+    if (present === null) return true;
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
     if (kind === "apps") this.guards.appDeleted(id, this.#settingsOf(id), writer);
     else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
@@ -392,8 +396,9 @@ export class ObjectStore {
     const settings = row.values["settings"] as string | null;
     const { own, longId } = splitSettings(id, settings, before);
     const values = { node_id: row.values["node_id"] ?? "", settings };
-    if (longId !== "") this.#rows.put({ ...row, key: [longId], values });
+    const ofLong = longId === "" ? "unchanged" : this.#rows.put({ ...row, key: [longId], values });
     const result = this.#rows.put({ ...row, values: { ...row.values, settings: own } });
+    if (result !== "unchanged" || ofLong !== "unchanged") resendDeletion(this.#rows, id);
     if (before !== "" && longId === "") this.#rows.delete("apps", [before]);
     this.guards.appWritten(id, { before: column, after: own }, { ...row.writer, seenRules });
     // Inserting a row again clears it on every edge. Sync then omits the new settings if a later

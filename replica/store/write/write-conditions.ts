@@ -18,6 +18,11 @@ export interface WriteConditions {
    * has dropped keeps the app closed.
    */
   readonly seenRules?: readonly string[] | undefined;
+  /**
+   * Marks the deletion of an app as explicit, so that it leaves a record with this ID. With `needsRow` set to
+   * false, the app is deleted even if it has no row.
+   */
+  readonly deletion?: { readonly id: string; readonly needsRow: boolean };
   /** Values that the object's fields must have if the object exists. */
   readonly expected?: Readonly<Record<string, string | number | null>>;
   /**

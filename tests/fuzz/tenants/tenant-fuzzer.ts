@@ -63,21 +63,25 @@ export class TenantFuzzer {
     const portal = await SharedPortal.publish(stack, platform);
     const partner = await PartnerApp.publish(stack, platform);
     const fuzzer = new TenantFuzzer({ platform, apps, portal, partner, ownAddress });
-    for (const edge of platform.edges) {
-      for (const app of OWN_APPS) {
-        const hostnames = app === "blog" ? ["**.apps.test", "*"] : ["*.apps.test"];
-        const grants = { hostnames, networks: ["127.0.0.1"] };
-        // The write quota follows the clock, and would make a case depend on the earlier ones.
-        const quotas = { writes_per_minute: null, settings_bytes_max: null };
-        const body = { name: app, scope: "app", app, ...grants, ...quotas };
-        const { text } = await asOperator(edge, { method: "POST", path: "tokens", body });
-        fuzzer.#tokens.set(
-          `${edge.options.name} ${app}`,
-          (JSON.parse(text) as { token: string }).token,
-        );
-      }
-    }
+    for (const edge of platform.edges) await fuzzer.#renewTokens(edge);
     return fuzzer;
+  }
+
+  /** Replaces the tokens, because deleting an app revokes its tokens. */
+  async #renewTokens(edge: TestHost): Promise<void> {
+    for (const app of OWN_APPS) {
+      const hostnames = app === "blog" ? ["**.apps.test", "*"] : ["*.apps.test"];
+      const grants = { hostnames, networks: ["127.0.0.1"], loopback_ports: ["1024-65535"] };
+      // The write quota follows the clock, and would make a case depend on the earlier ones.
+      const quotas = { writes_per_minute: null, settings_bytes_max: null };
+      const body = { name: app, scope: "app", app, ...grants, ...quotas };
+      await callApi(edge, ADMIN, { method: "DELETE", path: `tokens/${app}` });
+      const { text } = await asOperator(edge, { method: "POST", path: "tokens", body });
+      this.#tokens.set(
+        `${edge.options.name} ${app}`,
+        (JSON.parse(text) as { token: string }).token,
+      );
+    }
   }
 
   /** Returns the settings that an app token may write, but for which no valid value can be generated. */
@@ -132,6 +136,7 @@ export class TenantFuzzer {
     }
     await this.#protected.restoreStaging();
     if (written !== null) await this.#propagate(written.edge);
+    await this.#renewTokens(edge);
     const paths = new Set<string>();
     this.#written = { edge, paths };
     for (const app of ["shop", "blog"]) {

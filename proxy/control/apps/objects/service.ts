@@ -13,9 +13,9 @@ import type {
 } from "../../service.ts";
 import { AddressLimits } from "../tokens/address-limits.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
-import type { ApiTokens } from "../tokens/api-tokens.ts";
-import { warnAboutTokens } from "../tokens/app-deletion.ts";
+import { whileValid, withRevocation } from "../tokens/deletion-backends.ts";
 import { TOKENS_SERVICE } from "../tokens/service.ts";
+import type { TokenState } from "../tokens/token-routes.ts";
 import { chargeForSettings } from "../tokens/write-quota.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
 import { awaitMember, restrictToMachines } from "./restricted-backend.ts";
@@ -45,7 +45,7 @@ export interface Objects {
   readonly addresses: AddressLimits;
   readonly reservedDomains: readonly string[];
   /** Returns the scoped tokens, whose service starts after this one but before the API. */
-  readonly findTokens: () => ApiTokens | null;
+  readonly findTokens: () => TokenState | null;
 }
 
 export const OBJECTS_SERVICE: ControlService<Objects> = {
@@ -115,7 +115,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
         ...(config.api.reserved_domains ?? []),
         ...config.certificates.internal_zones,
       ],
-      findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
+      findTokens: () => find(TOKENS_SERVICE),
       stop() {
         lookups.stop();
         sweeper.stop();
@@ -179,8 +179,10 @@ function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
 /** Returns the object backend for a request, which for an app token contains only that app. */
 export function backendFor(token: ServiceRequest["token"], objects: Objects): ObjectBackend {
   const { backend, publisher, regions, addresses, reservedDomains, findTokens } = objects;
-  const reserved = { domains: reservedDomains, tokens: findTokens()?.appTokens ?? [] };
-  return token?.scope === "app"
-    ? confineToApp(chargeForSettings(backend, token), token, regions, addresses, reserved)
-    : warnAboutTokens(withSuccession(backend, publisher.expiredHosts), findTokens());
+  const state = findTokens();
+  if (token?.scope !== "app")
+    return withRevocation(withSuccession(backend, publisher.expiredHosts), state);
+  const reserved = { domains: reservedDomains, tokens: state?.tokens?.appTokens ?? [] };
+  const charged = chargeForSettings(whileValid(backend, token, state), token);
+  return confineToApp(charged, token, regions, addresses, reserved);
 }

@@ -227,11 +227,11 @@ test.each([
   expect((await patina(`tokens create ${words}`)).stderr).toContain(message);
 });
 
-test("an API without a bearer token does not create tokens", async () => {
+test("an open API does not create tokens", async () => {
   const open = await api.startSibling();
   const { status, body } = await open.json("POST", "/v1/tokens", { name: "a", scope: "read" });
   await open.stop();
-  expect([status, body?.["error"]]).toEqual([409, expect.stringContaining("bearer-token")]);
+  expect([status, body?.["error"]]).toEqual([409, expect.stringContaining("api.authz.required")]);
 });
 
 test("a token file with an unknown restriction grants nothing, and is not overwritten", async () => {

@@ -2,6 +2,9 @@
  * Stores the scoped tokens that this host's API accepts, as SHA-256 hashes in a file. They are not in
  * the database, so no other member can create one, and restoring a backup does not undo a revocation.
  * A token has 256 random bits, so a fast hash is enough.
+ *
+ * Earlier versions reject all tokens if the file has an unknown scope or field. Newer data is therefore in
+ * separate files, which they ignore.
  */
 import { hash, randomBytes } from "node:crypto";
 import { writeAtomically } from "#base/atomic-file.ts";
@@ -10,6 +13,7 @@ import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialQueue } from "#base/serial-task.ts";
 import { readStateFile } from "#base/state-file.ts";
+import { deletionTimeOf } from "#model/rows/app-deletions.ts";
 import type { StoredToken } from "./token-documents.ts";
 import type { AppGrant, TokenInfo } from "../../token-info.ts";
 
@@ -19,8 +23,6 @@ export const loadTokenDocuments = lazyImport(() => import("./token-documents.ts"
 export class ApiTokens {
   /** Called after a token for an app has been created. */
   onAppToken: (app: string) => void = () => undefined;
-  /** Called after a token has been created or revoked. */
-  onChange: () => void = () => undefined;
   /** The stored app tokens, including expired ones. */
   appTokens: readonly (TokenInfo & AppGrant)[] = [];
   readonly #path: string;
@@ -31,6 +33,8 @@ export class ApiTokens {
   /** The tokens whose app had access rules when it last had a row, by `keyOf`. */
   #protectedKeys: ReadonlySet<string> = new Set();
   #areKeysSaved = true;
+  /** The deletions of its app that preceded each app token, by the token's hash. */
+  #pastDeletions = new Map<string, readonly string[]>();
   readonly #validByHash = new Map<string, StoredToken>();
   /** Callbacks that abort the open requests of each token, by its name. */
   readonly #abortsByName = new Map<string, Set<() => void>>();
@@ -52,16 +56,23 @@ export class ApiTokens {
     let current = path;
     try {
       const content = await readStateFile(path, asListOrObject, { onDamage: "throw" });
-      if (content === null) return tokens;
+      current = path + METRICS_SUFFIX;
+      const metrics = await readStateFile(current, asListOrObject, { onDamage: "throw" });
+      if (content === null && metrics === null) return tokens;
+      const { readMetricsFile, readTokenFiles } = await loadTokenDocuments();
+      const ofMetrics = readMetricsFile(metrics ?? []);
+      if (!ofMetrics.ok) throw new Error(ofMetrics.error[0]);
       current = path + FIELDS_SUFFIX;
       const fields = await readStateFile(current, asListOrObject, { onDamage: "throw" });
       current = fields === null ? path : `${path} or ${current}`;
-      const read = (await loadTokenDocuments()).readTokenFiles(content, fields ?? {});
+      const read = readTokenFiles(content ?? [], fields ?? {});
       if (!read.ok) throw new Error(read.error[0]);
       current = path + PROTECTED_SUFFIX;
       tokens.#protectedKeys = new Set(await readStateFile(current, asKeys, { onDamage: "throw" }));
-      tokens.#setStored(read.value);
-      for (const token of read.value) tokens.#accept(token);
+      current = path + DELETIONS_SUFFIX;
+      tokens.#pastDeletions = new Map(await readStateFile(current, asLists, { onDamage: "throw" }));
+      tokens.#setStored([...read.value, ...ofMetrics.value]);
+      for (const token of tokens.#stored) tokens.#accept(token);
     } catch (error) {
       tokens.#problem =
         `cannot read ${current}, so scoped API tokens are rejected; repair or delete the file, then` +
@@ -102,19 +113,13 @@ export class ApiTokens {
     return this.#apps;
   }
 
-  /** Returns the names of an app's tokens that have not expired. */
-  namesOfApp(app: string): string[] {
-    return this.#stored
-      .filter(
-        (one) =>
-          one.scope === "app" && one.app === app && Date.now() < (one.expires_at ?? Infinity),
-      )
-      .map(({ name }) => name);
+  /** Returns whether an app token has been revoked since it authenticated a request. */
+  isRevoked(token: AppGrant): boolean {
+    return "sha256" in token && !this.#validByHash.has(String(token.sha256));
   }
 
   /**
-   * Records whether these existing apps have access rules. The record has a separate file, because earlier
-   * versions reject a token with an unknown field. If that cannot be written, the next call tries again.
+   * Records whether these existing apps have access rules. If that fails, the next call tries again.
    */
   recordProtection(isProtectedByApp: ReadonlyMap<string, boolean>): Promise<void> {
     return this.#inTurn(async () => {
@@ -130,8 +135,11 @@ export class ApiTokens {
     });
   }
 
-  /** Stores a new token and returns its secret. Rejects with `TOKEN_CONFLICT` or `TOKEN_FILE`. */
-  create(info: TokenInfo): Promise<string> {
+  /**
+   * Stores a new token and returns its secret. `pastDeletions` are the deletions of its app that do not revoke it.
+   * Rejects with `TOKEN_CONFLICT` or `TOKEN_FILE`.
+   */
+  create(info: TokenInfo, pastDeletions: readonly string[] = []): Promise<string> {
     return this.#inTurn(async () => {
       const { name, scope } = info;
       if (this.#stored.some((token) => token.name === name)) {
@@ -145,6 +153,7 @@ export class ApiTokens {
       }
       const secret = `patina_${randomBytes(32).toString("base64url")}`;
       const token = { ...info, sha256: hash("sha256", secret) };
+      if (scope === "app") await this.#savePastDeletions([[token.sha256, pastDeletions]]);
       await this.#save([...this.#stored, token]);
       this.#accept(token);
       this.#log.info?.("api-token-created", `created the API token ${name}`, { name, scope });
@@ -159,15 +168,41 @@ export class ApiTokens {
    */
   revoke(name: string): Promise<boolean> {
     return this.#inTurn(async () => {
-      const token = this.#stored.find((one) => one.name === name);
-      if (token === undefined) return false;
-      this.#validByHash.delete(token.sha256);
+      // After a rollback, a name can exist both in the token file and in the file of the scope `metrics`.
+      const named = this.#stored.filter((one) => one.name === name);
+      if (named.length > 0) await this.#remove(named, "");
+      return named.length > 0;
+    });
+  }
+
+  /** Revokes each token whose app has a deletion that did not precede the token. Rejects like `revoke`. */
+  applyDeletions(deletionsByApp: ReadonlyMap<string, readonly string[]>): Promise<void> {
+    return this.#inTurn(async () => {
+      const ended: StoredToken[] = [];
+      const adopted: [string, readonly string[]][] = [];
+      for (const token of this.#stored) {
+        const deletions = token.scope === "app" ? deletionsByApp.get(token.app) : undefined;
+        if (deletions === undefined) continue;
+        const known = this.#pastDeletions.get(token.sha256);
+        // For a token that an earlier version has created, only the clocks can show what preceded it.
+        const past = known ?? deletions.filter((id) => deletionTimeOf(id) < token.created_at);
+        if (deletions.some((id) => !past.includes(id))) ended.push(token);
+        else if (known === undefined) adopted.push([token.sha256, past]);
+      }
+      if (ended.length > 0) await this.#remove(ended, ", because its app was deleted");
+      if (adopted.length > 0) await this.#savePastDeletions(adopted);
+    });
+  }
+
+  async #remove(tokens: readonly StoredToken[], reason: string): Promise<void> {
+    for (const { name, sha256 } of tokens) {
+      this.#validByHash.delete(sha256);
       for (const abort of this.#abortsByName.get(name) ?? []) abort();
       this.#abortsByName.delete(name);
-      await this.#save(this.#stored.filter((one) => one !== token));
-      this.#log.info?.("api-token-revoked", `revoked the API token ${name}`, { name });
-      return true;
-    });
+    }
+    await this.#save(this.#stored.filter((one) => !tokens.includes(one)));
+    for (const { name } of tokens)
+      this.#log.info?.("api-token-revoked", `revoked the API token ${name}${reason}`, { name });
   }
 
   /** Runs changes one at a time, because each of them replaces the whole file. */
@@ -178,21 +213,37 @@ export class ApiTokens {
 
   async #save(tokens: readonly StoredToken[]): Promise<void> {
     const { toFieldsFile, toTokenFile } = await loadTokenDocuments();
-    const write = (path: string, content: unknown) =>
-      writeAtomically(path, `${JSON.stringify(content, null, 2)}\n`, {
-        durable: true,
-        mode: 0o600,
-      });
+    const isMetrics = ({ scope }: StoredToken): boolean => scope === "metrics";
+    const metrics = tokens.filter(isMetrics);
     // These fields cover the old and the new list, so that a crash between the writes loses none.
     const fields = toFieldsFile([...this.#stored, ...tokens]);
+    if (Object.keys(fields).length > 0) await this.#write(FIELDS_SUFFIX, fields);
+    const others = tokens.filter((one) => !isMetrics(one));
+    const metricsBefore = this.#stored.filter(isMetrics).length;
+    // A change either adds or removes tokens, so an equal count means an equal list.
+    if (others.length !== this.#stored.length - metricsBefore)
+      await this.#write("", toTokenFile(others));
+    if (metrics.length !== metricsBefore) await this.#write(METRICS_SUFFIX, metrics);
+    this.#setStored(tokens);
+  }
+
+  /** Adds entries to the file, and drops those of revoked tokens. */
+  async #savePastDeletions(added: readonly [string, readonly string[]][]): Promise<void> {
+    const hashes = new Set(this.#stored.map(({ sha256 }) => sha256));
+    const kept = this.#pastDeletions.entries().filter(([sha256]) => hashes.has(sha256));
+    this.#pastDeletions = new Map([...kept, ...added]);
+    await this.#write(DELETIONS_SUFFIX, Object.fromEntries(this.#pastDeletions));
+  }
+
+  async #write(suffix: string, content: unknown): Promise<void> {
+    const path = this.#path + suffix;
+    const options = { durable: true, mode: 0o600 };
     try {
-      if (Object.keys(fields).length > 0) await write(this.#path + FIELDS_SUFFIX, fields);
-      await write(this.#path, toTokenFile(tokens));
+      await writeAtomically(path, `${JSON.stringify(content, null, 2)}\n`, options);
     } catch (cause) {
-      const text = `cannot write ${this.#path}; fix that and try again: ${errorText(cause)}`;
+      const text = `cannot write ${path}; fix that and try again: ${errorText(cause)}`;
       throw new PatinaError("TOKEN_FILE", text, { cause });
     }
-    this.#setStored(tokens);
   }
 
   #accept(token: StoredToken): void {
@@ -204,7 +255,6 @@ export class ApiTokens {
     this.#stored = tokens;
     this.appTokens = tokens.filter((token) => token.scope === "app");
     this.#apps = new Set(this.appTokens.map(({ app }) => app));
-    this.onChange();
   }
 
   #assertReadable(): void {
@@ -222,11 +272,19 @@ function asListOrObject(content: unknown): object | null {
   return typeof content === "object" ? content : null;
 }
 
+function asLists(content: unknown): [string, string[]][] | null {
+  if (typeof content !== "object" || content === null || Array.isArray(content)) return null;
+  const entries = Object.entries(content);
+  return entries.every(([, list]) => asKeys(list) !== null) ? entries : null;
+}
+
 function asKeys(content: unknown): string[] | null {
   return Array.isArray(content) && content.every((key) => typeof key === "string") ? content : null;
 }
 
 const FIELDS_SUFFIX = "-fields";
+const METRICS_SUFFIX = "-metrics";
+const DELETIONS_SUFFIX = "-deletions";
 const PROTECTED_SUFFIX = "-protected";
 const TOKENS_MAX = 10_000;
 /** The longest delay that `setTimeout` supports, about 25 days. */

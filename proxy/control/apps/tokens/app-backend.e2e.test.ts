@@ -2,7 +2,6 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
 import { confineToApp } from "./app-backend.ts";
-import { warnAboutTokens } from "./app-deletion.ts";
 import type { Claim } from "./other-regions.ts";
 import type { AppGrant } from "../../token-info.ts";
 
@@ -49,11 +48,7 @@ test("an app token cannot publish a deleted protected app, even without routes, 
   const hostname = { id: "gone.test", appId: "gone" };
   await api.backend.put("apps", { id: "gone", name: "", settings });
   await api.backend.put("hostnames", hostname);
-  const removal = await warnAboutTokens(api.backend, { namesOfApp: () => ["ci"] }).remove(
-    "apps",
-    "gone",
-  );
-  expect(removal.warnings).toEqual([expect.stringContaining("tokens (ci)")]);
+  await api.backend.remove("apps", "gone");
   const confined = confineToApp(api.backend, { ...grantOf("gone"), hostnames: [hostname.id] });
   await expect(confined.put("apps", { id: "gone", name: "" })).rejects.toMatchObject(DENIED);
   await expect(confined.patchApp("gone", { set: { via: true }, unset: [] })).rejects.toMatchObject(

@@ -41,6 +41,7 @@ const BOTH_SCOPES = [
   "GET /v1/whoami",
 ];
 const ALLOWED = {
+  metrics: ["GET /v1/metrics/apps app"],
   read: [
     ...BOTH_SCOPES,
     "GET /v1/blocklist after limit prefix",
@@ -108,14 +109,14 @@ const PARAMETERS = [
 ].toSorted();
 
 const directory = mkdtempSync(join(tmpdir(), "patina-route-scopes-"));
-const secrets = { admin: "", read: "", app: "" };
+const secrets = { admin: "", read: "", metrics: "", app: "" };
 let api: ApiFixture;
 
 beforeAll(async () => {
   const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
   const tokens = await ApiTokens.open(join(directory, "tokens"), log);
   api = await ApiFixture.start({ server: { bearerToken: "root", tokens }, httpVersion: 2 });
-  for (const scope of ["admin", "read", "app"] as const) {
+  for (const scope of ["admin", "read", "metrics", "app"] as const) {
     const body = { name: scope, scope, ...(scope === "app" && { app: "shop" }) };
     const headers = { authorization: "Bearer root", "content-type": "application/json" };
     const { text } = await api.call({ method: "POST", path: "/v1/tokens", headers, body });
@@ -128,7 +129,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true });
 });
 
-test.each(["read", "app"] as const)(
+test.each(["read", "metrics", "app"] as const)(
   "a token with the scope %s reaches exactly the recorded routes and parameters",
   async (scope) => {
     const reached: string[] = [];

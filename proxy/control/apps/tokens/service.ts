@@ -1,9 +1,8 @@
 /** Authenticates the API's scoped tokens, and serves the routes that manage them. */
 import { isApiOpen } from "../../../../replica/api/api-access.ts";
-import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import type { ControlService, ServiceHooks } from "../../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
-import { containerWarningOf, portWarningOf } from "./port-warning.ts";
+import { AppDeletions } from "./app-deletions.ts";
 import { followProtectedApps } from "./protected-apps.ts";
 import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
 
@@ -11,18 +10,22 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
   name: "tokens",
   routes: TOKEN_ROUTES,
   describe: () => import("./operations.ts"),
-  async start({ config, stateFolder, replica, log }) {
-    if (isApiOpen(config.api)) return acceptTokens(null);
-    const tokens = await ApiTokens.open(`${config.db.path}.tokens`, log);
-    const follower = await followProtectedApps(replica.store, tokens, log);
-    const targets = new LocalTargets(config, stateFolder);
+  async start({ config, replica, log }) {
+    const { store, direct, completeness } = replica;
+    const tokens = isApiOpen(config.api)
+      ? null
+      : await ApiTokens.open(`${config.db.path}.tokens`, log);
+    const awaitRows = () => completeness.awaitComplete();
+    const { node } = config.replica;
+    const deletions = await AppDeletions.start({ store, direct, awaitRows, node, tokens, log });
+    const follower = tokens && (await followProtectedApps(store, tokens, log));
     return {
       ...acceptTokens(tokens),
-      warnAboutNetworks: (some) =>
-        [portWarningOf, containerWarningOf]
-          .flatMap((warningOf) => warningOf(some, config, targets) ?? [])
-          .join(" ") || null,
-      stop: () => follower.stop(),
+      deletions,
+      stop() {
+        follower?.stop();
+        deletions.stop();
+      },
     };
   },
 };

@@ -21,8 +21,8 @@ export function readTokenRequest(
   const { expires_in: lifetimeMs, ...fields } = parsed.value;
   const times = { created_at: nowMs, expires_at: lifetimeMs === null ? null : nowMs + lifetimeMs };
   if (fields.scope !== "app") return { ok: true, value: { ...fields, ...times } };
-  const { machine_prefix = `${fields.app}-` } = fields;
-  return { ok: true, value: { ...fields, machine_prefix, ...times } };
+  const { machine_prefix = `${fields.app}-`, loopback_ports = [] } = fields;
+  return { ok: true, value: { ...fields, machine_prefix, loopback_ports, ...times } };
 }
 
 /**
@@ -38,6 +38,13 @@ export function readTokenFiles(
   const fields = parse(FIELDS_FILE, fieldsContent);
   if (!fields.ok) return fields;
   return success(tokens.value.map((token) => ({ ...token, ...fields.value[token.sha256] })));
+}
+
+/** Validates the content of the file with the tokens that have the scope `metrics`. */
+export function readMetricsFile(
+  content: unknown,
+): Result<readonly StoredToken[], readonly string[]> {
+  return parse(METRICS_FILE, content);
 }
 
 function readTokenFile(content: unknown): Result<readonly StoredToken[], readonly string[]> {
@@ -99,7 +106,7 @@ function readBy<Value>(read: (text: string) => Value | null, allowed: string) {
 
 const id = z.string().regex(OBJECT_ID, "1 to 128 letters, digits, . _ : -");
 const listOf = (item: z.ZodType<string>) => z.array(item).max(100, "at most 100").default([]);
-const unlimited = { name: id, scope: z.enum(["admin", "read"]) };
+const unlimited = { name: id, scope: z.enum(["admin", "read", "metrics"]) };
 const ofApp = {
   name: id,
   scope: z.literal("app"),
@@ -162,7 +169,7 @@ export const REQUEST = z.discriminatedUnion(
         " hostnames_max, loopback_ports, writes_per_minute, settings_bytes_max and expires_in",
     ),
   ],
-  'an object whose scope is "admin", "read" or "app"',
+  'an object whose scope is "admin", "read", "metrics" or "app"',
 );
 const stored = { created_at: z.number(), expires_at: z.number().nullable(), sha256: z.string() };
 const storedQuotas = {
@@ -184,4 +191,5 @@ export const TOKENS = z.array(
 );
 const FILE_VERSION = 2;
 const FILE = z.strictObject({ version: z.literal(FILE_VERSION), tokens: TOKENS });
+const METRICS_FILE = z.array(z.strictObject({ name: id, scope: z.literal("metrics"), ...stored }));
 const FIELDS_FILE = z.record(z.string(), z.strictObject(newerFields));

@@ -448,6 +448,23 @@ test("custom_domains survives a restart, and is not in the file that version 0.6
   expect((await ApiTokens.open(path, log)).find("old")).toBeNull();
 });
 
+test("a metrics token survives a restart, and is not in the file that version 0.8 reads", async () => {
+  const path = join(directory, "metrics");
+  const info = { name: "scraper", scope: "metrics", created_at: 1, expires_at: null } as const;
+  const secret = await (await ApiTokens.open(path, log)).create(info);
+  expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject(info);
+  await (await ApiTokens.open(path, log)).create(OLD);
+  expect(JSON.parse(fs.readFileSync(path, "utf8"))).toMatchObject([{ name: OLD.name }]);
+  // Version 0.8 creates a token with the same name.
+  fs.writeFileSync(path, JSON.stringify([{ ...OLD, name: "scraper" }]));
+  await (await ApiTokens.open(path, log)).revoke("scraper");
+  expect((await ApiTokens.open(path, log)).list()).toEqual([]);
+});
+
+test("tokens create --metrics creates a token that cannot read apps", async () => {
+  expect(await call(await create("scraper --metrics"), "GET /v1/apps")).toBe("TOKEN_SCOPE");
+});
+
 test("a token file of a later format grants nothing", async () => {
   const path = join(directory, "later");
   fs.writeFileSync(path, JSON.stringify({ version: 3, tokens: [OLD] }));

@@ -3,7 +3,7 @@
  *
  * | Request | Response |
  * |---|---|
- * | `POST /v1/tokens` | 200 with the token's fields and its secret in `token`; or 409, 422 |
+ * | `POST /v1/tokens` | 200 with the token's fields and its secret in `token`; or 409, 422, 503 |
  * | `GET /v1/tokens` | 200 `{"tokens": [...]}`, without secrets |
  * | `DELETE /v1/tokens/{name}` | 200 `{}`; or 404 |
  */
@@ -16,14 +16,13 @@ import {
 } from "../../../../replica/api/server/api-request.ts";
 import { hostname, syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import type { ServiceRoute } from "../../service.ts";
-import type { TokenInfo } from "../../token-info.ts";
+import type { AppDeletions } from "./app-deletions.ts";
 import { matches, pageOf } from "../../list-pages.ts";
 
 export interface TokenState {
   /** Null if the API requires no authentication. */
   readonly tokens: ApiTokens | null;
-  /** See `port-warning.ts`. */
-  readonly warnAboutNetworks?: (tokens: readonly TokenInfo[]) => string | null;
+  readonly deletions?: Pick<AppDeletions, "listPast" | "revokeEnded">;
 }
 
 export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
@@ -78,12 +77,14 @@ async function create({ message, response, bodies }: ApiRequest, state: TokenSta
   if (!read.ok) {
     return sendJson(response, 422, { error: "the token is invalid", places: read.error });
   }
-  const token = await tokens.create(read.value);
+  const app = read.value.scope === "app" ? read.value.app : null;
+  const past = app === null ? [] : await state.deletions?.listPast(app);
+  const token = await tokens.create(read.value, past);
+  // A deletion may have arrived while the token was being stored.
+  if (app !== null) await state.deletions?.revokeEnded([app]);
   response.setHeader("cache-control", "no-store");
   const warnings = syntaxWarnings({ hostnames: hostname }, read.value).map(
     ({ keys, warning }) => `${keys.join(".")}: ${warning}`,
   );
-  const ofNetworks = state.warnAboutNetworks?.([read.value]);
-  if (ofNetworks) warnings.push(ofNetworks);
   sendJson(response, 200, { ...read.value, token, ...(warnings.length > 0 && { warnings }) });
 }

@@ -22,7 +22,7 @@ export const Whoami = z.object({
   has_auth: z
     .boolean()
     .describe("False if the API has no token, in which case every request has the scope `admin`."),
-  scope: z.enum(["admin", "read", "app"]),
+  scope: z.enum(["admin", "read", "metrics", "app"]),
   app: z
     .string()
     .nullable()

@@ -10,8 +10,6 @@ import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
-import { TOKENS_SERVICE } from "../../apps/tokens/service.ts";
-import type { TokenState } from "../../apps/tokens/token-routes.ts";
 import { AddressScan } from "./address-scan.ts";
 import { PROBLEM_UPLINK_ROLE } from "./host-roles.ts";
 import { watchLocalUsers } from "./local-user-scan.ts";
@@ -73,7 +71,6 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     );
     const ofConfig = configProblemsOf(config);
     if (ofConfig.length > 0) board.set("config", ofConfig);
-    reportTokens(find(TOKENS_SERVICE), board, node);
     uplink?.status.subscribe((problems) => {
       board.set("uplink", problems);
       reportImpairment?.("uplink", uplink.status.outage);
@@ -81,19 +78,6 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     return board;
   },
 };
-
-function reportTokens(state: TokenState | null, board: ProblemBoard, subject: string): void {
-  const { tokens, warnAboutNetworks } = state ?? {};
-  if (!tokens) return;
-  tokens.onChange = () => {
-    const message = warnAboutNetworks?.(tokens.appTokens);
-    board.set(
-      "tokens",
-      message ? [{ kind: "setting", severity: "warning", subject, message }] : [],
-    );
-  };
-  tokens.onChange();
-}
 
 function configProblemsOf(config: PatinaConfig): Problem[] {
   const { node } = config.replica;

@@ -35,7 +35,7 @@ export const USAGE_ROUTES: readonly ServiceRoute<UsageState>[] = [
     method: "GET",
     path: "/v1/metrics/apps",
     needsRows: false,
-    allow: allowAnyToken("app"),
+    allow: { ...allowAnyToken("app"), metrics: ["app"] },
     pool: "usage",
     handle: sendMetrics,
   },

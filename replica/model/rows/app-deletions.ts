@@ -1,0 +1,32 @@
+/**
+ * Names the rows that record an explicit deletion of an app, after which hosts revoke the app's tokens.
+ *
+ * A record is a row of `apps` with the ID `settings/@approval/@deleted/APP/DELETION`, and no values. It stays in
+ * its region. It has no owner, so it outlives the host that wrote it. Version 0.8 accepts a row without an owner
+ * below the prefix of approvals, and ignores this one because it is not a valid approval.
+ */
+import { randomBytes } from "node:crypto";
+import { APPROVAL_PREFIX } from "./approvals.ts";
+
+export const DELETION_PREFIX = `${APPROVAL_PREFIX}@deleted/`;
+
+/** Returns a unique ID for a deletion, which starts with its time in Unix milliseconds. */
+export function newDeletionId(nowMs: number): string {
+  return `${Math.trunc(nowMs)}-${randomBytes(6).toString("hex")}`;
+}
+
+/** Returns the time of a deletion by the clock of the host that performed it. */
+export function deletionTimeOf(deletionId: string): number {
+  return Number.parseInt(deletionId, 10);
+}
+
+/** Returns the ID of a record's row. With an empty `deletionId`, it returns the prefix of the app's records. */
+export function deletionRowId(appId: string, deletionId: string): string {
+  return `${DELETION_PREFIX}${appId}/${deletionId}`;
+}
+
+/** Reverses `deletionRowId`. */
+export function deletionKeyOf(rowId: string): { appId: string; deletionId: string } {
+  const [appId = "", deletionId = ""] = rowId.slice(DELETION_PREFIX.length).split("/");
+  return { appId, deletionId };
+}

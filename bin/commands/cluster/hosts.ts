@@ -55,7 +55,7 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
  */
 export async function remove(
   name: string,
-  options: GlobalOptions & { readonly objects?: ObjectDisposal },
+  options: GlobalOptions & { readonly objects?: ObjectDisposal; readonly token?: string },
 ): Promise<void> {
   const host = await openSigningHost(options);
   // The host may have just joined through another signer. Failures are reported after the removal.
@@ -73,7 +73,7 @@ export async function remove(
   const region = host.region.toLowerCase();
   const isElsewhere = latest.region !== region && (await host.directory.global()) !== null;
   if (options.objects !== undefined && isElsewhere && options.apiAddr === undefined) {
-    const fix = `pass --api-addr with the API of a host in ${latest.region}`;
+    const fix = `pass --api-addr and --token for the API of a host in ${latest.region}`;
     throw usageError(`the objects of ${name} are in another cluster; ${fix}`);
   }
   for (const { id } of records) await host.hosts.remove(id);
@@ -95,7 +95,7 @@ export async function remove(
     const joined = hosts.map((record) => record.name);
     remark(
       isElsewhere && options.apiAddr === undefined
-        ? `To check whether ${name} has machines under another name, pass --api-addr with the API of a host in ${latest.region}.`
+        ? `To check whether ${name} has machines under another name, pass --api-addr and --token for the API of a host in ${latest.region}.`
         : await describeOtherNames(
             { name, address: latest.cluster.address },
             joined,

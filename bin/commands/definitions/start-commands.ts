@@ -165,6 +165,7 @@ function addHostCommands(patina: Command): void {
         "delete the host's machines, and delete or take over its apps and hostnames",
       ).choices(["delete", "take-over"]),
     )
+    .option("--token <token>", "bearer token for the replica's API")
     .action(async (name: string, _options, command: Command) =>
       (await load()).remove(name, command.optsWithGlobals()),
     );

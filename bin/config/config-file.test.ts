@@ -280,12 +280,16 @@ describe("config rules that involve several keys", () => {
   test.each(["0.0.0.0:8081", "192.0.2.1:8081", "[::]:8081"])(
     "an API on the non-loopback address %s requires a token",
     (at) => {
-      expect(withFlags(`api.addr=${at}`)).toEqual([
-        expect.stringMatching(/api\.addr: found .*allowed: a loopback address, .*bearer-token/),
+      const open = "api.authz.required=false";
+      expect(withFlags(`api.addr=${at}`, open)).toEqual([
+        expect.stringMatching(/api\.addr: found .*allowed: a loopback address, .*authz\.required/),
       ]);
+      expect(withFlags(`api.addr=${at}`)).toEqual([]);
       expect(withFlags(`api.addr=${at}`, 'api.authz={"bearer-token":"x"}')).toEqual([]);
       const list = `api.addr=["127.0.0.1:8081","${at}"]`;
-      expect(withFlags(list)).toEqual([expect.stringMatching(/api\.addr: .*a loopback address/)]);
+      expect(withFlags(list, open)).toEqual([
+        expect.stringMatching(/api\.addr: .*a loopback address/),
+      ]);
     },
   );
 
@@ -342,9 +346,9 @@ describe("config rules that involve several keys", () => {
   });
 
   test.each(["127.0.0.1:0", "[::1]:8081", "localhost:8081"])(
-    "an API on the loopback address %s does not require a token",
+    "an API on the loopback address %s may be open",
     (at) => {
-      expect(withFlags(`api.addr=${at}`)).toEqual([]);
+      expect(withFlags(`api.addr=${at}`, "api.authz.required=false")).toEqual([]);
     },
   );
 

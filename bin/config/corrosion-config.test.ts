@@ -230,6 +230,7 @@ test("agent mode allows an unauthenticated public API, with one warning per addr
   const text = `
 [api]
 addr = ["127.0.0.1:8080", "0.0.0.0:8081", "[2001:db8::1]:8080"]
+authz.required = false
 [gossip]
 addr = "0.0.0.0:8787"
 plaintext = true
@@ -243,8 +244,8 @@ plaintext = true
   expect(warnings({ environment: { API__ADDR: "0.0.0.0:80" } })).toEqual([
     expect.stringMatching(/^API__ADDR: api\.addr: OPEN TO ALL: .*0\.0\.0\.0:80 /),
   ]);
-  expect(warnings({ environment: { "API__AUTHZ__BEARER-TOKEN": "secret" } })).toEqual([]);
-  expect(() => load(text)).toThrow(/api\.addr: found .*bearer-token/);
+  expect(load(text.replace("authz.required = false", ""), { mode: "agent" }).warnings).toEqual([]);
+  expect(() => load(text)).toThrow(/api\.addr: found .*authz\.required/);
 });
 
 test("Corrosion's environment variables apply below Patina's, and unrelated variables are ignored", () => {

@@ -98,7 +98,7 @@ test("the global API requires the regional API's token unless it has its own", (
 });
 
 test("an edge's listeners and access warnings include those of [global]", () => {
-  const config = load('global.api.allowed_hosts=["*"]');
+  const config = load('global.api.allowed_hosts=["*"]', "global.api.authz.required=false");
   const namesOf = (mode: "edge" | "agent") =>
     listenersOf({ config, mode, stateFolder: "/state" }).map(({ name }) => name);
   expect(namesOf("edge").slice(-4)).toEqual([

@@ -57,10 +57,15 @@ describe("values as people type them", () => {
     ["gossip.uplink.bytes_per_second", "100Mb/s", "bytes per second"],
     ["proxy.connections_max", "10k", "a value of type number"],
     ["gossip.external_addr", ":8787", "host:port"],
-    ["api.addr", ":8081", "a loopback address"],
   ])("%s = %j is rejected", (key, typed, allowed) => {
     expect(() => load(`${key} = "${typed}"`)).toThrow(
       `${key}: found "${typed}"; allowed: ${allowed}`,
+    );
+  });
+
+  test("a bare port is not a loopback address, so it is rejected for an open API", () => {
+    expect(() => load('api = { addr = ":8081", authz.required = false }')).toThrow(
+      'api.addr: found ":8081"; allowed: a loopback address',
     );
   });
 

@@ -18,10 +18,16 @@ test("configText rejects null and reports its key", () => {
   expect(() => configText({ log: { level: null } })).toThrow("config: log.level: found null");
 });
 
-test("withLoopback enables plaintext gossip only if neither an address nor TLS is configured", () => {
+test("withLoopback starts no gossip unless the config asks for it, and never enables plaintext", () => {
   const gossipOf = (gossip: Readonly<Record<string, unknown>>): unknown =>
     withLoopback({ gossip }, "host-1")["gossip"];
-  expect(gossipOf({})).toMatchObject({ addr: "127.0.0.1:0", plaintext: true });
-  expect(gossipOf({ addr: "[::]:8787" })).not.toHaveProperty("plaintext");
-  expect(gossipOf({ tls: {} })).not.toHaveProperty("plaintext");
+  const defaults = { addr: "127.0.0.1:0", preset: "lan" };
+  expect(gossipOf({})).toEqual({ ...defaults, standalone: true });
+  for (const gossip of [
+    { addr: "[::]:8787" },
+    { bootstrap: ["a:1"] },
+    { tls: {} },
+    { plaintext: true },
+  ])
+    expect(gossipOf(gossip)).toEqual({ ...defaults, standalone: false, ...gossip });
 });

@@ -50,11 +50,7 @@ test("all of Patina's processes exit when the parent program is killed", async (
   // arguments.
   expect(processesIn(program.temporary).length).toBeGreaterThanOrEqual(3);
   program.child.kill("SIGKILL");
-  expect(await program.ending).toMatchObject({
-    signal: "SIGKILL",
-    stdout: "true\n",
-    stderr: expect.stringContaining("PATINA_GOSSIP_OPEN"),
-  });
+  expect(await program.ending).toMatchObject({ signal: "SIGKILL", stdout: "true\n", stderr: "" });
   await until("the processes exit", () => processesIn(program.temporary).length === 0);
   expect(readdirSync(program.temporary)).toEqual([]);
 });
@@ -76,7 +72,8 @@ test("an unexpected exit rejects with PatinaExitError and leaves no processes be
 test("a replica that logs only errors reports its gossip and metrics addresses", async () => {
   const config = { gossip: { plaintext: true }, log: { level: "error" } };
   await using replica = await createReplica({ config });
-  const status = await (await fetch(`${replica.api}/v1/status`)).json();
+  const headers = { authorization: `Bearer ${replica.token}` };
+  const status = await (await fetch(`${replica.api}/v1/status`, { headers })).json();
   expect(status).toMatchObject({ gossip: replica.gossip });
   expect(await (await fetch(`${replica.metrics}/metrics`)).text()).toContain("patina_");
 });
@@ -229,7 +226,8 @@ const LIBRARY = [
 const KILLED = `
 import { createReplica } from "patina";
 const replica = await createReplica();
-console.log((await fetch(replica.api + "/v1/status")).ok);
+const headers = { authorization: "Bearer " + replica.token };
+console.log((await fetch(replica.api + "/v1/status", { headers })).ok);
 `;
 
 /** Returns the environment that makes each of Patina's processes run a script first. */

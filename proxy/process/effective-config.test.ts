@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { STARTUP_FLAGS } from "./v8-flags.ts";
 import { helperThreadsFlag } from "../threads/data-plane-heap.ts";
+import { effectiveSourceOf } from "../../bin/commands/run/effective-source.ts";
 import { loadConfig } from "../../bin/config/config-file.ts";
 import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
 import { readEffectiveConfig, writeEffectiveConfig } from "./effective-config.ts";
@@ -81,18 +82,15 @@ test("an edge has fewer V8 helper threads than cores, but at least one and at mo
 test("a replaced relay drains for an hour, unless proxy.drain_timeout_ms is set, even to its default", () => {
   const retireLimitMs = (...overrides: { key: string; value: unknown; source: string }[]) => {
     const loaded = loadConfig({ file: join(ROOT, "docs/examples/worker.toml"), overrides });
-    const { db, relay } = loaded.config;
+    const config = {
+      ...loaded.config,
+      db: { ...loaded.config.db, path: join(folder, "patina.db") },
+      relay: { ...loaded.config.relay, mode: "on" as const },
+    };
     const path = writeEffectiveConfig({
-      ...loaded,
+      ...effectiveSourceOf({ ...loaded, config }),
       mode: "agent",
-      config: {
-        ...loaded.config,
-        db: { ...db, path: join(folder, "patina.db") },
-        relay: { ...relay, mode: "on" },
-      },
       stateFolder: join(folder, "state"),
-      extensionPath: "/nowhere",
-      deadlinePath: "/nowhere",
     });
     return readEffectiveConfig(path).supervisor.relay?.retireLimitMs;
   };

@@ -9,7 +9,7 @@ test("with a minimal config, only the HTTP and gossip listeners are reachable fr
   const config = configFile.parse({ gossip: { tls: FILES } });
   expect(linesOf(listenersOf({ config, mode: "edge", stateFolder: "/state" }))).toEqual([
     "http 0.0.0.0:8080 | HTTP | the network | nothing | send requests to the machines",
-    "api 127.0.0.1:8081 | HTTP | this host | nothing | read and write every row",
+    "api 127.0.0.1:8081 | HTTP | this host | token | read and write every row",
     "gossip [::]:8787 | QUIC (UDP) | the network | nothing | join the cluster, read and write every row",
     "metrics 127.0.0.1:9090 | HTTP | this host | nothing | read metrics and health",
     "admin /state/admin.sock | Unix socket | this host | file mode 0600" +
@@ -90,7 +90,11 @@ test("accessWarnings reports settings that allow more access than they appear to
     watchdog: { allow_fault_injection: true },
     fault: { enabled: true, stall_path: "/stall" },
   });
-  const open = configFile.parse({ api: { allowed_hosts: ["*"] }, gossip: { plaintext: true } });
+  const api = { allowed_hosts: ["*"], authz: { required: false } };
+  const open = configFile.parse({ api, gossip: { plaintext: true } });
+  expect(listenersOf({ config: open, mode: "agent", stateFolder: "/state" })).toContainEqual(
+    expect.objectContaining({ name: "api", protectedBy: "nothing" }),
+  );
   expect(accessWarnings(open)).toEqual([
     expect.stringMatching(/^api\.allowed_hosts: \* lets any web page use the API/),
   ]);

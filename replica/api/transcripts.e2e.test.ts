@@ -72,6 +72,9 @@ const DEVIATIONS: ReadonlyMap<string, Deviation> = new Map<string, Deviation>([
     "subscribe aggregate",
     { status: 400, body: '{"error":"aggregates are not supported', isContained: true },
   ],
+  // Corrosion's 401 has no body.
+  ["token: none given", { body: "patina tokens admin", isContained: true }],
+  ["token: wrong", { body: "patina tokens admin", isContained: true }],
   // Corrosion returns 200 with an error line.
   ["query empty", { status: 400, body: '{"error":"the SQL contains no statement"}' }],
 ]);

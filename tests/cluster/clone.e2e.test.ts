@@ -25,9 +25,10 @@ test("a clone that has the original's name changes neither its address nor its s
   await hosts.start("clone", { env });
   expect(hosts.count("clone", "node-name-copied")).toBe(1);
   await hosts.put("first", "hostnames/later.test", { app: "worker" });
+  const headers = { authorization: `Bearer ${hosts.platform.adminToken("clone")}` };
   await until(
     "the clone follows the cluster",
-    async () => (await send(api, "/v1/hostnames/later.test")).status === 200,
+    async () => (await send(api, "/v1/hostnames/later.test", { headers })).status === 200,
   );
   await awaitProblem(hosts.configFile("first"), new RegExp(`the clone at 127.0.0.1:${gossip} `));
   await hosts.supervisor("clone").end();

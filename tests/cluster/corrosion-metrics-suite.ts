@@ -72,11 +72,11 @@ export function describeCorrosionMetrics(clusterOf: () => Cluster): void {
     const aborter = new AbortController();
     const { signal } = aborter;
     const at = `http://${one.apiAddress}/v1`;
-    const headers = { "content-type": "application/json" };
+    const headers = { ...one.authorization, "content-type": "application/json" };
     const body = JSON.stringify("SELECT id FROM apps");
     // Keep references to the responses, because garbage-collecting one aborts its stream.
     const open = [
-      await fetch(`${at}/updates/apps`, { method: "POST", signal }),
+      await fetch(`${at}/updates/apps`, { method: "POST", headers: one.authorization, signal }),
       await fetch(`${at}/subscriptions`, { method: "POST", headers, body, signal }),
       await fetch(`${at}/subscriptions`, { method: "POST", headers, body, signal }),
     ];

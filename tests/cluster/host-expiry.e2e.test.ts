@@ -115,9 +115,7 @@ async function stop(host: string): Promise<void> {
 }
 
 async function put(host: string, path: string, body: object): Promise<void> {
-  const { port } = splitHostPort([platform.config(host).api.addr].flat()[0]!);
-  const response = await send(port, path, { method: "PUT", body: JSON.stringify(body) });
-  expect(response).toMatchObject({ status: 200 });
+  expect(await platform.callApi(host, "PUT", path, body)).toMatchObject({ status: 200 });
 }
 
 async function query(sql: string, ...flags: string[]): Promise<string> {

@@ -150,7 +150,7 @@ test("with a cluster per region, a removal crosses clusters and closes gateways 
   );
 
   const refused = await platform.run("first", "hosts", "remove", "far", "--objects=delete");
-  expect(refused.stderr).toContain("--api-addr");
+  expect(refused.stderr).toContain("--api-addr and --token");
   expect(await platform.succeed("first", "hosts", "remove", "far")).toContain("now: 2 of 2");
   await Promise.all(closed);
   await fleet.untilRemoved("far");
@@ -178,9 +178,12 @@ test("with a cluster per region, a removal crosses clusters and closes gateways 
   });
   expect(statuses).not.toContain(200);
 
-  const api = `--api-addr=${[platform.config("w").api.addr].flat()[0]}`;
+  const api = [
+    `--api-addr=${[platform.config("w").api.addr].flat()[0]}`,
+    `--token=${platform.adminToken("w")}`,
+  ];
   expect(
-    await platform.succeed("first", "hosts", "remove", "far", "--objects=delete", api),
+    await platform.succeed("first", "hosts", "remove", "far", "--objects=delete", ...api),
   ).toContain("hostnames: 1 deleted");
   expect(await platform.succeed("w", "hostnames", "list")).toMatch(/^hostname.*\na\.test .* w\n$/);
 });
@@ -319,9 +322,7 @@ class Fleet implements AsyncDisposable {
   }
 
   async api(host: string, method: string, path: string, body: object): Promise<void> {
-    const { port } = splitHostPort([this.platform.config(host).api.addr].flat()[0]!);
-    const response = await send(port, path, { method, body: JSON.stringify(body) });
-    expect(response).toMatchObject({ status: 200 });
+    expect(await this.platform.callApi(host, method, path, body)).toMatchObject({ status: 200 });
   }
 
   /** Publishes `a.test` with one machine. */

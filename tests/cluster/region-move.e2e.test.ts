@@ -121,7 +121,11 @@ test.runIf(IS_FULL)(
         ],
         ["UPDATE apps SET node_id = ? WHERE id = ?", [`region/${region}`, region]],
       ];
-      const options = { method: "POST", body: JSON.stringify(statements) };
+      const options = {
+        method: "POST",
+        headers: edge(REGIONS[0]).authorization,
+        body: JSON.stringify(statements),
+      };
       expect(await send(globalApi, "/v1/transactions", options)).toMatchObject({ status: 200 });
     }
     await allAnswered();

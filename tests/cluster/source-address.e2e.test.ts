@@ -171,8 +171,7 @@ async function listen(server: Server): Promise<string> {
 
 function callApi(host: string, route: string, body?: object) {
   const [method = "", path] = route.split(" ");
-  const { port } = splitHostPort(String(platform.config(host).api.addr));
-  return send(port, `/v1/${path}`, { method, ...(body && { body: JSON.stringify(body) }) });
+  return platform.callApi(host, method, `/v1/${path}`, body);
 }
 
 async function claimPort(app: string): Promise<number> {

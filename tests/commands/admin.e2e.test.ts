@@ -224,7 +224,7 @@ test("subs list and subs info show a subscription by hash or ID, with Corrosion'
   const aborter = new AbortController();
   const response = await fetch(`http://${worker.apiAddress}/v1/subscriptions`, {
     method: "POST",
-    headers: { "content-type": "application/json" },
+    headers: { ...worker.authorization, "content-type": "application/json" },
     body: JSON.stringify("SELECT id,\n  text\nFROM notes"),
     signal: aborter.signal,
   });

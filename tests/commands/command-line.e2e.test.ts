@@ -148,7 +148,7 @@ describe("publish", () => {
   test("publishes machines from a file and reports which ones changed", async () => {
     const file = join(cluster.folder, "machines.json");
     writeFileSync(file, JSON.stringify([machine("one"), { ...machine("two"), colour: "red" }]));
-    const publish = ["publish", file, "--api-addr", worker.apiAddress];
+    const publish = ["publish", file, "--config", worker.configFile];
     const ending = await callPatina(publish);
     expect(ending).toMatchObject({
       code: EXIT.ok,
@@ -161,7 +161,7 @@ describe("publish", () => {
   test("reads stdin, stops at the first rejected document and reports its position", async () => {
     const bad = { ...machine("bad"), services: [{ name: "web", address: "nowhere" }] };
     const stdin = JSON.stringify([machine("good"), bad, machine("never")]);
-    const ending = await runPatina(["publish", "-", "--api-addr", worker.apiAddress], { stdin });
+    const ending = await runPatina(["publish", "-", "--config", worker.configFile], { stdin });
     expect(ending.stdout).toMatch(/^good: version \d+\n$/);
     expect(lineOf(ending)).toMatch(/bad \(2 of 3\).*422.*services\.0\.address/);
     expect((await worker.api("GET", "/v1/machines/never")).status).toBe(404);
@@ -178,7 +178,7 @@ describe("publish", () => {
 
 describe("exec and query", () => {
   test("write and read rows, with parameters and column names", async () => {
-    const at = ["--api-addr", worker.apiAddress];
+    const at = ["--api-addr", worker.apiAddress, "--config", worker.configFile];
     const insert = "INSERT INTO apps (id, name, node_id) VALUES (?, ?, 'worker')";
     const written = await callPatina([
       "exec",
@@ -200,12 +200,12 @@ describe("exec and query", () => {
 
   test("print values as Corrosion does: NULL as an empty string and blobs in hexadecimal", async () => {
     const select = "SELECT NULL, 9007199254740993, 1.5, 2.0, 'a|b', x'00ff', x''";
-    const read = await callPatina(["query", select, "--api-addr", worker.apiAddress]);
+    const read = await callPatina(["query", select, "--config", worker.configFile]);
     expect(read.stdout).toBe("|9007199254740993|1.5|2|a|b|x'00ff'|x''\n");
   });
 
   test("reject a query that writes, or an invalid statement, with a one-line error", async () => {
-    const at = ["--api-addr", worker.apiAddress];
+    const at = ["--api-addr", worker.apiAddress, "--config", worker.configFile];
     const endings = [
       await callPatina(["query", "DELETE FROM apps", ...at]),
       await callPatina(["exec", "INSERT INTO nowhere VALUES (1)", ...at]),
@@ -219,12 +219,12 @@ describe("exec and query", () => {
     );
   });
 
-  test("require a token if the API is protected, and the CA certificate if it uses HTTPS", async () => {
+  test("require a token, and the CA certificate if the API uses HTTPS", async () => {
     const authority = ["--api-ca", join(guarded.folder, "ca.pem")];
     const query = ["query", "SELECT 1", "--api-addr", guarded.apiAddress];
     const refused = await callPatina([...query, ...authority]);
     expect(refused.code).toBe(EXIT.refused);
-    expect(lineOf(refused)).toContain("--token");
+    expect(lineOf(refused)).toMatch(/401.*patina tokens admin.*PATINA_API_TOKEN/);
     expect((await callPatina([...query, ...authority, "--token", TOKEN])).stdout).toBe("1\n");
     const byScheme = ["query", "SELECT 1", "--api-addr", `https://${guarded.apiAddress}`];
     for (const without of [query, byScheme]) {
@@ -258,6 +258,7 @@ test("files written by a replica and its commands are accessible only to their o
     "patina.db-wal",
     "patina.db-shm",
     "patina.db.run",
+    "patina.db.admin-token",
     "copy.db",
     "state",
   ];

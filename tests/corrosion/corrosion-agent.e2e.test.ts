@@ -114,14 +114,14 @@ async function query(host: TestHost, port = host.ports.api): Promise<string> {
   return (await send(port, "/v1/queries", { method: "POST", body })).text;
 }
 
-/** Returns a Corrosion config with no Patina-specific sections. */
+/** Returns a Corrosion config whose only Patina-specific key keeps the API open. */
 function corrosionFile(host: TestHost): string {
   return host.corrosionConfig({
     gossip: {
       addr: `0.0.0.0:${host.ports.gossip}`,
       tls: { cert_file: "server.pem", key_file: "server.key", ca_file: "ca.pem" },
     },
-    api: { bind_addr: [host.apiAddress, `0.0.0.0:${host.httpPort}`] },
+    api: { bind_addr: [host.apiAddress, `0.0.0.0:${host.httpPort}`], authz: { required: false } },
   });
 }
 

@@ -20,7 +20,9 @@ beforeAll(async () => {
   cluster = await Cluster.create([{ name: "host", kind: "worker" }]);
   host = cluster.host("host");
   const gossip = { addr: host.gossip, plaintext: true };
-  writeFileSync(host.configFile, host.corrosionConfig({ gossip }));
+  // The captured requests have no token.
+  const api = { addr: host.apiAddress, authz: { required: false } };
+  writeFileSync(host.configFile, host.corrosionConfig({ gossip, api }));
   await cluster.start("host");
 });
 

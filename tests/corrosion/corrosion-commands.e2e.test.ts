@@ -27,7 +27,8 @@ describe.skipIf(!hasCorrosion)("Corrosion's CLI (needs PATINA_CORROSION_BIN)", (
   beforeAll(async () => {
     cluster = await Cluster.create([
       { name: "theirs", kind: "worker" },
-      { name: "ours", kind: "worker" },
+      // Corrosion's CLI sends no token, and reads the same config file, which therefore cannot have this key.
+      { name: "ours", kind: "worker", env: { PATINA__API__AUTHZ__REQUIRED: "false" } },
     ]);
     hosts = { theirs: cluster.host("theirs"), ours: cluster.host("ours") };
     // The two hosts are not clustered with each other.

@@ -21,8 +21,10 @@ let edge: TestHost;
 let machines: readonly TestMachine[];
 
 beforeAll(async () => {
+  // Like Corrosion, the source requires no token.
+  const api = { authz: { required: false } };
   cluster = await Cluster.create([
-    { name: "source", kind: "worker", config: { db: { schema_paths: ["schemas"] } } },
+    { name: "source", kind: "worker", config: { db: { schema_paths: ["schemas"] }, api } },
     { name: "edge", kind: "edge" },
   ]);
   source = cluster.host("source");

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { onTestFinished } from "vitest";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { send, until, type TestResponse } from "../support/request-fixture.ts";
+import { until, type TestResponse } from "../support/request-fixture.ts";
 import type { TestHost } from "../support/cluster-fixture.ts";
 
 const binary = process.env["PATINA_CORROSION_BIN"];
@@ -102,21 +102,16 @@ export async function transact(
   host: TestHost,
   statements: readonly unknown[],
 ): Promise<TestResponse> {
-  const body = JSON.stringify(statements);
-  return await send(host.ports.api, "/v1/transactions", { method: "POST", body });
+  return await host.api("POST", "/v1/transactions", statements);
 }
 
 /** Runs a query and returns only the `row` lines of the response. */
 export async function rows(host: TestHost, sql: string): Promise<string> {
-  const { text } = await send(host.ports.api, "/v1/queries", query(sql));
+  const { text } = await host.api("POST", "/v1/queries", sql);
   return text
     .split("\n")
     .filter((line) => line.startsWith('{"row"'))
     .join("\n");
-}
-
-export function query(sql: string): { method: string; body: string } {
-  return { method: "POST", body: JSON.stringify(sql) };
 }
 
 /** Builds a statement that inserts a row into `t`. */

@@ -5,14 +5,13 @@
  */
 import { writeFileSync } from "node:fs";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { send, until } from "../support/request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import {
   CorrosionNode,
   counts,
   insert,
   hasCorrosion as isThere,
-  query,
   rows,
   transact,
 } from "./corrosion-fixture.ts";
@@ -221,7 +220,7 @@ function configOf(host: TestHost, { bootstrap, way }: Gossip): string {
 
 async function writeMany(host: TestHost, first: number): Promise<void> {
   await until(`${host.options.name} responds`, async () => {
-    return (await send(host.ports.api, "/v1/queries", query("SELECT 1"))).status === 200;
+    return (await host.api("POST", "/v1/queries", "SELECT 1")).status === 200;
   });
   for (let at = 0; at < WRITES; at += 1) {
     const { status, text } = await transact(host, [

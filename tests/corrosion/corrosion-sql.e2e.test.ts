@@ -35,7 +35,7 @@ test("transactions, queries and subscriptions accept double-quoted strings", asy
   );
   const { body } = await fetch(`http://${host.apiAddress}/v1/subscriptions`, {
     method: "POST",
-    headers: { "content-type": "application/json" },
+    headers: { ...host.authorization, "content-type": "application/json" },
     body: JSON.stringify('SELECT id FROM t WHERE name = "two"'),
   });
   let text = "";

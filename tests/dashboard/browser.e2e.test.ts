@@ -1,6 +1,6 @@
 /**
  * Uses the dashboard of a real edge in headless Chromium. The edge has a token, an app whose name is
- * HTML, a failed request and a quarantined change. A second edge has no token.
+ * HTML, a failed request and a quarantined change. A second edge requires no token.
  */
 import { join } from "node:path";
 import type { Browser } from "playwright-core";
@@ -231,7 +231,12 @@ async function startCluster(): Promise<void> {
   cluster = await Cluster.create([
     { name: "worker", kind: "worker" },
     { name: "edge", kind: "edge", bootstrap: ["worker"], config },
-    { name: "open-edge", kind: "edge", bootstrap: ["worker"] },
+    {
+      name: "open-edge",
+      kind: "edge",
+      bootstrap: ["worker"],
+      config: { api: { authz: { required: false } } },
+    },
   ]);
   [worker, edge] = [cluster.host("worker"), cluster.host("edge")];
   createEdgeKeyFile(join(edge.folder, "edge.key"));

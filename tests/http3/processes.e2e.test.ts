@@ -374,7 +374,13 @@ test.runIf(IS_FULL)(
     const code = await earlierTree(RELEASES["0.1"]);
     if (!code.ok) return context.skip(code.error);
     onTestFinished(() => rmSync(code.value, { recursive: true, force: true }));
-    await using edge = await Http3Edge.start({ code: code.value, proxy: { http3: undefined } });
+    // An upgrade from an earlier release stops if the API has no token.
+    const config = { api: { authz: { "bearer-token": "token-of-both-releases" } } };
+    await using edge = await Http3Edge.start({
+      code: code.value,
+      config,
+      proxy: { http3: undefined },
+    });
     await edge.upgrade({ http3: true });
     expect((await edge.host.logged("http3-unavailable"))["msg"]).toContain("restart Patina once");
     const head = await edge.headOf("app.test");

@@ -32,7 +32,7 @@ export function describeHostileBytes(given: () => { edge: TestHost; machine: Tes
     "every port still responds after malformed input on the %s port",
     async (name) => {
       const port = { http: edge.httpPort, api: edge.ports.api, metrics: edge.metricsPort }[name];
-      await Promise.all(hostileStreams().map((bytes) => sendRaw(port, bytes)));
+      await Promise.all(hostileStreams(edge).map((bytes) => sendRaw(port, bytes)));
       await expectHealthy();
     },
   );
@@ -91,7 +91,9 @@ async function sendRaw(port: number, bytes: Uint8Array): Promise<void> {
   await promise;
 }
 
-function hostileStreams(): Uint8Array[] {
+function hostileStreams({ token }: TestHost): Uint8Array[] {
+  // Without the token, the API would reject these requests before it reads their path or body.
+  const fields = `Host: localhost\r\nAuthorization: Bearer ${token}\r\nConnection: close`;
   const texts = [
     "",
     "\r\n\r\n\r\n",
@@ -103,8 +105,8 @@ function hostileStreams(): Uint8Array[] {
     "GET /%ff%zz//../..//\u0000 HTTP/1.1\r\nHost: a\r\n\r\n",
     "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
     "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nfffffffffffffffff\r\n",
-    "POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nConnection: close\r\n\r\n[[[[[[[[[",
-    "PUT /v1/machines/%ff HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}",
+    `POST /v1/transactions HTTP/1.1\r\n${fields}\r\nContent-Length: 9\r\n\r\n[[[[[[[[[`,
+    `PUT /v1/machines/%ff HTTP/1.1\r\n${fields}\r\nContent-Length: 2\r\n\r\n{}`,
     "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
     "\u0016\u0003\u0001\u0002\u0000\u0001\u0000\u0001\u00fc\u0003\u0003",
     `GET / HTTP/1.1\r\nHost: a\r\nX: ${"x".repeat(100_000)}\r\n\r\n`,

@@ -216,7 +216,7 @@ class Writer {
       const answer = await this.#pools[at]!.request({
         method: "POST",
         path: "/v1/transactions",
-        headers: { "content-type": "application/json" },
+        headers: { ...target.authorization, "content-type": "application/json" },
         body: JSON.stringify([["INSERT INTO apps (id, name, node_id) VALUES (?, '', '')", [id]]]),
       });
       await answer.body.dump();

@@ -17,7 +17,12 @@ import { TestStack } from "../../proxy/testing/test-stack.ts";
 import { send, until } from "../support/request-fixture.ts";
 import { HookedMachines } from "../support/autostart-fixture.ts";
 import { autostartSuite } from "./autostart-suite.ts";
-import { Cluster, type HostOptions, type TestMachine } from "../support/cluster-fixture.ts";
+import {
+  Cluster,
+  type HostOptions,
+  type TestHost,
+  type TestMachine,
+} from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { describeGlobalReplica } from "./global-replica-suite.ts";
 import { describeGuards } from "./guards-suite.ts";
@@ -253,12 +258,15 @@ test("an edge logs no warning about its own gateway", () => {
 test("a machine is stored only in its own region's database", async () => {
   await run("own", "syd");
   await edge("ams").routes("own.test", "own-syd");
-  const has = async (port: number): Promise<boolean> => {
+  const has = async (host: TestHost, port = host.ports.api): Promise<boolean> => {
     const body = JSON.stringify("SELECT id FROM machines");
-    return (await send(port, "/v1/queries", { method: "POST", body })).text.includes("own-syd");
+    const request = { method: "POST", headers: host.authorization, body };
+    const { status, text } = await send(port, "/v1/queries", request);
+    expect(status, text).toBe(200);
+    return text.includes("own-syd");
   };
-  const { ams, syd } = Object.fromEntries(REGIONS.map((name) => [name, edge(name).ports.api]));
-  expect(await Promise.all([syd, ams, globalApi].map((port) => has(port ?? 0)))).toEqual([
+  const [ams, syd] = [edge("ams"), edge("syd")];
+  expect(await Promise.all([has(syd), has(ams), has(ams, globalApi)])).toEqual([
     true,
     false,
     false,
@@ -383,7 +391,8 @@ async function inventRegion(name: string, gatewayPort?: number): Promise<void> {
 }
 
 async function writeGlobal(statements: readonly string[]): Promise<void> {
-  const request = { method: "POST", body: JSON.stringify(statements) };
+  const headers = edge("ams").authorization;
+  const request = { method: "POST", headers, body: JSON.stringify(statements) };
   expect(await send(globalApi, "/v1/transactions", request)).toMatchObject({ status: 200 });
 }
 

@@ -64,9 +64,10 @@ function testRefusals(): void {
 
   test("at most 128 clients can wait at a time, and a disconnect frees its slot", async () => {
     const refused = Promise.withResolvers<Buffer>();
+    const fields = `host: localhost\r\nauthorization: Bearer ${edge.token}`;
     const sockets = Array.from({ length: 129 }, () => {
       const socket = connect(edge.ports.api, edge.ip);
-      socket.write(`GET /v1/wait?version=${NEVER}&timeout=10m HTTP/1.1\r\nhost: localhost\r\n\r\n`);
+      socket.write(`GET /v1/wait?version=${NEVER}&timeout=10m HTTP/1.1\r\n${fields}\r\n\r\n`);
       return socket.once("data", refused.resolve).on("error", refused.reject);
     });
     const answer = await refused.promise;

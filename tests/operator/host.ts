@@ -16,6 +16,9 @@ import { until } from "../support/request-fixture.ts";
 import { EXIT_RESTART } from "./host-messages.ts";
 import type { HostDump, HostMessage, HostRequest } from "./host-messages.ts";
 
+/** The admin token of every host. It is in the config, because a generated one would change with the disk. */
+export const API_TOKEN = "token-of-the-operator";
+
 export interface HostOptions {
   /** Names the host's directory and its keys. */
   readonly id: string;
@@ -88,7 +91,7 @@ export class Host {
     const config = {
       replica: { region: "test", publish_node: true },
       db: { path: "data/patina.db", schema_paths: ["own.sql"] },
-      api: { addr: at(this.ports.api) },
+      api: { addr: at(this.ports.api), authz: { "bearer-token": API_TOKEN } },
       routing: { owner_writes_only: this.#options.hasOwnerRule },
       ...(gossip && { gossip }),
       ...sections,

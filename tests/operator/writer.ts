@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Prng } from "#base/prng.ts";
 import { send, type TestResponse } from "../support/request-fixture.ts";
-import type { Host } from "./host.ts";
+import { API_TOKEN, type Host } from "./host.ts";
 import type { Oracle, Write } from "./oracle.ts";
 
 interface WriterOptions {
@@ -119,6 +119,7 @@ export class Writer {
     const body = document === undefined ? {} : { body: JSON.stringify(document) };
     const { status, text, headers } = await send(host.ports.api, `/v1/${path}`, {
       method,
+      headers: { authorization: `Bearer ${API_TOKEN}` },
       ...body,
     }).catch((error: unknown): TestResponse => ({
       status: 0,

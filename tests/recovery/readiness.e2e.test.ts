@@ -87,7 +87,12 @@ async function setClusterId(host: TestHost, id: number): Promise<void> {
 }
 
 async function gatewayIs(state: string): Promise<void> {
-  const query = { method: "POST", body: JSON.stringify("SELECT state FROM patina_gateways") };
+  const headers = cluster.host("east").authorization;
+  const query = {
+    method: "POST",
+    headers,
+    body: JSON.stringify("SELECT state FROM patina_gateways"),
+  };
   await until(`east's gateway is ${state}`, async () => {
     return (await send(globalApi, "/v1/queries", query)).text.includes(`"${state}"`);
   });

@@ -60,15 +60,17 @@ test.runIf(IS_FULL)(
 
 async function hostsOf(build: Pick<HostOptions, "code" | "env">): Promise<HostOptions[]> {
   const listeners = await globalListeners(REGIONS.length);
+  // The previous release rejects `api.authz.required`, so a token is the decision that the upgrade needs.
+  const api = { authz: { "bearer-token": "token-of-both-releases" } };
   return REGIONS.flatMap((region, at): HostOptions[] => [
     {
       ...build,
       name: `${region}-edge`,
       kind: "edge",
       bootstrap: [`${region}-worker`],
-      config: { replica: { region }, global: listeners[at]!.section },
+      config: { api, replica: { region }, global: listeners[at]!.section },
     },
-    { ...build, name: `${region}-worker`, kind: "worker", config: { replica: { region } } },
+    { ...build, name: `${region}-worker`, kind: "worker", config: { api, replica: { region } } },
   ]);
 }
 

@@ -343,7 +343,7 @@ function ask(...apps: object[]): void {
 }
 
 function approve(...words: string[]): ReturnType<typeof callPatina> {
-  return callPatina(["grants", "approve", ...words, "--api-addr", edge.apiAddress]);
+  return callPatina(["grants", "approve", ...words, "--config", edge.configFile]);
 }
 
 /** Runs the command at a terminal, and calls `meanwhile` while it waits for the confirmation. */

@@ -6,7 +6,6 @@ import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { RelayHosts, WAIT_MS } from "../support/relay-hosts-fixture.ts";
-import { send } from "../support/request-fixture.ts";
 
 const POLL = { timeout: WAIT_MS, interval: 200 };
 let hosts: RelayHosts;
@@ -101,6 +100,5 @@ function machineAt(address: string): object {
 }
 
 function put(host: string, path: string, document: object) {
-  const { port } = splitHostPort(String(hosts.platform.config(host).api.addr));
-  return send(port, `/v1/${path}`, { method: "PUT", body: JSON.stringify(document) });
+  return hosts.platform.callApi(host, "PUT", `/v1/${path}`, document);
 }

@@ -96,8 +96,8 @@ test("both hosts' status and the dashboard show an outbound-only host's session 
   await expect
     .poll(() => status("first"), POLL)
     .toMatch(/outbound +up +via first; 1 of 1 sessions: first [\d.]+ ms/);
-  const { port } = splitHostPort(String(hosts.platform.config("first").api.addr));
-  const fleet = async (): Promise<unknown> => JSON.parse((await send(port, "/v1/fleet")).text);
+  const fleet = async (): Promise<unknown> =>
+    JSON.parse((await hosts.platform.callApi("first", "GET", "/v1/fleet")).text);
   await expect.poll(fleet, POLL).toMatchObject({
     outbound_hosts: [{ host: "outbound", sessions: [{ edge: "first", state: "connected" }] }],
   });

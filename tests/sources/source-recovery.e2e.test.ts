@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
+import { generatedToken } from "../support/host-files.ts";
 import { startPatina, type PatinaProcess } from "../support/process-fixture.ts";
 import { until } from "../support/request-fixture.ts";
 
@@ -81,8 +82,10 @@ async function start(host: string, ...settings: string[]) {
     until(`${host} logs ${text}`, () => process.output.stderr.includes(text));
   for (const event of ["replica-started", "edge-ready"]) await logged(event);
   const [, gossip, api] = /"gossip":"([^"]+)","api":"([^"]+)"/.exec(process.output.stderr) ?? [];
+  const token = generatedToken(join(root, host, "data/patina.db"));
+  const headers = { authorization: `Bearer ${token}` };
   const read = async (id: string): Promise<string> => {
-    const response = await fetch(`http://${api}/v1/machines/${id}`);
+    const response = await fetch(`http://${api}/v1/machines/${id}`, { headers });
     const body = await response.text();
     return response.status === 404 ? "" : body;
   };

@@ -10,7 +10,9 @@ import { join } from "node:path";
 import { parse, stringify } from "smol-toml";
 import { expect } from "vitest";
 import { createLogger } from "#base/logger.ts";
+import { splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
+import { findAdminToken } from "../../bin/config/admin-token.ts";
 import { loadConfig, setKey } from "../../bin/config/config-file.ts";
 import { overridesFromFlags } from "../../bin/config/overrides.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
@@ -21,6 +23,7 @@ import { SignerServer } from "../../proxy/control/hosts/enrollment/signer/signer
 import { Signer } from "../../proxy/control/hosts/enrollment/signer/signer.ts";
 import type { MemberReport, Survey } from "../../proxy/control/hosts/removals/member-report.ts";
 import { callPatina, type CommandOutcome } from "./command-fixture.ts";
+import { send, type TestResponse } from "./request-fixture.ts";
 
 /** Returns flags for `patina init` or `patina join` that move every listener to a reserved port. */
 export async function freePortFlags(): Promise<string[]> {
@@ -193,6 +196,23 @@ export class Platform implements AsyncDisposable {
 
   config(host: string): PatinaConfig {
     return loadConfig({ file: this.path(host, "../patina.toml") }).config;
+  }
+
+  /** Returns a host's configured or generated admin token. */
+  adminToken(host: string): string | undefined {
+    return findAdminToken(this.config(host));
+  }
+
+  /** Sends a request with the admin token to the API of a running host. */
+  callApi(host: string, method: string, path: string, document?: object): Promise<TestResponse> {
+    const config = this.config(host);
+    const { port } = splitHostPort([config.api.addr].flat()[0]!);
+    const headers = { authorization: `Bearer ${findAdminToken(config)}` };
+    return send(port, path, {
+      method,
+      headers,
+      ...(document && { body: JSON.stringify(document) }),
+    });
   }
 
   /** Returns a path in a host's data directory. */

@@ -33,7 +33,11 @@ export class RelayHosts {
 
   /** Starts the edge `first`, and joins one host for each role, which is also its name and that of its app. */
   static async create(...roles: ("worker" | "restricted" | "outbound")[]): Promise<RelayHosts> {
-    const common = [`--set=relay.port=${(await freePorts(1))[0]}`];
+    const common = [
+      `--set=relay.port=${(await freePorts(1))[0]}`,
+      // An upgrade from an earlier release needs a decision about the API, and those releases know only this key.
+      "--set=api.authz.bearer-token=token-of-the-relay-hosts",
+    ];
     const flags = ["--set=relay.mode=on", ...common, ...(await freePortFlags())];
     const hosts = new RelayHosts(await Platform.createPlain(...flags));
     const { platform } = hosts;
@@ -175,9 +179,7 @@ export class RelayHosts {
   }
 
   async put(host: string, path: string, document: object): Promise<void> {
-    const { port } = splitHostPort(String(this.platform.config(host).api.addr));
-    const options = { method: "PUT", body: JSON.stringify(document) };
-    const { status, text } = await send(port, `/v1/${path}`, options);
+    const { status, text } = await this.platform.callApi(host, "PUT", `/v1/${path}`, document);
     expect(status, text).toBe(200);
   }
 }

@@ -32,18 +32,16 @@ export async function startStandalone(env: Record<string, string>, listener: Req
   await until("the edge is ready", async () => (await get(health, "/readyz")).status === 200);
   const address = `127.0.0.1:${(app.address() as AddressInfo).port}`;
   const token = generatedToken(join(directory.path, "patina.db"));
-  const authorization = { authorization: `Bearer ${token}` };
+  const headers = { authorization: `Bearer ${token}` };
+  const callApi = (method: string, path: string, document?: object) =>
+    send(api, path, { method, headers, ...(document && { body: JSON.stringify(document) }) });
   const services = [{ name: "web", address }];
   const documents = {
     "/v1/hostnames/shop.test": { app: "shop", service: "web" },
     "/v1/machines/shop-1": { app: "shop", region: "local", state: "started", services },
   };
   for (const [path, document] of Object.entries(documents)) {
-    const { status, text } = await send(api, path, {
-      method: "PUT",
-      headers: authorization,
-      body: JSON.stringify(document),
-    });
+    const { status, text } = await callApi("PUT", path, document);
     if (status !== 200) throw new Error(`${path}: ${status} ${text}`);
   }
   const ask = (path: string, headers: Record<string, string> = {}) =>
@@ -55,7 +53,7 @@ export async function startStandalone(env: Record<string, string>, listener: Req
     config,
     http,
     api,
-    authorization,
+    callApi,
     health,
     ask,
     [Symbol.asyncDispose]: () => resources.disposeAsync(),

@@ -253,7 +253,9 @@ async function startCluster(acme: object): Promise<void> {
   await worker.publish("one.test", await cluster.startMachine("one"));
   for (const edge of EDGES) {
     await cluster.host(edge).routes("one.test", "one");
-    const { text } = await send(ports.get(edge)!.globalApi, "/v1/status", {});
+    const { text } = await send(ports.get(edge)!.globalApi, "/v1/status", {
+      headers: cluster.host(edge).authorization,
+    });
     actors.set(edge, (JSON.parse(text) as { actor: string }).actor);
   }
 }
@@ -312,7 +314,8 @@ async function recordsOf(edge: EdgeName, hostname: string): Promise<Records> {
     "SELECT kind, record FROM patina_certificates WHERE name = ?",
     [hostname],
   ]);
-  const { text } = await send(ports.get(edge)!.globalApi, "/v1/queries", { method: "POST", body });
+  const request = { method: "POST", headers: cluster.host(edge).authorization, body };
+  const { text } = await send(ports.get(edge)!.globalApi, "/v1/queries", request);
   const lines = text
     .trim()
     .split("\n")

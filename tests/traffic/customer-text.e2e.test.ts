@@ -6,7 +6,7 @@ import { connect } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { TestClient, type TestResponse } from "../../proxy/testing/test-client.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { get, send, until } from "../support/request-fixture.ts";
+import { get, until } from "../support/request-fixture.ts";
 import { startStandalone } from "../support/standalone-fixture.ts";
 
 /** Tries to end a string, start a new line, change the terminal's title and reverse the text. */
@@ -23,7 +23,7 @@ beforeAll(async () => {
   patina = await startStandalone(env, ({ url, socket }, response) =>
     url === "/" ? response.end() : socket.end(`HTTP/1.1 ${TEXT}\r\n\r\n`),
   );
-  const { services } = JSON.parse((await get(patina.api, "/v1/machines/shop-1")).text) as {
+  const { services } = JSON.parse((await patina.callApi("GET", "/v1/machines/shop-1")).text) as {
     services: { address: string }[];
   };
   const settings = {
@@ -54,7 +54,7 @@ beforeAll(async () => {
   failure = await ask("odd.test", '/mark"<b>\\?q="<b>');
   await ask("shop.test", "/fails");
   await until("the failed requests are recorded", async () => {
-    return (await get(patina.api, "/v1/requests")).text.includes("/fails");
+    return (await patina.callApi("GET", "/v1/requests")).text.includes("/fails");
   });
 });
 
@@ -73,7 +73,8 @@ test.each(["/v1/metrics/apps", "/metrics"])(
   "every line of %s is one sample or comment",
   async (path) => {
     const isOfApps = path !== "/metrics";
-    const read = async () => (await get(isOfApps ? patina.api : patina.health, path)).text;
+    const read = async () =>
+      (await (isOfApps ? patina.callApi("GET", path) : get(patina.health, path))).text;
     if (isOfApps)
       await until("the app has metrics", async () => (await read()).includes('app="mark'));
     const label = String.raw`\w+="(?:[^"\\\n]|\\["\\n])*"`;
@@ -121,11 +122,8 @@ test.each([
   }
 });
 
-async function write(method: string, path: string, document: unknown): Promise<void> {
-  const { status, text } = await send(patina.api, `/v1/${path}`, {
-    method,
-    body: JSON.stringify(document),
-  });
+async function write(method: string, path: string, document: object): Promise<void> {
+  const { status, text } = await patina.callApi(method, `/v1/${path}`, document);
   expect(status, text).toBe(200);
 }
 

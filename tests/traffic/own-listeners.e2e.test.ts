@@ -3,7 +3,7 @@ import { appendFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster } from "../support/cluster-fixture.ts";
 import type { PatinaProcess } from "../support/process-fixture.ts";
-import { send, until } from "../support/request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import { startStandalone } from "../support/standalone-fixture.ts";
 
 test("an edge excludes a machine at the ephemeral port of its own DNS server", async () => {
@@ -13,8 +13,8 @@ test("an edge excludes a machine at the ephemeral port of its own DNS server", a
   );
   const { address } = await firstEvent(patina.edge, "dns-listening");
   const services = [{ name: "web", address }];
-  const body = JSON.stringify({ app: "shop", region: "local", state: "started", services });
-  expect((await send(patina.api, "/v1/machines/shop-1", { method: "PUT", body })).status).toBe(200);
+  const machine = { app: "shop", region: "local", state: "started", services };
+  expect((await patina.callApi("PUT", "/v1/machines/shop-1", machine)).status).toBe(200);
   await until("the machine is excluded", async () => (await patina.ask("/")).status === 503);
   expect(await firstEvent(patina.edge, "machine-is-edge")).toMatchObject({
     service: `shop-1/web@${String(address)}`,

@@ -131,7 +131,16 @@ async function startPrometheus(): Promise<void> {
   apps!.targets = [edge.apiAddress];
   const global = { scrape_interval: "1s", evaluation_interval: "1s" };
   writeFileSync(join(directory, "prometheus.yml"), stringify({ ...config, global }));
-  writeFileSync(join(directory, "edge-1.token"), "unused");
+  const token = await callPatina([
+    "tokens",
+    "create",
+    "prometheus",
+    "--metrics",
+    "--config",
+    edge.configFile,
+  ]);
+  expect(token).toMatchObject({ code: 0 });
+  writeFileSync(join(directory, "edge-1.token"), token.stdout);
   [port = 0] = await freePorts(1);
   const flags = [
     "--config.file=prometheus.yml",

@@ -38,7 +38,7 @@ test.runIf(IS_FULL)(
     const traceIds: string[] = [];
     while (traceIds.length < 16) {
       const id = String((await host.ask("/failing")).headers["x-request-id"]);
-      const lookUp = () => get(host.api, `/v1/requests/${id}`);
+      const lookUp = () => host.callApi("GET", `/v1/requests/${id}`);
       await until("the request is listed", async () => (await lookUp()).status === 200);
       traceIds.push(JSON.parse((await lookUp()).text).traceId);
     }

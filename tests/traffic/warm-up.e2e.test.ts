@@ -53,7 +53,7 @@ test("the warm-up of an upgrade reaches no machine, log, metric, trace, usage to
   expect(
     (await get(host.health, "/metrics")).text.split("\n").some((line) => TRAFFIC.test(line)),
   ).toBe(true);
-  const usage = (await get(host.api, "/v1/usage")).text;
+  const usage = (await host.callApi("GET", "/v1/usage")).text;
   expect(usage).toContain("shop");
   expect(usage).not.toMatch(/app-\d/);
 
@@ -84,7 +84,10 @@ test.runIf(process.platform === "linux")(
     // Each request has a new connection, and the kernel spreads them over the threads' sockets.
     for (let count = 0; count < 20; count++)
       await until("a request is served", async () => (await host.ask("/")).status === 200);
-    await until("the API responds", async () => (await get(host.api, "/v1/apps")).status === 200);
+    await until(
+      "the API responds",
+      async () => (await host.callApi("GET", "/v1/apps")).status === 200,
+    );
     // A new thread has its parent's name for a moment.
     await until("only the early threads exist", () => threads().join() === early.join());
     await until(

@@ -30,7 +30,7 @@ test.each([
   ["check --set log.level=a --set log.level=b", "--set log.level is replaced by a later value"],
   ["check --set log.level=a log={}", "--set log.level is replaced by a later value"],
   ["apps list --db-path a.db", "--db-path has no effect on patina apps list"],
-  ["apps list -c a --api-addr a:1", "--config has no effect on patina apps list with --api-addr"],
+  ["routes -c a --admin-path a.sock", "--config has no effect on patina routes with --admin-path"],
   ["routes --api-addr a:1", "--api-addr has no effect on patina routes"],
   ["requests 7 --app a", "--app has no effect on patina requests with a request ID"],
   ["query a --json --timer", "--timer has no effect on patina query with --json"],
@@ -43,6 +43,7 @@ test.each([
 test.each([
   "machines list --app a --app a --json --json",
   "grants rm --host a --host b",
+  "apps list -c a --api-addr a:1",
   "query a --param 1 --param 2 --api-addr a:1",
   "explain a -H a:1 -H b:2 --admin-path a.sock",
   "check --set log={} log.level=a",

@@ -11,6 +11,7 @@ import {
   writeEffectiveConfig,
 } from "../../../proxy/process/effective-config.ts";
 import { AdminServer } from "../../../replica/admin/admin-server.ts";
+import { withAdminToken } from "../../config/admin-token.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { requireUpgradePath } from "./upgrade-path.ts";
 import { replaceProcess } from "./upgrade.ts";
@@ -30,7 +31,10 @@ test("replaceProcess rejects when the supervisor exits without reporting a resul
   using supervisor = spawn(process.execPath, ["--input-type=module", "--eval", script]);
   await once(supervisor.stdout, "data");
   const paths = { stateFolder, extensionPath: "/nowhere", deadlinePath: "/nowhere" };
-  const active = readEffectiveConfig(writeEffectiveConfig({ ...loaded, ...paths, mode: "agent" }));
+  const config = withAdminToken(loaded.config);
+  const active = readEffectiveConfig(
+    writeEffectiveConfig({ ...loaded, ...paths, config, mode: "agent" }),
+  );
 
   await expect(replaceProcess(active, loaded)).rejects.toMatchObject({
     code: "SUPERVISOR_UNREACHABLE",

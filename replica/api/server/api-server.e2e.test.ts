@@ -33,7 +33,11 @@ test("a request without the correct token gets 401, even for an unknown path", a
   const api = await start({ server: { bearerToken: "secret" } });
   for (const authorization of ["", "Bearer", "Bearer secre", "Bearer secrets", "Basic secret"]) {
     const answer = await api.call({ path: "/v1/nope", headers: { authorization } });
-    expect([answer.status, answer.text]).toEqual([401, ""]);
+    expect(answer).toMatchObject({
+      status: 401,
+      headers: { "www-authenticate": "Bearer" },
+      text: expect.stringContaining("patina tokens admin"),
+    });
   }
   const headers = { authorization: "Bearer secret" };
   expect((await api.call({ path: "/v1/nope", headers })).status).toBe(404);

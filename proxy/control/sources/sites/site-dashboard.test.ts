@@ -14,7 +14,7 @@ test.each([
   ]);
 });
 
-test("a host whose API has no token publishes nothing of a dashboard site, but its other sites", async () => {
+test("a host whose API requires no token publishes nothing of a dashboard site, but its other sites", async () => {
   const { objects } = read(
     { hostnames: "admin.test", backends: "dashboard" },
     { hostnames: "shop.test", backends: 3000 },
@@ -30,7 +30,9 @@ test("a host whose API has no token publishes nothing of a dashboard site, but i
   const admission = await createFilesPolicy(undefined).admit?.(state);
   const sites = admission?.admitted.get("a.json")?.map(({ site }) => site);
   expect(sites).toEqual(["shop.test", "shop.test", "shop.test"]);
-  expect(admission?.problems).toEqual([expect.stringContaining("api.authz.bearer-token")]);
+  expect(admission?.problems).toEqual([
+    expect.stringContaining("an edge whose API requires a token"),
+  ]);
 });
 
 function read(...sites: object[]) {

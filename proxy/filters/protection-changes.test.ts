@@ -65,7 +65,10 @@ describe("compareProtection", () => {
     [routes(BLOCK, IMAGES), routes(BLOCK, IMAGES, sitePath("/api"))],
     [routes(BLOCK), routes({ ...BLOCK, respond: { status: 404, body: "No" } })],
     [routes(BLOCK), routes(BLOCK, { hostnames: ["www.a.test"], redirect: { host: "a.test" } })],
-    [routes(BLOCK), routes({ ...prefix("/admin"), redirect: { path: "/" } })],
+    [
+      routes({ ...BLOCK, respond: { status: 200 } }),
+      routes({ ...prefix("/admin"), redirect: { path: "/" } }),
+    ],
     [{}, routes({ ...prefix("/a"), to: { app: "a", service: "x" } })],
     [{ forward_auth: CHECK }, { forward_auth: { ...CHECK, timeout_ms: 900 } }],
     [{ ip_allow: ["10.0.0.0/8", "::1"] }, { ip_allow: ["::1", "10.0.0.1/8"] }],

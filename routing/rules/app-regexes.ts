@@ -8,6 +8,7 @@ import { LruCache } from "#base/lru-cache.ts";
 import { assert } from "#base/errors.ts";
 import type { ValueProblem } from "#model/settings/setting-values.ts";
 import { outlineOf, type RegexOutline } from "#base/text/regex-outline.ts";
+import { foldCase } from "./path-case.ts";
 import { findGroups } from "./regex/backtracker.ts";
 import { countOperations } from "./regex/bit-streams.ts";
 import { countCopies, estimateCaptureSteps } from "./regex/capture-cost.ts";
@@ -24,9 +25,12 @@ import { headerKeyOf, type ValueSource } from "./rule-request.ts";
 export interface Subject {
   readonly part: ValueSource | "path";
   readonly name: string;
+  /** The expressions by the result of `regexKeyOf`. */
   readonly regexBySource: Map<string, RuleRegex>;
   dfas: readonly Dfa[];
 }
+
+type RegexText = Pick<RegexUse, "source" | "ignoresCase">;
 
 /** A valid expression for one subject. */
 export class RuleRegex {
@@ -40,29 +44,32 @@ export class RuleRegex {
   isBounded = true;
   /** The expression's rewrites are cheap enough for any path. */
   hasBoundedRewrite = true;
-  readonly #source: string;
+  readonly source: string;
+  readonly ignoresCase: boolean;
   #outline: RegexOutline | null = null;
+  #foldedPrefix: string | null = null;
   #program: Program | null = null;
   #guide: Dfa | null = null;
 
-  constructor(source: string, subject: Subject) {
-    this.#source = source;
+  constructor({ source, ignoresCase = false }: RegexText, subject: Subject) {
+    this.source = source;
+    this.ignoresCase = ignoresCase;
     this.subject = subject;
     this.id = subject.regexBySource.size;
   }
 
   get outline(): RegexOutline {
-    return (this.#outline ??= outlineOf(this.#source));
+    return (this.#outline ??= outlineOf(this.source));
+  }
+
+  /** The literal start of the expression, with its case folded. */
+  get foldedPrefix(): string {
+    return (this.#foldedPrefix ??= foldCase(this.outline.prefix));
   }
 
   /** See `findGroups`. */
   find(text: string, budget: { steps: number }): Task<number[] | null> {
-    return findGroups(
-      (this.#program ??= new Program(treeOf(this.#source))),
-      text,
-      budget,
-      this.#guide,
-    );
+    return findGroups((this.#program ??= new Program(treeOf(this))), text, budget, this.#guide);
   }
 
   /** Returns whether a rewrite is cheap enough for any path. Builds a guide if that takes one. */
@@ -105,7 +112,8 @@ export class AppRegexes {
   }
 
   /** Returns one of the expressions in the rules. */
-  regexOf({ part, name, source }: Pick<RegexUse, "part" | "name" | "source">): RuleRegex {
+  regexOf(use: Pick<RegexUse, "part" | "name"> & RegexText): RuleRegex {
+    const { part, name } = use;
     const key = part === "headers" ? headerKeyOf(name) : name;
     const subject = this.subjects.getOrInsertComputed(`${part} ${key}`, () => ({
       part,
@@ -113,21 +121,25 @@ export class AppRegexes {
       regexBySource: new Map(),
       dfas: [],
     }));
-    return subject.regexBySource.getOrInsertComputed(source, () => new RuleRegex(source, subject));
+    return subject.regexBySource.getOrInsertComputed(
+      regexKeyOf(use),
+      () => new RuleRegex(use, subject),
+    );
   }
 
   *#compile(uses: readonly RegexUse[]): Task {
     const trees = new Map<string, Group>();
-    const parse = (source: string): Group => trees.getOrInsertComputed(source, treeOf);
-    for (const [at, { source }] of uses.entries()) {
-      parse(source);
-      if ((at + 1) % PAUSE_USES === 0 || source.length > PAUSE_LENGTH) yield;
+    const parse = (text: RegexText): Group =>
+      trees.getOrInsertComputed(regexKeyOf(text), () => treeOf(text));
+    for (const [at, use] of uses.entries()) {
+      parse(use);
+      if ((at + 1) % PAUSE_USES === 0 || use.source.length > PAUSE_LENGTH) yield;
     }
     const budget = { work: WORK_MAX };
     for (const subject of this.subjects.values()) {
       const passes = yield* compileSubject(
         subject,
-        [...subject.regexBySource.keys()].map(parse),
+        [...subject.regexBySource.values()].map(parse),
         budget,
       );
       if (subject.part !== "headers") this.passes = Math.max(this.passes, passes);
@@ -135,7 +147,7 @@ export class AppRegexes {
     for (const [at, use] of uses.entries()) {
       const [{ path, source: found, rewrite }, regex] = [use, this.regexOf(use)];
       if (rewrite !== undefined)
-        regex.hasBoundedRewrite &&= yield* regex.prepareRewrite(parse(found), rewrite, budget);
+        regex.hasBoundedRewrite &&= yield* regex.prepareRewrite(parse(use), rewrite, budget);
       if (!regex.isBounded) this.problem ??= { path, found, allowed: SMALLER_AUTOMATON };
       if (!regex.hasBoundedRewrite) this.problem ??= { path, found, allowed: CHEAPER_REWRITE };
       if ((at + 1) % PAUSE_USES === 0) yield;
@@ -193,8 +205,13 @@ function* compileSubject(
   return dfas.length + (omitted.size > 0 ? STREAM_PASSES : 0);
 }
 
-function treeOf(source: string): Group {
-  const parsed = parseRegex(source);
+/** A source has only printable characters, so the suffix is unambiguous. */
+function regexKeyOf({ source, ignoresCase = false }: RegexText): string {
+  return ignoresCase ? `${source}\n` : source;
+}
+
+function treeOf({ source, ignoresCase }: RegexText): Group {
+  const parsed = parseRegex(source, ignoresCase);
   assert(parsed.ok, "the expressions of rules have been validated");
   return parsed.value;
 }

@@ -146,7 +146,7 @@ test("a redirect to a port skips a request whose Host has that port", () => {
   expect(apply([{ redirect: { port: 81 } }], "/", { headers })).toMatchObject({ rule: -1 });
 });
 
-test.each(["/", "/administrator", "/Admin", "/x/admin", "/%2561dmin", "/admin/../x", "*"])(
+test.each(["/", "/administrator", "/x/admin", "/%2561dmin", "/admin/../x", "*"])(
   "%s does not match the prefix /admin",
   (target) => {
     expect(apply([{ match: { path_prefix: "/admin" } }], target)).toMatchObject({ rule: -1 });

@@ -248,7 +248,7 @@ export class AppRules {
     if (path.stem !== null) {
       const { strictest: atStem } = search.find(path.stem);
       if (atStem?.entry.isBlocking === true || scoreOf(atStem) > scoreOf(usual)) return null;
-      if (this.#index.paths.hasPathBelow(withoutTrailingSlash(path.stem))) return null;
+      if (this.#index.hasPathBelow(withoutTrailingSlash(path.stem))) return null;
       if (search.regexes?.dependsOnReading === true) return null;
     }
     // Any other reading matches at least the rules of the literal one, and at most those of the key.

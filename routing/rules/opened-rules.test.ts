@@ -11,7 +11,7 @@ const RUNS = { seed: 1, numRuns: roundsOf("PATINA_OPENING_RUNS", { usual: 1_000,
 const rarely = (...values: object[]) =>
   fc.oneof({ arbitrary: fc.constant({}), weight: 3 }, fc.constantFrom(...values));
 
-const PREFIXES = ["/", "/a", "/a/b", "/c"];
+const PREFIXES = ["/", "/a", "/a/b", "/c", "/A"];
 const place = fc.constantFrom<object>(
   ...PREFIXES.flatMap((path) => [{ path_prefix: path }, { path_prefix: path }, { path }]),
   { path_regex: String.raw`\.png$` },
@@ -43,7 +43,20 @@ const rule = fc
   .map(([matches, ...parts]) => Object.assign({ match: matches }, ...parts) as object);
 const rules = fc.array(rule, { maxLength: 5 });
 
-const PATHS = ["/", "/a", "/a/b", "/a/b/c", "/a/b/c.png", "/a/c.png", "/c", "/c.png", "/a%2Fb"];
+const PATHS = [
+  "/",
+  "/a",
+  "/a/b",
+  "/a/b/c",
+  "/a/b/c.png",
+  "/a/c.png",
+  "/c",
+  "/c.png",
+  "/a%2Fb",
+  "/A",
+  "/A/b",
+  "/a/B/c.PNG",
+];
 const REQUESTS = PATHS.flatMap((target) =>
   ["a.test", "b.x.test", "c.x.test", "c.b.x.test", "other.test"].flatMap((host) =>
     ["GET", "HEAD", "POST"].flatMap((method) =>

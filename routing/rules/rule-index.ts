@@ -7,6 +7,7 @@
  */
 import { DEEP_LABELS_MAX, DEEP_PREFIX } from "#base/net/hostname-patterns.ts";
 import type { AppRegexes, RuleRegex } from "./app-regexes.ts";
+import { foldCase, selectCaseless } from "./path-case.ts";
 import { type PathNode, PathTree } from "./path-tree.ts";
 import { isAtDestination, replacementOf } from "./redirects.ts";
 import { RegexSearch } from "./regex-search.ts";
@@ -24,10 +25,14 @@ export interface Entry {
   readonly match: RuleMatch;
   /** The matched path or prefix in normal form. A prefix has no trailing slash. */
   readonly path: string;
+  /** The result of `keyOfMatch`, with its case folded if the entry ignores case. */
+  readonly key: string;
   /** Number of segments in the prefix, if the rule replaces it. */
   readonly segments: number;
   /** The rule keeps requests from the machines, and is not a redirect of the whole site to another origin. */
   readonly isBlocking: boolean;
+  /** The entry names a path, and matches it in any case. */
+  readonly ignoresCase: boolean;
   /** The rule redirects to a path that this entry can match again. */
   readonly mayLoop: boolean;
   readonly hostnames: ReadonlySet<string> | null;
@@ -64,6 +69,11 @@ interface Winners {
  */
 export type Entrance = "hostname" | "app" | "gateway";
 
+/** The facts that all entries of a rule share. */
+interface Owner extends Pick<Entry, "index" | "rule" | "hostnames" | "domains"> {
+  readonly isCaseless: boolean;
+}
+
 interface Entries {
   readonly exact: Entry[];
   readonly prefix: Entry[];
@@ -73,6 +83,8 @@ export class RuleIndex {
   /** All entries, in the order of the rules. */
   readonly entries: Entry[] = [];
   readonly paths: PathTree<Entries>;
+  /** The entries that ignore case, by their folded keys. Null if there are none. */
+  readonly caselessPaths: PathTree<Entries> | null;
   readonly conditions = new ValueConditions();
   /** The entries with `path_regex`. The best is first, so that a request rarely evaluates the others. */
   readonly regexEntries: Entry[] = [];
@@ -82,9 +94,17 @@ export class RuleIndex {
   constructor(rules: readonly Rule[], regexes: AppRegexes) {
     this.#regexes = regexes;
     const byDirectory = new Map<string, Entries>();
+    const byFoldedDirectory = new Map<string, Entries>();
+    const caseless = selectCaseless(rules);
     for (const [index, rule] of rules.entries()) {
       const hostnames = rule.hostnames === undefined ? null : new Set(rule.hostnames);
-      const owner = { index, rule, hostnames, domains: domainsOf(rule) };
+      const owner = {
+        index,
+        rule,
+        hostnames,
+        domains: domainsOf(rule),
+        isCaseless: caseless.has(rule),
+      };
       for (const match of rule.match ?? [{}]) {
         const key = keyOfMatch(match);
         const entry = this.#entryOf(owner, match, key);
@@ -93,18 +113,25 @@ export class RuleIndex {
           this.regexEntries.push(entry);
           continue;
         }
-        const entries = byDirectory.getOrInsertComputed(`${key}/`, noEntries);
+        const directories = entry.ignoresCase ? byFoldedDirectory : byDirectory;
+        const entries = directories.getOrInsertComputed(`${entry.key}/`, noEntries);
         const list = match.path === undefined ? entries.prefix : entries.exact;
         if (!shadows(list.at(-1), entry)) list.push(entry);
       }
     }
     this.regexEntries.sort((one, other) => other.score - one.score);
     this.paths = new PathTree(byDirectory);
+    this.caselessPaths = byFoldedDirectory.size === 0 ? null : new PathTree(byFoldedDirectory);
     this.hasBlockingRule = this.entries.some(({ isBlocking }) => isBlocking);
   }
 
+  /** Returns whether the path of an entry continues `key` with a slash. */
+  hasPathBelow(key: string): boolean {
+    return this.paths.hasPathBelow(key) || this.caselessPaths?.hasPathBelow(foldCase(key)) === true;
+  }
+
   #entryOf(
-    { index, rule, hostnames, domains }: Pick<Entry, "index" | "rule" | "hostnames" | "domains">,
+    { index, rule, hostnames, domains, isCaseless }: Owner,
     match: RuleMatch,
     key: string,
   ): Entry {
@@ -113,8 +140,11 @@ export class RuleIndex {
     const replacement = replacementOf(rule);
     const conditions = this.conditions.add(match);
     const { path_regex: source } = match;
+    const ignoresCase = isCaseless && (source !== undefined || key.length > 1);
     const pathRegex =
-      source === undefined ? null : this.#regexes.regexOf({ part: "path", name: "", source });
+      source === undefined
+        ? null
+        : this.#regexes.regexOf({ part: "path", name: "", source, ignoresCase });
     const valueRegexes = this.#valueRegexesOf(match);
     const parameters = countOf(match.query) + countOf(match.query_regex);
     const headers = conditions.length + valueRegexes.length - parameters;
@@ -131,8 +161,10 @@ export class RuleIndex {
       rule,
       match,
       path,
+      key: ignoresCase ? foldCase(key) : key,
       segments: replacement === undefined ? 0 : key.split("/").length - 1,
       isBlocking,
+      ignoresCase,
       mayLoop: redirect !== undefined && isWithin(replacement ?? path, path),
       hostnames,
       domains,
@@ -189,10 +221,9 @@ export class RuleSearch {
 
   find(key: string): Winners {
     const winners = noWinners();
-    let node: PathNode<Entries> | null = this.#index.paths.longestPrefixOf(key);
-    if (node?.directory.length === key.length + 1) this.#include(node.value.exact, winners);
-    for (; node !== null; node = node.parent) this.#include(node.value.prefix, winners);
-    const { regexEntries } = this.#index;
+    const { paths, caselessPaths, regexEntries } = this.#index;
+    this.#includePaths(paths, key, winners);
+    if (caselessPaths !== null) this.#includePaths(caselessPaths, foldCase(key), winners);
     if (regexEntries.length === 0) return winners;
     return this.#check(this.#candidatesIn(regexEntries), winners, winners.strictest);
   }
@@ -216,6 +247,12 @@ export class RuleSearch {
     if (subject === undefined || this.#winnersByList !== null) return regexEntries;
     const mayMatch = this.#startRegexes().filterOf(subject);
     return regexEntries.filter(({ pathRegex }) => mayMatch(pathRegex as RuleRegex));
+  }
+
+  #includePaths(paths: PathTree<Entries>, key: string, winners: Winners): void {
+    let node: PathNode<Entries> | null = paths.longestPrefixOf(key);
+    if (node?.directory.length === key.length + 1) this.#include(node.value.exact, winners);
+    for (; node !== null; node = node.parent) this.#include(node.value.prefix, winners);
   }
 
   #include(entries: readonly Entry[], winners: Winners): void {
@@ -334,8 +371,9 @@ function wouldUnblock(entry: Entry, hostKind: number, byPrefix: Found): boolean 
 }
 
 /** Returns whether the `path_regex` of an entry starts with the path or prefix of another. */
-export function namesPrefix({ pathRegex }: Entry, { path }: Entry): boolean {
-  return isWithin(pathRegex?.outline.prefix ?? "", keyOf(path));
+export function namesPrefix({ pathRegex }: Entry, { key, ignoresCase }: Entry): boolean {
+  const prefix = ignoresCase ? pathRegex?.foldedPrefix : pathRegex?.outline.prefix;
+  return isWithin(prefix ?? "", key);
 }
 
 function countOf(values: object | undefined): number {

@@ -5,6 +5,7 @@
  */
 import { DEEP_PREFIX, patternsCovering } from "#base/net/hostname-patterns.ts";
 import { AppRegexes } from "./app-regexes.ts";
+import { foldCase } from "./path-case.ts";
 import { isWithin } from "./request-path.ts";
 import { type Entry, keyOfMatch, RuleIndex } from "./rule-index.ts";
 import type { Rule, RuleMatch, SplitSetting } from "./rule-settings.ts";
@@ -20,6 +21,8 @@ export interface Reach {
   readonly entry: Entry;
   /** The path or prefix under which the entry is indexed, or the literal start of its `path_regex`. */
   readonly key: string;
+  /** The key with its case folded. */
+  readonly foldedKey: string;
   /** The conditions on headers, cookies and the query. */
   readonly conditions: readonly string[];
   /** The apps that receive the requests. It is empty for a block. */
@@ -56,12 +59,16 @@ export function reachesOf({ routes = [], split }: AppRouting, context: Context):
     // The text after an escape or a parameter has several spellings.
     const key = pathRegex?.outline.prefix.replace(/(?:[%;\\]|\/\/).*/, "") ?? keyOfMatch(match);
     const conditions = conditionsOf(match);
-    const place = [match.path !== undefined, key, match.path_regex, match.rank];
+    const foldedKey = foldCase(key);
+    // The length of a key is a part of its precedence.
+    const spelling = entry.ignoresCase ? [foldedKey, key.length] : key;
+    const place = [match.path !== undefined, spelling, match.path_regex, match.rank];
     const parts = [scope, maySkip(entry) && skip, place, methods?.toSorted(), conditions];
     const signature = JSON.stringify(parts);
     return {
       entry,
       key,
+      foldedKey,
       conditions,
       targets,
       signature,
@@ -161,17 +168,25 @@ function conditionsOf(match: RuleMatch): string[] {
 
 /** Returns whether `outer` can match the shortest path of `inner`. Expressions may ignore case. */
 function pathsOverlap(outer: Reach, inner: Reach): boolean {
-  if ((outer.entry.pathRegex ?? inner.entry.pathRegex) === null)
-    return outer.entry.match.path === undefined
-      ? isWithin(inner.key, outer.key)
-      : inner.key === outer.key;
-  return inner.key.toLowerCase().startsWith(outer.key.toLowerCase());
+  if ((outer.entry.pathRegex ?? inner.entry.pathRegex) !== null)
+    return inner.foldedKey.startsWith(outer.foldedKey);
+  const field = outer.entry.ignoresCase || inner.entry.ignoresCase ? "foldedKey" : "key";
+  return outer.entry.match.path === undefined
+    ? isWithin(inner[field], outer[field])
+    : inner[field] === outer[field];
 }
 
-function coversPath({ entry: outer, key }: Reach, { entry: inner, key: innerKey }: Reach): boolean {
+function coversPath(outerReach: Reach, innerReach: Reach): boolean {
+  const { entry: outer } = outerReach;
+  const { entry: inner } = innerReach;
+  const field = outer.ignoresCase ? "foldedKey" : "key";
+  const key = outerReach[field];
+  if (outer.pathRegex === null && key === "") return true;
+  if (inner.ignoresCase && !outer.ignoresCase) return false;
   if (outer.pathRegex !== null) return outer.match.path_regex === inner.match.path_regex;
-  if (outer.match.path !== undefined) return inner.match.path !== undefined && key === innerKey;
-  return key === "" || (inner.pathRegex === null && isWithin(innerKey, key));
+  if (outer.match.path !== undefined)
+    return inner.match.path !== undefined && key === innerReach[field];
+  return inner.pathRegex === null && isWithin(innerReach[field], key);
 }
 
 /** Returns whether a name or pattern of `outer` covers one of `inner`. */

@@ -5,6 +5,7 @@
 import { LruCache } from "#base/lru-cache.ts";
 import type { ValueProblem } from "#model/settings/setting-values.ts";
 import { outlineOf, REGEX_SIZE_MAX, type RegexOutline } from "#base/text/regex-outline.ts";
+import { type CaseFields, selectCaseless } from "./path-case.ts";
 import { parseRegex } from "./regex/parser.ts";
 import type { ValueSource } from "./rule-request.ts";
 
@@ -16,7 +17,7 @@ export const REGEX_SOURCES = [
 ] as const;
 
 /** The parts of a rule that refer to regular expressions. */
-export interface RegexFields {
+export interface RegexFields extends CaseFields {
   readonly match?: readonly RegexMatch[] | undefined;
   readonly rewrite_path?: string | undefined;
 }
@@ -34,6 +35,8 @@ export interface RegexUse {
   readonly name: string;
   readonly source: string;
   readonly rewrite: string | undefined;
+  /** True for the `path_regex` of a rule that ignores case. */
+  readonly ignoresCase?: boolean;
 }
 
 /** Returns the first expression that is invalid or exceeds a limit. */
@@ -63,11 +66,14 @@ export function findRegexProblem(rules: readonly RegexFields[]): ValueProblem | 
 
 export function regexesIn(rules: readonly RegexFields[]): RegexUse[] {
   const all: RegexUse[] = [];
-  for (const [index, { match = [], rewrite_path: rewrite }] of rules.entries()) {
+  const caseless = selectCaseless(rules);
+  for (const [index, rule] of rules.entries()) {
+    const { match = [], rewrite_path: rewrite } = rule;
+    const ignoresCase = caseless.has(rule);
     for (const [at, one] of match.entries()) {
       if (one.path_regex !== undefined) {
         const path = [index, "match", at, "path_regex"];
-        all.push({ path, part: "path", name: "", source: one.path_regex, rewrite });
+        all.push({ path, part: "path", name: "", source: one.path_regex, rewrite, ignoresCase });
       }
       if ((one.headers_regex ?? one.cookies_regex ?? one.query_regex) === undefined) continue;
       for (const [key, part] of REGEX_SOURCES) {

@@ -11,6 +11,7 @@ import { listOf } from "#model/settings/setting-shapes.ts";
 import type { ValueReader } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { AppRules } from "../../../routing/rules/app-rules.ts";
+import { foldCase } from "../../../routing/rules/path-case.ts";
 import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
 import type { Rule } from "../../../routing/rules/rule-settings.ts";
 import { compileRules } from "../../http/rule-preparation.ts";
@@ -98,9 +99,7 @@ function decode(written: string): string | null {
       Buffer.from(escapes.replaceAll("%", ""), "hex").toString("latin1"),
     );
   }
-  if (!/[\x80-\xff]/.test(path)) return path.toLowerCase();
-  // Upper case comes first, because some servers equate letters such as the dotless i by it.
-  return Buffer.from(path, "latin1").toString().normalize("NFKC").toUpperCase().toLowerCase();
+  return foldCase(path);
 }
 
 /** Windows ignores dots and spaces at the end of a name, and some frameworks trim whitespace. */

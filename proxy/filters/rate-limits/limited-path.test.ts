@@ -17,6 +17,10 @@ test.each(["/a/login", "/a//login", "/a/../b", "//a/b", "/a;b%2Fc", "/logins%3B"
   (path) => expect(counts(path, "/login")).toBe(false),
 );
 
+test.each(["/LOGIN", "/Login/x", "/a/../LOGIN"])("%s counts against a limit on /logIn", (path) =>
+  expect(counts(path, "/logIn")).toBe(true),
+);
+
 function counts(path: string, prefix: string): boolean {
   return new LimitedPath(path).mayBeWithin(limitPrefixOf(prefix) as LimitPrefix);
 }

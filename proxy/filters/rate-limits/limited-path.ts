@@ -1,7 +1,8 @@
 /**
  * Compares a request's path with the prefixes of rate limits. Limits do not change the forwarded path, so a
- * path counts against every prefix below which some server could find it.
+ * path counts against every prefix below which some server could find it, in any case.
  */
+import { foldCase } from "../../../routing/rules/path-case.ts";
 import {
   isWithin,
   normalizePath,
@@ -12,7 +13,7 @@ import {
 } from "../../../routing/rules/request-path.ts";
 
 export interface LimitPrefix {
-  /** The decoded prefix, without a trailing slash. */
+  /** The decoded prefix with its case folded, without a trailing slash. */
   readonly key: string;
   readonly lastSegment: string;
 }
@@ -20,8 +21,9 @@ export interface LimitPrefix {
 /** Returns null for a prefix that covers all paths. */
 export function limitPrefixOf(written: string): LimitPrefix | null {
   const { key = "", plain = "" } = normalizeRulePath(written) ?? {};
-  const lastSegment = possibleSegmentsOf(plain).findLast(Boolean) ?? "";
-  return withoutTrailingSlash(key) === "" ? null : { key: withoutTrailingSlash(key), lastSegment };
+  const lastSegment = foldCase(possibleSegmentsOf(plain).findLast(Boolean) ?? "");
+  const prefix = withoutTrailingSlash(foldCase(key));
+  return prefix === "" ? null : { key: prefix, lastSegment };
 }
 
 export class LimitedPath {
@@ -35,8 +37,8 @@ export class LimitedPath {
     const isDisputed =
       normal !== null &&
       (normal.needsNormalForm || normal.stem !== null || pathAfterAuthority(path) !== null);
-    this.#key = normal?.key;
-    this.#segments = isDisputed ? new Set(possibleSegmentsOf(path)) : null;
+    this.#key = normal === null ? undefined : foldCase(normal.key);
+    this.#segments = isDisputed ? new Set(possibleSegmentsOf(path).map(foldCase)) : null;
   }
 
   mayBeWithin({ key, lastSegment }: LimitPrefix): boolean {

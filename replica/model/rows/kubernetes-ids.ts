@@ -17,3 +17,10 @@ export const DEFAULT_CERTIFICATE_SUFFIX = ".default-certificate.invalid";
 export function defaultCertificateName(region: string): string {
   return region.toLowerCase() + DEFAULT_CERTIFICATE_SUFFIX;
 }
+
+/**
+ * The name of the last rule that the Kubernetes source writes for a hostname. The Gateway API and Ingresses
+ * require exact case, and their error rules only stand in for routes that cannot be served. A name marks these
+ * apps because edges of 0.8 would deny all requests for a rule with a new field.
+ */
+export const KUBERNETES_FALLBACK = "k8s:not-found";

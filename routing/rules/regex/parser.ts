@@ -28,11 +28,14 @@ export interface Repeat {
   readonly isLazy: boolean;
 }
 
-/** Returns the syntax tree or an error's description. The source's outline must have no `problem`. */
-export function parseRegex(source: string): Result<Group, string> {
+/**
+ * Returns the syntax tree or an error's description. The source's outline must have no `problem`. With
+ * `widensCase`, the tree also matches the other cases of the texts that the source matches.
+ */
+export function parseRegex(source: string, widensCase = false): Result<Group, string> {
   const parser = new Parser(source);
   // A dot also matches a line break, because `%0A` must not lead around a rule that ends in `.*$`.
-  const tree = parser.readGroup("s", 0, 0);
+  const tree = parser.readGroup(widensCase ? `s${WIDENS_CASE}` : "s", 0, 0);
   return parser.problem === null ? success(tree) : failure(parser.problem);
 }
 
@@ -82,7 +85,7 @@ class Parser {
     const set =
       token === "."
         ? characterSetOf(flags.includes("s") ? ANY_CLASS : "[^\\n]", false)
-        : characterSetOf(token, flags.includes("i"));
+        : characterSetOf(token, ignoresCase(token, flags));
     if (typeof set === "string") this.problem = set;
     else terms.push({ kind: "character", key: set.key, set });
   }
@@ -114,9 +117,24 @@ class Parser {
   }
 }
 
+/**
+ * Unlike `(?i)`, `WIDENS_CASE` leaves classes such as `[^a-z]` and `[A-Z]` as they are. The first would match
+ * fewer texts, and the second would turn a rule against upper case into one against all letters.
+ */
+function ignoresCase(token: string, flags: string): boolean {
+  if (flags.includes("i")) return true;
+  if (!flags.includes(WIDENS_CASE)) return false;
+  if (token[0] !== "[") return true;
+  const set = characterSetOf(token, false);
+  const isLowerCase = (code: number): boolean => code >= 0x61 && code <= 0x7a;
+  return !/^\[\^|\[:\^/.test(token) && typeof set !== "string" && set.members.some(isLowerCase);
+}
+
 /** The class that matches every character. */
 export const ANY_CLASS = String.raw`[\d\D]`;
-const FLAGS = ["i", "m", "s", "U"];
+/** A flag that no expression can set or clear. */
+const WIDENS_CASE = "w";
+const FLAGS = ["i", "m", "s", "U", WIDENS_CASE];
 /** The meaning of each token without and with the flag `m`. */
 const ASSERTIONS = new Map<string, readonly Assertion[]>([
   ["^", ["start", "line-start"]],

@@ -10,6 +10,7 @@
  * so that one cannot displace the routes of another.
  */
 import { outlineOf, REGEX_SIZE_MAX } from "#base/text/regex-outline.ts";
+import { KUBERNETES_FALLBACK } from "#model/rows/kubernetes-ids.ts";
 import { chunks, MATCHES_MAX, mergeKeyOf, mergeRules, rankLocations } from "./host-rules.ts";
 import { coveringNames, toPattern, withinDomains } from "./hostnames.ts";
 import { literalSegmentsOf } from "./matches.ts";
@@ -62,7 +63,8 @@ export function translateHost(
   const parts = placed.flatMap((route) => route.parts);
   // A relay's app accepts connections only if all of its rules are for plain HTTP.
   const relay = parts.find((part) => part.relay !== undefined)?.relay;
-  const routes = [...(isLarge ? mergeRules(ranked) : ranked), { respond: { status: 404 } }];
+  const fallback = { name: KUBERNETES_FALLBACK, respond: { status: 404 } };
+  const routes = [...(isLarge ? mergeRules(ranked) : ranked), fallback];
   const app = hostAppId(model, name);
   const settings = {
     routes: relay === undefined ? routes : routes.flatMap(limitToHttp),

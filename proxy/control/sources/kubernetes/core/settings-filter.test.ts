@@ -27,7 +27,7 @@ test("a ConfigMap's settings apply only to the rule that names it, and follow it
   expect(settingsIn(cluster)).toMatchObject({ cache: true, ip_allow: ["192.0.2.0/24"] });
   const routes = ["a.web.80", OWN_APP].map((key) => ({ to: [{ app: `k8s:service:${key}` }] }));
   expect(cluster.outputs.get("apps/k8s:host:shop.test")?.body["settings"]).toMatchObject({
-    routes: [...routes, { respond: { status: 404 } }],
+    routes: [...routes, { name: "k8s:not-found", respond: { status: 404 } }],
   });
   expect(cluster.translator.problems()).toEqual([]);
   cluster.put("ConfigMap a/s", { data: { [SETTINGS_KEY]: "body_bytes_max: 1MiB" } });

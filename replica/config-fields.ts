@@ -4,7 +4,11 @@
  */
 import { isIP } from "node:net";
 import { z } from "zod";
-import type { SettingReaders, SettingsSchema } from "#model/settings/settings-schema.ts";
+import type {
+  AppSettings,
+  SettingReaders,
+  SettingsSchema,
+} from "#model/settings/settings-schema.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { SECRET, redactUrlAndPath, redactUrl } from "#base/text/secrets.ts";
@@ -150,8 +154,17 @@ function withRedactor<Field extends z.ZodType>(
 /** Corrosion's default gossip port. */
 const CORROSION_DEFAULT_PORT = 4001;
 
+/** A mistake in valid settings. Its message is a complete description, and not a list of the allowed values. */
+interface Mistake {
+  readonly keys: readonly (string | number)[];
+  readonly message: string;
+}
+
 /** An app's settings. Unknown names are rejected, so that a typo cannot silently drop a setting. */
-export function appSettings<Readers extends SettingReaders>(schema: SettingsSchema<Readers>) {
+export function appSettings<Readers extends SettingReaders>(
+  schema: SettingsSchema<Readers>,
+  findMistakes?: (written: AppSettings, valid: AppSettings) => readonly Mistake[],
+) {
   return z.record(z.string(), z.unknown()).transform((written, context) => {
     const { settings, problems } = schema.read(written);
     for (const { name, allowed: message, path = [], found = written[name] } of problems) {
@@ -168,6 +181,8 @@ export function appSettings<Readers extends SettingReaders>(schema: SettingsSche
         message: schema.nameOf(name) === null ? message + didYouMean(name, schema.names) : message,
       });
     }
+    for (const { keys, message } of findMistakes?.(written, settings) ?? [])
+      context.addIssue({ code: "custom", path: [...keys], message, params: { isComplete: true } });
     return settings;
   });
 }

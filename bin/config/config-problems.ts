@@ -34,6 +34,8 @@ export function describeIssues(issues: readonly z.core.$ZodIssue[], at: WrittenC
       return issue.keys.map((name) => unknownKey([...path, name]));
     }
     if (isAppDefault(path) && APP_SETTINGS.nameOf(path[2] ?? "") === null) return unknownKey(path);
+    if (issue.code === "custom" && issue.params?.["isComplete"] === true)
+      return `${locate(path, at)}: ${issue.message}`;
     const key = path.join(".");
     const found = valueAt(shown, path);
     const what = found === undefined ? "nothing" : JSON.stringify(found);

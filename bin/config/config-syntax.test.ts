@@ -30,6 +30,20 @@ test("loadConfig warns with a position about globs and placeholders, without quo
   expect(warnings.join()).not.toContain("API_TOKEN");
 });
 
+test("loadConfig rejects a default access rule that cannot work, with its position and the fix", () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "config-syntax-"));
+  const file = join(directory.path, "patina.toml");
+  const lines = [
+    'db.path = "patina.db"',
+    "gossip.standalone = true",
+    'proxy.app_defaults.routes = [{match = {path = "/admin/*"}, respond = {status = 403}}]',
+  ];
+  writeFileSync(file, lines.join("\n"));
+  expect(() => loadConfig({ file })).toThrow(
+    /:3:\d+: proxy\.app_defaults\.routes\.0\.match\.0\.path: .*path_prefix: "\/admin"/,
+  );
+});
+
 test("CONFIG_SYNTAX classifies every key that accepts another proxy's syntax", () => {
   expect(unclassified(configFile, CONFIG_SYNTAX, "")).toEqual([]);
   expect(unclassified(configFile, {}, "")).toContain(".proxy.overload.exempt_paths");

@@ -17,6 +17,7 @@ import { memoryBudgetKey, WITHIN_BUDGET } from "./memory-budget-key.ts";
 import { warmUpKey } from "./warm-up-key.ts";
 import { isNetwork } from "../sockets/address-list.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
+import { findUnusableRules } from "../filters/unusable-rules.ts";
 import { attempts, draining, limits, timeouts } from "./proxy-limits.ts";
 import { tcpSection } from "./tcp-section.ts";
 import { tlsSection, upstreamTlsSection } from "./tls-sections.ts";
@@ -207,7 +208,7 @@ const machines = {
 };
 
 const apps = {
-  app_defaults: appSettings(APP_SETTINGS)
+  app_defaults: appSettings(APP_SETTINGS, findUnusableRules)
     .refine(
       (settings) => !("auto_start_machines" in settings || "min_machines_running" in settings),
       "no auto_start_machines or min_machines_running: all edges must agree, so set them on the app",

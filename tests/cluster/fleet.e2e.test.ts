@@ -112,11 +112,11 @@ describe.runIf(IS_FULL)("a fleet with a cluster per region", () => {
   test("another region's problem is in patina status and explain, and a rule to that region is not one", async () => {
     const command = async (...words: string[]) =>
       (await runPatina([...words, "--config", ams.configFile])).stdout;
-    await worker.api("PUT", "/v1/apps/shop", { settings: { ip_allow: null } });
+    await worker.api("PUT", "/v1/apps/shop", { settings: { sticky_header: "$http_x_id" } });
     await ams.api("PUT", "/v1/hostnames/front.test", { app: "front" });
     const routes = [{ to: { app: "shop" } }, { to: { app: "absent" } }];
     await ams.api("PUT", "/v1/apps/front", { settings: { routes } });
-    const [open, absent] = ["The app shop may be open", "leads to absent"];
+    const [open, absent] = ["The app shop may not work as intended", "leads to absent"];
     for (const [words, text] of [
       [["status"], open],
       [["explain", "shop.test"], open],

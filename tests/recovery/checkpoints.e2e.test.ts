@@ -47,7 +47,7 @@ test("checkpoints are created on schedule, and only the newest are retained", as
   await cluster.start("worker");
   const worker = cluster.host("worker");
   expect((await worker.logged("checkpoint-absent")).msg).toContain("no checkpoint for cluster 0");
-  await worker.api("PUT", "/v1/apps/shop", { app_id: "shop" });
+  await worker.api("PUT", "/v1/apps/shop", { name: "shop" });
   for (let taken = 0; taken < 2; taken += 1) await nextLine(worker, "checkpoint-taken");
   expect(await worker.metric("patina_checkpoints_taken_total")).toBeGreaterThanOrEqual(2);
   expect(await worker.metric("patina_checkpoint_newest_timestamp_seconds")).toBeGreaterThan(1e9);
@@ -111,7 +111,7 @@ test("while the object store is unreachable, replicas log a warning, keep servin
   expect(failed).toMatchObject({ level: "warn", code: "CHECKPOINT_STORE" });
   expect(await worker.metric("patina_checkpoints_failed_total")).toBe(1);
   await worker.ready();
-  expect((await worker.api("PUT", "/v1/apps/more", { app_id: "more" })).status).toBe(200);
+  expect((await worker.api("PUT", "/v1/apps/more", { name: "more" })).status).toBe(200);
   const late = cluster.host("late");
   late.start();
   expect(await late.logged("checkpoint-boot-failed")).toMatchObject({ level: "warn" });

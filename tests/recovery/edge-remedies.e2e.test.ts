@@ -97,9 +97,12 @@ test.runIf(IS_FULL)("patina explain --probe names the machine of a failing app",
 });
 
 test("patina apps unset ends the problem of an access rule without a value", async () => {
-  const file = join(worker.folder, "empty-rule.yaml");
-  writeFileSync(file, "apps: [{ id: blank, settings: { basic_auth: null } }]");
-  await succeed(worker, "apply", file);
+  await worker.put("/v1/apps/blank", {});
+  await succeed(
+    worker,
+    "exec",
+    `UPDATE apps SET settings = '{"basic_auth":null}' WHERE id = 'blank'`,
+  );
   await followRemedy(worker.configFile, /"patina apps unset blank basic_auth"/, follow(worker));
 });
 

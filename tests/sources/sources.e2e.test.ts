@@ -74,10 +74,10 @@ test("a worker host's source problems are in the edge's overview, status and exp
     (await runPatina([...words, "--config", host.configFile])).stdout;
   const overview = async () => (await edge.api("GET", "/v1/fleet")).text;
   write("apps/typo.yaml", "hostnames: [{id: typo.test, ap: typo}]");
-  write("apps/open.yaml", "apps:\n  - id: open\n    settings:\n      ip_allow:\n");
+  write("apps/open.yaml", "apps:\n  - id: open\n    settings:\n      sticky_header: $http_x_id\n");
   await until("the overview has both", async () => /typo\.yaml.*open\.yaml/.test(await overview()));
   const lines =
-    /PROBLEM +The files source on worker .*typo\.yaml:1.*did you mean "app"[^]*WARNING .*ip_allow: the access rule has no value/;
+    /PROBLEM +The files source on worker .*typo\.yaml:1.*did you mean "app"[^]*WARNING .*sticky_header: .*write "x-id"/;
   expect(await command(edge, "status")).toMatch(lines);
   expect(await command(worker, "status")).toMatch(lines);
   const explained = await command(edge, "explain", "typo.test");
@@ -89,14 +89,14 @@ test("a worker host's source problems are in the edge's overview, status and exp
   await until("the overview has neither", async () => !(await overview()).includes(".yaml"));
 });
 
-test("an empty rule from patina apply, and the edge's other warnings, are in a worker host's status", async () => {
+test("a likely mistake from patina apply, and the edge's other warnings, are in a worker host's status", async () => {
   const apply = (settings: string) =>
     patina("apply", write("once.yaml", `apps: [{ id: once, settings: { ${settings} } }]`));
   await worker.api("PUT", "/v1/hostnames/once.test", { app: "once", tls: "auto" });
   await apply("");
-  expect((await apply("basic_auth: null")).stdout).toContain("1 changed");
+  expect((await apply("sticky_header: $http_x_id")).stdout).toContain("1 changed");
   await until("the worker host lists both", async () =>
-    /once may be open: settings\.basic_auth[^]*once\.test .*no \[acme\]/.test(
+    /once may not work as intended: settings\.sticky_header[^]*once\.test .*no \[acme\]/.test(
       (await patina("status")).stdout,
     ),
   );
@@ -217,7 +217,7 @@ test("patina explain counts the problems of other apps, and lists its own and th
     (await runPatina(["explain", "ledger.test", "--config", edge.configFile])).stdout;
   write(
     "apps/two.yaml",
-    "hostnames: [{ id: ledger.test, app: ledger }]\napps: [{ id: wiki, settings: { ip_allow: null } }]",
+    "hostnames: [{ id: ledger.test, app: ledger }]\napps: [{ id: wiki, settings: { sticky_header: $http_x_id } }]",
   );
   engine.run("own", { labels: { "patina.app": "ledger", "patina.prot": "80" } });
   engine.run("foreign", { labels: { "patina.app": "wiki", "patina.prot": "80" } });

@@ -1,6 +1,5 @@
 /** `patina apply`: publishes the objects in a file or directory, or shows what would change. */
 import { PatinaError } from "#base/errors.ts";
-import { isObject } from "#model/settings/setting-values.ts";
 import { usageError } from "../../errors.ts";
 import { sitesSection } from "../../../proxy/config/sites-section.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
@@ -17,7 +16,6 @@ import {
   ruleHostnamesIn,
   UNUSED_RULE,
 } from "../../../proxy/control/apps/objects/documents/rule-warnings.ts";
-import { emptyRulesIn } from "../../../proxy/control/apps/objects/documents/empty-rules.ts";
 import { diffObjects } from "../../../proxy/control/apps/objects/documents/object-diff.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";
 import type { AppDocument, HostnameDocument } from "../../../replica/store/write/objects.ts";
@@ -181,10 +179,7 @@ async function applyObject({ declaration, body }: FileObject, run: Run): Promise
     const found = run.isIncomplete ? "unknown" : await readStored(api, url, dryRun);
     run.isIncomplete ||= found === "unknown";
     const isNew = typeof found === "string";
-    const wanted = {
-      ...(printDeclaration(declaration, APP_SETTINGS) as object),
-      empty_rules: emptyRulesIn(APP_SETTINGS, isObject(body) ? body["settings"] : null),
-    };
+    const wanted = printDeclaration(declaration, APP_SETTINGS) as Record<string, unknown>;
     const lines = diffObjects(isNew ? {} : found, wanted);
     if (!isNew && lines.length === 0) {
       const isChanged = !dryRun && kind === "apps" && (await putAgain(api, url, body));

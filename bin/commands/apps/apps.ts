@@ -20,6 +20,7 @@ import { print, printJson, remark } from "../../terminal/output.ts";
 import { apiTarget, type GlobalOptions } from "../client/targets.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
+import { ACCESS_SETTINGS } from "../../../proxy/filters/unusable-rules.ts";
 import { readFileSync } from "node:fs";
 import { isDeepStrictEqual } from "node:util";
 import { printFirst, rowsMax } from "../../terminal/long-output.ts";
@@ -35,7 +36,6 @@ interface App {
   readonly node: string;
   readonly default_service?: string | null;
   readonly settings?: Readonly<Record<string, unknown>>;
-  readonly empty_rules?: readonly string[];
   readonly unreadable_settings?: readonly string[];
 }
 
@@ -108,7 +108,10 @@ export async function set(
     ];
     settings[name] = isObject(before) && isObject(value) ? { ...before, ...value } : value;
     for (const [key, one] of partsOf(name, value)) {
-      if (given.has(key) && !isDeepStrictEqual(given.get(key), one))
+      const isRepeated = given.has(key) && !isDeepStrictEqual(given.get(key), one);
+      if (isRepeated && ACCESS_SETTINGS.includes(path.name))
+        throw usageError(`${key} is set more than once; write all of its entries in one value`);
+      if (isRepeated)
         remark(`patina: warning: ${key} is set more than once, so only one of its values is used`);
       given.set(key, one);
     }
@@ -131,9 +134,8 @@ async function putRow(
         ` (${app.unreadable_settings.join(", ")}); correct them, or upgrade the host first`,
     );
   }
-  const emptyRules = Object.fromEntries((app?.empty_rules ?? []).map((name) => [name, null]));
   // Empty settings would make a new app public until the patch has added its rules.
-  const settings = app && { ...emptyRules, ...app.settings };
+  const settings = app && { ...app.settings };
   const body = { name: app?.name, settings, default_service: service || null };
   const call = { method: "PUT", path: objectPath("apps", id), body } as const;
   return (await callJson<{ version: number | null }>(apiTarget(options), call)).version;
@@ -244,12 +246,15 @@ function textOrJson(name: string, text: string): unknown {
   try {
     const value: unknown = JSON.parse(text);
     const repeated = findRepeatedKey(text);
+    if (repeated !== null && ACCESS_SETTINGS.includes(name.split(".")[0] ?? ""))
+      throw usageError(`${name} repeats the key ${repeated.key}; merge the two, or remove one`);
     if (repeated !== null)
       remark(
         `patina: warning: ${name} repeats the key ${repeated.key}, so only its last value is used`,
       );
     return value;
   } catch (error) {
+    if (!(error instanceof SyntaxError)) throw error;
     throw usageError(
       `${name}: ${errorText(error)}; put JSON in single quotes, or write a list as a,b`,
     );

@@ -15,6 +15,7 @@ import { isObject } from "#model/settings/setting-values.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { usageError } from "../../errors.ts";
+import { holdsAccessRule } from "../../../proxy/control/apps/objects/documents/unknown-fields.ts";
 import { unquoteValues } from "../../../proxy/control/sources/files/quoted-values.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
 import { print, remark } from "../../terminal/output.ts";
@@ -80,16 +81,23 @@ function readDocuments(file: string, isStrict: boolean): Published[] {
   const placeOf = (path: readonly PropertyKey[]): string =>
     formatLocation(file, (locator ??= locateKeys(text, "json"))(path));
   const lists = listsOf(parsed);
+  // The hostnames and machines of a file must not be published without a part that may protect them.
   const repeated = findRepeatedKey(text);
   if (repeated !== null) {
     const place = formatLocation(file, locateOffsets(text)(repeated.offset));
-    remark(`${place}: the key ${repeated.key} is repeated, so only its last value is used`);
+    const problem = `${place}: the key ${repeated.key} is repeated`;
+    if (lists !== null && "apps" in lists)
+      throw usageError(`${problem}; merge the two, or remove one`);
+    remark(`${problem}, so only its last value is used`);
   }
-  for (const kind of KINDS.filter((one) => lists?.[one] && !Array.isArray(lists[one])))
+  for (const kind of KINDS.filter((one) => lists?.[one] && !Array.isArray(lists[one]))) {
+    if (kind === "apps") throw usageError(`${placeOf([kind])}: apps: not an array; put it in [ ]`);
     remark(`${placeOf([kind])}: ${kind}: not an array, ignored`);
+  }
   for (const key of Object.keys(lists ?? {}).filter((one) => !KINDS.some((kind) => kind === one))) {
-    const problem = `${key}: unknown field${isStrict ? "" : ", ignored"}${didYouMean(key, KINDS)}`;
-    if (isStrict) throw usageError(`${placeOf([key])}: ${problem}`);
+    const isError = isStrict || holdsAccessRule(key, lists?.[key]);
+    const problem = `${key}: unknown field${isError ? "" : ", ignored"}${didYouMean(key, KINDS)}`;
+    if (isError) throw usageError(`${placeOf([key])}: ${problem}`);
     remark(`${placeOf([key])}: ${problem}`);
   }
   return KINDS.flatMap((kind) => {

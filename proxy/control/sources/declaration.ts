@@ -9,31 +9,55 @@ import type { AppDocument } from "../../../replica/store/write/objects.ts";
 import { digestOf } from "./document-digest.ts";
 import type { Declaration, DeclaredKind } from "./source-update.ts";
 
+interface DeclaredObject {
+  readonly kind: DeclaredKind;
+  readonly id: string;
+  readonly body: unknown;
+}
+
+interface Checked {
+  readonly declaration: Declaration;
+  readonly warnings: readonly string[];
+  /** See `CheckedApp`. */
+  readonly unusableRules: readonly string[];
+}
+
 /** Validates an API request body. Each error and warning starts with the path of its field. */
 export function declare(
-  { kind, id, body }: { readonly kind: DeclaredKind; readonly id: string; readonly body: unknown },
+  object: DeclaredObject,
   settings: SettingsSchema,
-): Result<{ declaration: Declaration; warnings: readonly string[] }, readonly string[]> {
+): Result<Checked, readonly string[]> {
+  const read = readDeclaration(object, settings);
+  return read.ok && read.value.unusableRules.length > 0 ? failure(read.value.unusableRules) : read;
+}
+
+/** Like `declare`, but only lists the unusable rules, for a definition that an earlier release may have published. */
+export function readDeclaration(
+  { kind, id, body }: DeclaredObject,
+  settings: SettingsSchema,
+): Result<Checked, readonly string[]> {
   const read = readDocument(kind, id, body, { isStrict: true });
   if (!read.ok) return failure(read.error);
   const { document: unchecked, warnings } = read.value;
-  const checked =
-    kind === "apps" ? checkApp(settings, unchecked as AppDocument) : success(unchecked);
+  const declarationOf = (document: Declaration["document"]) => ({
+    kind,
+    document,
+    digest: digestOf(document),
+  });
+  if (kind !== "apps")
+    return success({ declaration: declarationOf(unchecked), warnings, unusableRules: [] });
+  const checked = checkApp(settings, unchecked as AppDocument);
   if (!checked.ok) return failure(checked.error);
-  const digest = digestOf(checked.value);
-  const valid =
-    kind === "apps"
-      ? settings.decodeColumn((checked.value as AppDocument).settings ?? "").stored
-      : null;
-  const ofSettings =
-    valid === null
-      ? []
-      : [
-          ...settingWarnings(settings, (unchecked as AppDocument).settings, valid),
-          ...regexCostWarnings(valid),
-        ];
-  const declaration = { kind, document: checked.value, digest };
-  return success({ declaration, warnings: [...warnings, ...ofSettings] });
+  const { document, settings: valid, unusableRules } = checked.value;
+  const ofSettings = [
+    ...settingWarnings(settings, (unchecked as AppDocument).settings, valid),
+    ...regexCostWarnings(valid),
+  ].filter((line) => !unusableRules.includes(line));
+  return success({
+    declaration: declarationOf(document),
+    warnings: [...warnings, ...ofSettings],
+    unusableRules,
+  });
 }
 
 /** Returns a declaration in the form in which `GET /v1/{kind}/{id}` would return it. */

@@ -20,6 +20,7 @@ import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, protectsRoutes, unpublishedApp } from "./app-holds.ts";
 import type { PassResult } from "./handover-state.ts";
 import { hasFieldsOf } from "./document-equality.ts";
+import { useAppliedFiles } from "./files/applied-files.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineRetirement, type RetirementPlan } from "./machine-retirement.ts";
 import { mergeUnits } from "./merge-units.ts";
@@ -206,8 +207,9 @@ export class Reconciler {
 
   async #pass(): Promise<void> {
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
-    const [units, unread, declared] = [this.#units, this.#unread, new Map(this.#declarations)];
+    const [units, declared] = [this.#units, new Map(this.#declarations)];
     const updates = this.#updates;
+    const unread = this.#unread && (await useAppliedFiles(this.#unread, declared, this.#options));
     const state = this.#describeSource(declared);
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;

@@ -40,7 +40,7 @@ export function createRestrictedPolicies(publisher: Publisher, apps: MemberApps)
         };
       },
     },
-    docker: createDockerPolicy(publisher, apps),
+    docker: createDockerPolicy(publisher, apps, (id) => apps.listSettings(id)),
     consul: { isAuthoritative: false, admit: (state) => apps.apply(state) },
   };
 }

@@ -27,6 +27,12 @@ export interface Declaration {
    * containers are published only while it has these rules.
    */
   readonly requiredRules?: readonly string[];
+  /** For a container's machine, the access rules that its Traefik labels have and its own labels lack. */
+  readonly traefikRules?: {
+    /** The name of a label, by the setting that the app needs instead. */
+    readonly labelByRule: Readonly<Record<string, string>>;
+    readonly isFromEarlierRelease: boolean;
+  };
   /** The app of the entry in `sites` that defines this object. */
   readonly site?: string | undefined;
 }
@@ -70,6 +76,8 @@ export interface UnreadUnit {
   readonly apps: ReadonlySet<string> | null;
   /** The reason, such as "a.toml is invalid". Null if the unit is about to be read. */
   readonly reason: string | null;
+  /** The objects of a file whose only errors are access rules that cannot work. See `applied-files.ts`. */
+  readonly rejected?: { readonly unit: string; readonly declarations: readonly Declaration[] };
 }
 
 /**

@@ -12,7 +12,6 @@ export interface StoredApp {
   readonly node: string;
   readonly default_service: string | null;
   readonly settings: AppSettings;
-  readonly empty_rules?: readonly string[];
   readonly unreadable_settings?: readonly string[];
 }
 

@@ -54,12 +54,11 @@ export function planSettings(
   const column = patchColumn(APP_SETTINGS.toColumn(settings), set, unset);
   if (!column.ok) return column;
   const next = APP_SETTINGS.readColumn(column.value).settings;
-  const emptyRules = Object.fromEntries((stored?.empty_rules ?? []).map((name) => [name, null]));
   const service = changes.find(({ name }) => name === DEFAULT_SERVICE);
   const body = {
     name: stored?.name,
     default_service: (service ? service.after : stored?.default_service) ?? null,
-    settings: { ...emptyRules, ...next },
+    settings: next,
   };
   const weakened = findWeakened(draft, settings, next);
   return success({ body, changes, weakened, isClosed: isClosedBy(draft, next) });

@@ -62,7 +62,7 @@ export async function parseBody(
     return read.ok ? read : { ok: false, error: truncateList(read.error) };
   }
   const { objectKind, id, isStrict = false } = task;
-  const read = readDocument(objectKind, id, json, { isStrict });
+  const read = readDocument(objectKind, id, json, { isStrict, acceptsPrinted: true });
   if (!read.ok) return { ok: false, error: truncateList(read.error) };
   const { document, warnings } = read.value;
   return { ok: true, value: { document, warnings: truncateList(warnings) } };

@@ -27,7 +27,7 @@ import { printShort } from "#base/text/print-short.ts";
 import { printObject } from "./documents/print-object.ts";
 import { ReadPacer } from "../tokens/read-pacer.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
-import { cacheEnabledByOption, ineffectiveSettings } from "./documents/setting-effects.ts";
+import { cacheEnabledByOption } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../../replica/api/routes/wait-route.ts";
@@ -192,7 +192,6 @@ async function writePatch(
   const all = [
     ...ofCache,
     ...read.value.warnings,
-    ...ineffectiveSettings(await readStored()),
     ...(await unusedRuleWarnings(request.backend, id)),
     ...kubernetesWarnings({ id }),
   ];

@@ -47,10 +47,6 @@ const Node = withDefaultsApplied(DOCUMENTS.nodes, stored);
 const App = withDefaultsApplied(AppDocument, {
   ...owned,
   settings: AppSettings,
-  empty_rules: z
-    .array(z.string())
-    .optional()
-    .describe("The access rules that were published as null."),
   unreadable_settings: z
     .array(z.string())
     .optional()

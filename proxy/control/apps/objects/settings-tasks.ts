@@ -4,7 +4,6 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { parseObject } from "#model/settings/setting-values.ts";
 import { patchSettingsColumn, type SettingsPatch } from "#model/settings/settings-patch.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { type ErrorRecord, errorToRecord } from "../../../../replica/store/errors.ts";
@@ -18,7 +17,6 @@ import {
   settingWarnings,
   type UncheckedPatch,
 } from "./documents/app-settings.ts";
-import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
 import { printObject } from "./documents/print-object.ts";
 import { checkRegexCost, type SettingsWrite } from "./documents/regex-cost.ts";
 
@@ -70,15 +68,12 @@ function validateApp(
 ): Checked<{ document: AppDocument }> {
   const checked = checkApp(APP_SETTINGS, write.document);
   if (!checked.ok) return checked;
-  const { stored: valid } = APP_SETTINGS.decodeColumn(checked.value.settings ?? "");
-  const cost = checkRegexCost(APP_SETTINGS, write, "settings", valid);
+  const { document, settings, unusableRules } = checked.value;
+  if (unusableRules.length > 0) return failure(unusableRules);
+  const cost = checkRegexCost(APP_SETTINGS, write, "settings", settings);
   if (cost.errors.length > 0) return failure(cost.errors);
-  const written = write.document.settings ?? "{}";
-  const empty = emptyRulesIn(APP_SETTINGS, parseObject(written));
-  return success({
-    document: { ...checked.value, settings: withEmptyRules(checked.value.settings ?? null, empty) },
-    warnings: [...settingWarnings(APP_SETTINGS, written, valid), ...cost.warnings],
-  });
+  const warnings = settingWarnings(APP_SETTINGS, write.document.settings, settings);
+  return success({ document, warnings: [...warnings, ...cost.warnings] });
 }
 
 function validatePatch(

@@ -57,17 +57,30 @@ test.each([{}, { cache: false }])(
   },
 );
 
-test("apps set warns once about a rule with an empty list of methods", async () => {
+test("apps set rejects a rule with an empty list of methods", async () => {
   await host.api.json("PUT", "/v1/apps/g", {});
   const { stderr } = await run('apps set g routes=[{"match":{"method":[]},"respond":{}}]');
-  await run("apps unset g routes");
+  expect(await settingsOf("g")).toEqual({});
   expect(stderr.match(/matches no request/g)).toHaveLength(1);
 });
 
 test("apps set warns about a key that it is given twice", async () => {
   await host.api.json("PUT", "/v1/apps/c", {});
-  const { code, stderr } = await run("apps set c ip_deny=10.0.0.1 ip-deny=10.0.0.2");
-  expect([code, stderr]).toEqual([0, expect.stringContaining("ip_deny is set more than once")]);
+  const { code, stderr } = await run("apps set c sticky_cookie=a sticky-cookie=b");
+  expect([code, stderr]).toEqual([
+    0,
+    expect.stringContaining("sticky_cookie is set more than once"),
+  ]);
+});
+
+test.each([
+  ["ip_deny=10.0.0.1 ip-deny=10.0.0.2", "ip_deny is set more than once"],
+  ['routes={"respond":{"status":403},"respond":{}}', 'routes repeats the key "respond"'],
+])("apps set rejects %s, which would lose a part of an access rule", async (words, message) => {
+  await host.api.json("PUT", "/v1/apps/h", {});
+  const { code, stderr } = await run(`apps set h ${words}`);
+  expect([code, stderr]).toEqual([2, expect.stringContaining(message)]);
+  expect(await settingsOf("h")).toEqual({});
 });
 
 test("foreign syntax is reported by the command, and by the scan until it is corrected", async () => {
@@ -84,9 +97,9 @@ test("foreign syntax is reported by the command, and by the scan until it is cor
   // The app is on the scan's second page, and its settings are in a second row.
   for (let at = 0; at < 33; at += 1)
     await host.api.json("PUT", `/v1/apps/d${at}`, { settings: { sticky_cookie: "id" } });
-  await host.api.json("PUT", "/v1/apps/shop", {});
-  const body = "x".repeat(9_000);
-  const routes = JSON.stringify([{ match: { path: "/admin/*" }, respond: { status: 403, body } }]);
+  const settings = { error_pages: { default: "x".repeat(9_000) } };
+  await host.api.json("PUT", "/v1/apps/shop", { settings });
+  const routes = JSON.stringify([{ match: { path: "/admin/*" }, strip_prefix: false }]);
   const warning = 'settings.routes.0.match.0.path: "/admin/*" matches only that literal path';
   expect((await run(`apps set shop routes=${routes}`)).stderr).toContain(warning);
   expect((await run("hostnames add a.test,b.test --app shop")).stderr).toContain(

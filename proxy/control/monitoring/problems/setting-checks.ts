@@ -1,5 +1,6 @@
 /** Defines the queries that find app settings and hostname options which cannot work as they are. */
 import { isSuffixWildcard } from "#base/net/public-names.ts";
+import { UNGUARDED } from "#model/rows/route-guards.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
@@ -9,7 +10,6 @@ import { parseRecord } from "../../../certificates/records.ts";
 import { withoutQueries } from "../../../certificates/status-reason.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { APP_LIMIT_REASON, PERIOD_MS } from "../../certificates/acme/core/app-budgets.ts";
-import { guardedRuleNames } from "../../apps/objects/documents/empty-rules.ts";
 
 /** The facts about an edge that decide whether a setting works. */
 export interface EdgeFacts {
@@ -53,10 +53,15 @@ export function settingChecks(edge: EdgeFacts | null): SettingCheck[] {
   ];
 }
 
+const GUARDED_RULES = APP_SETTINGS.names.filter(
+  (name) => APP_SETTINGS.isAccessRule(name) && !UNGUARDED.has(name),
+);
+
+/** The API of 0.8 stored a null for an access rule without a value. */
 const EMPTY_RULES: SettingCheck = {
   sql: (scope) => `
     SELECT app.id, rule.key FROM ${appsWith(scope, ":null")}, json_each(app.settings) AS rule
-    WHERE rule.type = 'null' AND rule.key IN (${guardedRuleNames(APP_SETTINGS).map(quote).join()})`,
+    WHERE rule.type = 'null' AND rule.key IN (${GUARDED_RULES.map(quote).join()})`,
   describe: ([app, rule]) => ({
     message:
       `The app ${app} may be open: settings.${rule}: the access rule has no value, so it is ignored; add a` +

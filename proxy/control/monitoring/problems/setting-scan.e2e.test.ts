@@ -103,16 +103,11 @@ test("the scan accepts a hostname of another region, and settings that SQL has d
   expect(await scan(host)).toEqual([]);
 });
 
-test.each([
-  [{ client_certificates: null }, "settings.client_certificates: the access rule has no value"],
-  [{ "ip-allow": null }, "settings.ip-allow: the access rule has no value"],
-  [{ basic_auth: null, via: null }, "settings.basic_auth: the access rule has no value"],
-  [{ forward_auth: null }, "settings.forward_auth: the access rule has no value"],
-  [{ response_timeout_ms: "1M", body_bytes_max: "1M" }, "minutes, not months"],
-])("publishing the settings %j returns one warning", async (settings, warning) => {
+test("publishing settings with an ambiguous unit returns one warning", async () => {
   await using host = await PublishingFixture.start();
+  const settings = { response_timeout_ms: "1M", body_bytes_max: "1M" };
   expect((await host.api.json("PUT", "/v1/apps/shop", { settings })).body).toMatchObject({
-    warnings: [expect.stringContaining(warning)],
+    warnings: [expect.stringContaining("minutes, not months")],
   });
 });
 
@@ -122,19 +117,32 @@ test.each<[string, object, string, object]>([
   ["a PUT without the key", {}, "PUT", { settings: {} }],
   ["a patch that unsets it", LONG, "PATCH", { unset: ["ip_allow"] }],
   ["a patch that sets it", {}, "PATCH", { set: { ip_allow: "10.0.0.0/8" } }],
-])("an empty access rule is a warning until %s", async (_name, more, method, body) => {
+])(
+  "an empty access rule that 0.8 has stored is a warning until %s",
+  async (_name, more, method, body) => {
+    await using host = await PublishingFixture.start();
+    await storeShop(host, { ip_allow: null, pause: null, ...more });
+    await host.api.json("PATCH", "/v1/apps/shop", { set: { via: true } });
+    expect(await scan(host)).toMatchObject([
+      { subject: "shop", message: expect.stringContaining("unset shop ip_allow") },
+    ]);
+    await host.api.json(method, "/v1/apps/shop", body);
+    expect(await scan(host)).toEqual([]);
+  },
+);
+
+test("a stored rule that cannot match stays in effect and is reported until it is replaced", async () => {
   await using host = await PublishingFixture.start();
-  await host.api.json("PUT", "/v1/apps/shop", {
-    settings: { "ip-allow": null, pause: null, ...more },
-  });
-  await host.api.json("PATCH", "/v1/apps/shop", { set: { via: true } });
+  const routes = [{ match: [{ path: "/admin/*" }, { method: [] }], respond: { status: 403 } }];
+  await storeShop(host, { routes });
+  expect((await host.api.json("PATCH", "/v1/apps/shop", { set: { via: true } })).status).toBe(200);
+  const { body } = await host.api.json("GET", "/v1/apps/shop");
+  expect(body).toHaveProperty("settings", { via: true, routes });
   expect(await scan(host)).toMatchObject([
-    { subject: "shop", message: expect.stringContaining("unset shop ip_allow") },
+    { message: expect.stringContaining("an empty list of methods") },
+    { message: expect.stringContaining('path_prefix: "/admin"') },
   ]);
-  expect((await host.api.json("GET", "/v1/apps/shop")).body).toMatchObject({
-    empty_rules: ["ip_allow"],
-  });
-  await host.api.json(method, "/v1/apps/shop", body);
+  await host.api.json("PUT", "/v1/apps/shop", {});
   expect(await scan(host)).toEqual([]);
 });
 
@@ -231,7 +239,7 @@ test("after the first pass, a reader causes no query, and a change causes a chec
   ).toContain("idle99");
   await watch.ofAll(60_000);
   expect(queries).toEqual([]);
-  await host.api.json("PUT", "/v1/apps/shop", { settings: { ip_allow: null } });
+  await storeShop(host, { ip_allow: null });
   await expect.poll(() => watch.ofAll(60_000), PATIENT).toMatchObject([{ app: "shop" }]);
   for (const query of queries) expect(query).toHaveProperty("params.0", '["shop"]');
 });
@@ -306,3 +314,9 @@ test("the rejection of a document does not quote a secret, wherever a mistake ha
     expect(JSON.stringify(body)).not.toContain("hunter2");
   }
 });
+
+/** Writes settings without validating them, as an earlier release may have. */
+async function storeShop(host: PublishingFixture, settings: object): Promise<void> {
+  const app = { id: "shop", name: "", defaultService: null, settings: JSON.stringify(settings) };
+  await host.publisher.backend.put("apps", app);
+}

@@ -5,7 +5,7 @@ import { hostname, network, syntaxWarnings, unchecked } from "#model/settings/fo
 import { isAboutVariable } from "#model/settings/placeholders.ts";
 import type { SqlValue, Statement } from "../../../../replica/types.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "../../../filters/settings.ts";
-import { ineffectiveSettings } from "../../apps/objects/documents/setting-effects.ts";
+import { describeUnusableRules } from "../../../filters/unusable-rules.ts";
 import { joinLongRow } from "./setting-checks.ts";
 
 type Query = (statement: Statement) => Promise<readonly (readonly SqlValue[])[]>;
@@ -55,7 +55,9 @@ export async function findStoredSyntax(
 
 function warningsOf(column: string): string[] {
   const { stored } = APP_SETTINGS.decodeColumn(column);
-  return [...ineffectiveSettings(stored), ...APP_SETTINGS.syntaxWarnings(stored)];
+  return [
+    ...new Set([...describeUnusableRules({}, stored), ...APP_SETTINGS.syntaxWarnings(stored)]),
+  ];
 }
 
 function settingsPage(scope: string, { bytes, rows }: (typeof PAGES)[number]): string {

@@ -208,7 +208,7 @@ test("another label whose prefix is not in lower case causes a warning", () => {
 });
 
 test.each([
-  ["middlewares.a.BasicAuth.users", "alice:secret", "set basic_auth"],
+  ["middlewares.a.RateLimit.average", "secret", "set rate_limits"],
   ["middlewares.a.plugin.sso.url", "secret", "replace it"],
   ["routers.r.middlewares", "auth@file", "replace it"],
   ["routers.r.tls.options", "mtls@file", "set client_certificates"],

@@ -19,7 +19,7 @@ import {
 } from "./container-address.ts";
 import type { Container } from "./docker-engine.ts";
 import { declareApp, isSettingLabel } from "./settings-labels.ts";
-import { warnAboutTraefik } from "./traefik-labels.ts";
+import { readTraefikLabels } from "./traefik-labels.ts";
 
 /** The facts about a container that depend on its history or on other containers. */
 interface ContainerRun {
@@ -27,6 +27,8 @@ interface ContainerRun {
   readonly state: string;
   /** The container whose network it uses. With null, its machine has no services. */
   readonly owner: Container | null;
+  /** A release up to 0.8 has accepted the container, so its access rules that cannot work cause only warnings. */
+  readonly isFromEarlierRelease: boolean;
 }
 
 /**
@@ -40,7 +42,7 @@ export function declareContainer(
   imageLabels: Readonly<Record<string, string>>,
   context: ContainerContext & Partial<ContainerRun>,
 ): Result<Declared, readonly string[]> {
-  const { host, state = "started", owner = container } = context;
+  const { host, state = "started", owner = container, isFromEarlierRelease = false } = context;
   const all = Object.entries(container.Config.Labels ?? {});
   const labels = patinaLabels(all.filter(([name, value]) => imageLabels[name] !== value));
   const ignored = [...patinaLabels(all).keys()].filter((name) => !labels.has(name));
@@ -69,10 +71,19 @@ export function declareContainer(
     host,
   );
   if (!declared.ok) return failure([...declared.error, ...notes]);
-  const app = declareApp(labels.get("app") ?? "", labels);
+  const app = declareApp(labels.get("app") ?? "", labels, isFromEarlierRelease);
   if (!app.ok) return app;
   const isRelayed = address.value !== null && context.relay?.isRelayed(address.value.host) === true;
-  const declarations = [...declared.value.declarations, ...app.value.declarations];
+  const { labelByRule, warnings: ofTraefik } = readTraefikLabels(
+    container.Config.Labels ?? {},
+    labels,
+  );
+  const traefik = Object.keys(labelByRule).length > 0 && {
+    traefikRules: { labelByRule, isFromEarlierRelease },
+  };
+  const declarations = [...declared.value.declarations, ...app.value.declarations].map((one) =>
+    one.kind === "machines" ? { ...one, ...traefik } : one,
+  );
   return success({
     declarations: isRelayed ? declarations.map(markAsRelayed) : declarations,
     warnings: [
@@ -83,7 +94,7 @@ export function declareContainer(
       ...(owner === null || address.value === null || isRelayed
         ? []
         : warnAboutReuse(owner, address.value, context)),
-      ...warnAboutTraefik(container.Config.Labels ?? {}, labels),
+      ...ofTraefik,
     ],
   });
 }

@@ -9,6 +9,8 @@ import { containerSchema, type Container } from "./docker-engine.ts";
 const record = z.object({
   /** The names of the `patina.*` labels that come from the image, which may be deleted later. */
   inherited: z.array(z.string()),
+  /** Absent for a container that a release up to 0.8 has seen, which an upgrade must not withdraw. */
+  isStrict: z.boolean().optional(),
   /** The stop signal that the container has received, and its `StartedAt` at that time. */
   stop: z.object({ startedAt: z.string(), atMs: z.number() }).optional(),
   /**

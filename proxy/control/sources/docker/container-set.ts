@@ -215,13 +215,16 @@ export class ContainerSet {
   #apply(inspected: Inspected): void {
     const { units, records, boot } = this.#options;
     const { container } = inspected;
-    const declared = this.#machines.declare(inspected);
+    const record = records.byId.get(container.Id);
+    const declared = this.#machines.declare(
+      inspected,
+      record !== undefined && record.isStrict !== true,
+    );
     this.#names.set(container.Id, nameOf(container));
     units.set(container.Id, `container ${nameOf(container)}`, declared);
     const ofApp = appContainerOf(inspected, declared);
     if (ofApp === null) this.ofApps.delete(container.Id);
     else this.ofApps.set(container.Id, ofApp);
-    const record = records.byId.get(container.Id);
     this.#last.delete(container.Id);
     delete record?.last;
     if (record === undefined || !this.#machines.has(container.Id)) return;
@@ -313,7 +316,9 @@ export class ContainerSet {
     const inherited = Object.entries(container.Config.Labels ?? {})
       .filter(([name, value]) => ofImage[name] === value && hasLabels({ [name]: value }))
       .map(([name]) => name);
-    return this.#options.records.byId.getOrInsert(container.Id, { inherited });
+    const { records, published } = this.#options;
+    const isStrict = !published.includes(container.Id);
+    return records.byId.getOrInsert(container.Id, { inherited, isStrict });
   }
 
   /** `docker stop --time` can outlast the container's own timeout, so it must also still be listening. */
@@ -322,7 +327,11 @@ export class ContainerSet {
     // A record of 0.7 or earlier has a Unix time, which is far ahead of this clock.
     if (Math.abs(nowMs() - atMs) < stopTimeoutMsOf(container) || !owner.ok) return false;
     const address = addressIn(
-      declareContainer(container, imageLabels, { ...context(), owner: owner.value }),
+      declareContainer(container, imageLabels, {
+        ...context(),
+        owner: owner.value,
+        isFromEarlierRelease: true,
+      }),
     );
     return address === undefined || (await isListening(address));
   }

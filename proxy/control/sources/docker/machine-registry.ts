@@ -37,14 +37,12 @@ export class MachineRegistry {
   }
 
   /** Returns the objects of a container, and assigns or releases its machine ID. */
-  declare({
-    container,
-    imageLabels,
-    owner,
-    state,
-  }: Inspected): Result<Declared, readonly string[]> {
+  declare(
+    { container, imageLabels, owner, state }: Inspected,
+    isFromEarlierRelease: boolean,
+  ): Result<Declared, readonly string[]> {
     const machine = this.#machineOf(container);
-    const context = { ...this.#context(), machineId: machine.id, state };
+    const context = { ...this.#context(), machineId: machine.id, state, isFromEarlierRelease };
     const declare = (network: Container | null) =>
       declareContainer(container, imageLabels, { ...context, owner: network });
     const hasNetwork = state !== "stopped" && state !== "restarting";

@@ -14,7 +14,7 @@ import {
 } from "#model/settings/settings-patch.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { declare } from "../declaration.ts";
+import { declare, readDeclaration } from "../declaration.ts";
 import type { Declared, Labels } from "../labels.ts";
 import type { Declaration } from "../source-update.ts";
 import { OPERATOR_SETTINGS } from "./label-settings.ts";
@@ -32,7 +32,11 @@ export function settingNamesIn(labels: Labels): string[] {
 }
 
 /** Returns the app that the labels define, or no declaration if none of them is a setting. */
-export function declareApp(id: string, labels: Labels): Result<Declared, readonly string[]> {
+export function declareApp(
+  id: string,
+  labels: Labels,
+  isFromEarlierRelease = false,
+): Result<Declared, readonly string[]> {
   const settings: Record<string, unknown> = {};
   // A setting is sorted before its fields, so that `add` finds a field that both of them set.
   const sorted = [...labels].toSorted(
@@ -46,9 +50,14 @@ export function declareApp(id: string, labels: Labels): Result<Declared, readonl
   if (Object.keys(settings).length === 0) return success({ declarations: [], warnings: [] });
   const { complete, partial } = nestKeys(APP_SETTINGS, settings);
   const body = { settings: { ...complete, ...partial } };
-  const app = declare({ kind: "apps", id, body }, APP_SETTINGS);
+  const app = (isFromEarlierRelease ? readDeclaration : declare)(
+    { kind: "apps", id, body },
+    APP_SETTINGS,
+  );
   if (!app.ok) return failure(app.error.map((line) => `patina.${line}`));
-  const warnings = app.value.warnings.map((line) => `patina.${line}`);
+  const warnings = [...app.value.unusableRules, ...app.value.warnings].map(
+    (line) => `patina.${line}`,
+  );
   return success({ declarations: [app.value.declaration], warnings });
 }
 

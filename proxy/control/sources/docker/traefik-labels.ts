@@ -1,21 +1,38 @@
-/** Warns about Traefik labels that may protect a container, because Patina does not apply them. */
+/** Finds the Traefik labels that may protect a container, because Patina does not apply them. */
 import type { Labels } from "../labels.ts";
 import { settingNamesIn } from "./settings-labels.ts";
 
-/** Returns a warning for each label without an equivalent in `own`. It omits values, which can be secret. */
-export function warnAboutTraefik(all: Readonly<Record<string, string>>, own: Labels): string[] {
+interface TraefikLabels {
+  /** The name of a label for authentication or an allow list, by the setting that the app must have instead. */
+  readonly labelByRule: Readonly<Record<string, string>>;
+  /** Describes the other labels. Whether they protect anything is uncertain. */
+  readonly warnings: readonly string[];
+}
+
+/** Returns the labels without an equivalent in `own`. It omits their values, which can be secret. */
+export function readTraefikLabels(
+  all: Readonly<Record<string, string>>,
+  own: Labels,
+): TraefikLabels {
   const settings = settingNamesIn(own);
   const defined = new Set(Object.keys(all).map((name) => MIDDLEWARE.exec(name)?.[1]));
-  const warnings = Object.entries(all).flatMap(([name, value]) => {
-    const missing = equivalentsOf(name, value, defined).filter(
-      (one) => one === null || !settings.includes(one),
-    );
-    return missing.map((one) => {
-      const fix = one === null ? "replace it with app settings" : `set ${one} for the app`;
-      return `${name.slice(0, 128)} does not apply, so the app may be open; ${fix}, then remove the label`;
-    });
-  });
-  return warnings.slice(0, WARNINGS_MAX);
+  const labelByRule: Record<string, string> = {};
+  const warnings: string[] = [];
+  for (const [name, value] of Object.entries(all)) {
+    const label = name.slice(0, 128);
+    for (const setting of equivalentsOf(name, value, defined)) {
+      if (setting !== null && settings.includes(setting)) continue;
+      if (setting !== null && REQUIRED.includes(setting) && MIDDLEWARE.test(name)) {
+        labelByRule[setting] ??= label;
+        continue;
+      }
+      const fix = setting === null ? "replace it with app settings" : `set ${setting} for the app`;
+      warnings.push(
+        `${label} does not apply, so the app may be open; ${fix}, then remove the label`,
+      );
+    }
+  }
+  return { labelByRule, warnings: warnings.slice(0, WARNINGS_MAX) };
 }
 
 /** Returns the settings that replace a label. Null stands for a setting that cannot be determined. */
@@ -48,6 +65,7 @@ function equivalentsOf(
 
 const MIDDLEWARE = /^traefik\.(?:http|tcp)\.middlewares\.([^.]+)\.(.+)/i;
 const ROUTER = /^traefik\.(?:http|tcp)\.routers\.[^.]+\.(.+)/i;
+const REQUIRED = ["basic_auth", "forward_auth", "ip_allow"];
 const HARMLESS = /^(?:compress|retry)\b/;
 const MIDDLEWARES = [
   [/^(?:basic|digest)auth\./, "basic_auth"],

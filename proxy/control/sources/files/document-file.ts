@@ -7,7 +7,7 @@ import { didYouMean } from "#base/text/did-you-mean.ts";
 import { fieldPathOf, formatLocation } from "#base/text/key-positions.ts";
 import { isAboutVariable } from "#model/settings/placeholders.ts";
 import { flag, isObject } from "#model/settings/setting-values.ts";
-import { declare } from "../declaration.ts";
+import { readDeclaration } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { inlineCaFiles } from "./ca-files.ts";
@@ -39,6 +39,8 @@ export interface DocumentFile {
   readonly objects: readonly FileObject[];
   /** If there is an error, none of the objects may be used. */
   readonly errors: readonly string[];
+  /** True if all errors are about access rules that cannot work, which earlier releases have accepted. */
+  readonly hasOnlyRuleErrors?: boolean;
   readonly warnings: readonly string[];
   /** The app to which all objects belong, including the invalid ones, if there is only one. */
   readonly app?: string | undefined;
@@ -65,6 +67,8 @@ interface Reading {
   readonly node: string;
   readonly objects: FileObject[];
   readonly errors: string[];
+  /** The errors about access rules that cannot work. */
+  readonly ruleErrors: string[];
   readonly warnings: string[];
   readonly apps: Set<unknown>;
   /** The kind and ID of each object so far. */
@@ -108,12 +112,13 @@ export function readDocumentFile(
     node,
     objects: [],
     errors: [],
+    ruleErrors: [],
     warnings: [],
     apps: new Set(),
     seen: new Set(),
     dependencies: new Set(),
   };
-  const { objects, errors, warnings, apps, dependencies } = reading;
+  const { objects, errors, ruleErrors, warnings, apps, dependencies } = reading;
   for (const written of parsed.value) {
     const top = topOf(written, expanding && environment, reading);
     const reject: Reject = (path, text) => void errors.push(...top.describe(path, text));
@@ -123,7 +128,8 @@ export function readDocumentFile(
   return {
     app: apps.size === 1 && typeof first === "string" ? first : undefined,
     objects,
-    errors: [...new Set(errors)],
+    errors: [...new Set([...errors, ...ruleErrors])],
+    hasOnlyRuleErrors: errors.length === 0 && ruleErrors.length > 0,
     warnings,
     isBlank: parsed.value.length === 0,
     dependencies: [...dependencies],
@@ -177,12 +183,13 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
     const text = line.slice(field.join(".").length);
     return describe([...path, ...written], `${written.join(".") || "site"}${text}`);
   };
-  const read = declare({ kind, id, body }, APP_SETTINGS);
+  const read = readDeclaration({ kind, id, body }, APP_SETTINGS);
   if (!read.ok) {
     for (const line of read.error) errors.push(...place(line));
     return;
   }
-  const { declaration } = read.value;
+  const { declaration, unusableRules } = read.value;
+  for (const line of unusableRules.flatMap(place)) reading.ruleErrors.push(line);
   const label = `${NOUNS[kind]} ${declaration.document.id}`;
   if (seen.has(label) && (site === undefined || kind !== "machines"))
     errors.push(...describe([...path, "id"], `${label} is defined twice`));

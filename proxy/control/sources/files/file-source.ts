@@ -239,8 +239,18 @@ export class FileSource {
     const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
     const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
     const problems = isBlank && this.#known.has(name) ? [blank] : firstLines(path, errors);
+    const listDeclarations = (): Declaration[] =>
+      objects.map((one) => ({
+        ...withSiteDefaults(one, this.#defaults).declaration,
+        site: one.site,
+      }));
+    const rejected = file.hasOnlyRuleErrors === true && {
+      rejected: { unit: name, declarations: listDeclarations() },
+    };
     const unread =
-      state === "invalid" ? [{ apps: possibleAppsIn(path), reason: `${path} is invalid` }] : [];
+      state === "invalid"
+        ? [{ apps: possibleAppsIn(path), reason: `${path} is invalid`, ...rejected }]
+        : [];
     // The objects of the last valid version stay published, and so do their warnings.
     const current =
       state === "valid" ? firstLines(path, warnings) : (this.#loaded.get(name)?.warnings ?? []);
@@ -260,13 +270,7 @@ export class FileSource {
     });
     if (state !== "valid") return;
     this.#known.add(name);
-    update.changed.set(
-      name,
-      objects.map((one) => ({
-        ...withSiteDefaults(one, this.#defaults).declaration,
-        site: one.site,
-      })),
-    );
+    update.changed.set(name, listDeclarations());
     update.warnings.push(...current);
   }
 

@@ -1,5 +1,7 @@
 import { expect, test } from "vitest";
-import type { ListedObject } from "./object-store.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { type Output, outputKey } from "./core/model.ts";
+import { fingerprintOf, type ListedObject } from "./object-store.ts";
 import { ObjectWriter } from "./object-writer.ts";
 
 test("another node's objects are reported only if they appear after the takeover", async () => {
@@ -46,4 +48,42 @@ test("the first audit removes a certificate whose Secret was deleted while no se
   });
   while (await writer.step(0));
   expect(removed).toEqual(["old.test"]);
+});
+
+const APP = "k8s:service:a:web";
+const LIMITS = { rate_limits: [{ requests: 1, window_ms: 1_000, path_prefix: "/login/*" }] };
+const ROUTES = { routes: [{ match: { headers: { a: "b,c" } }, to: { app: APP } }] };
+
+test.each([
+  ["a new app gets no machine", null, [], 2],
+  ["an existing app keeps its settings and gets its machines", {}, ["pod"], 1],
+  ["an app that already has it is taken over", LIMITS, [APP, "pod"], 0],
+])("with an access rule that cannot work, %s", async (_name, stored, ids, failureCount) => {
+  const [written, failures]: [string[], string[]] = [[], []];
+  const unused = () => Promise.reject(new Error("this test removes nothing"));
+  const settings = stored && APP_SETTINGS.toColumn(stored);
+  const fingerprint = fingerprintOf("apps", { id: APP, name: "", defaultService: null, settings });
+  const apps = stored
+    ? [{ id: APP, fingerprint, otherOwner: "fra-1", name: "", appId: undefined }]
+    : [];
+  const writer = new ObjectWriter({
+    store: {
+      list: (kind) => Promise.resolve({ objects: kind === "apps" ? apps : [], next: null }),
+      put: ({ document }) => Promise.resolve(void written.push(document.id)),
+      remove: unused,
+      putCertificate: unused,
+      removeCertificate: unused,
+      listCertificates: () => Promise.resolve([]),
+    },
+    onFailure: (_key, message) => void (message && failures.push(message)),
+  });
+  const outputs: Output[] = [
+    { kind: "apps", id: APP, body: { settings: LIMITS } },
+    { kind: "apps", id: "k8s:host:a.test", body: { settings: ROUTES } },
+    { kind: "machines", id: "pod", body: { app: APP, state: "started" } },
+  ];
+  writer.update(new Map(outputs.map((one) => [outputKey(one), one])));
+  while (await writer.step(0));
+  expect(written.toSorted()).toEqual(["k8s:host:a.test", ...ids]);
+  expect(failures).toHaveLength(failureCount);
 });

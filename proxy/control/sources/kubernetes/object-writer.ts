@@ -10,7 +10,7 @@ import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { declare } from "../declaration.ts";
+import { readDeclaration } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
 import { type Output, outputKey } from "./core/model.ts";
 import { fingerprintOf, type ObjectStore } from "./object-store.ts";
@@ -45,6 +45,8 @@ type Subject = Pick<Output, "kind" | "id">;
 interface Wanted extends Output {
   /** Computed on first use, because validating thousands of objects would delay urgent writes. */
   declared?: Declaration & { readonly fingerprint: string };
+  /** Computed with `declared`. See `CheckedApp`. */
+  unusableRules?: readonly string[];
   /** The certificate is not a recent change, so it does not replace one that was issued later. */
   isEstablished?: boolean;
 }
@@ -57,6 +59,8 @@ export class ObjectWriter {
     string,
     { subject: Subject; phase: Phase; count: number; dueMs: number }
   >();
+  /** The fingerprints of the stored apps by `outputKey`. */
+  readonly #storedApps = new Map<string, string>();
   /** The audit in progress, or null. */
   #audit: AsyncGenerator<void> | null = null;
   #auditDueMs = 0;
@@ -119,7 +123,7 @@ export class ObjectWriter {
     if (kind === "certificates") return isWanted ? "put certificate" : "remove certificate";
     if (!isWanted) return kind === "apps" ? "remove app" : "remove hostname";
     if (kind === "hostnames") return id.startsWith("*") ? "put wildcard" : "put hostname";
-    return id.startsWith("k8s:service:") ? "put service app" : "put host app";
+    return isServiceApp(id) ? "put service app" : "put host app";
   }
 
   /** Yields after each page. An object that changes in between is at worst written once more. */
@@ -138,6 +142,7 @@ export class ObjectWriter {
           unseen.delete(id);
           const key = outputKey({ kind, id });
           const wanted = this.#wanted.get(key);
+          if (kind === "apps") this.#storedApps.set(key, fingerprint);
           if (this.#failed.has(key)) continue;
           // The previous holder's objects were taken over or removed after the first audit.
           if (this.#hasAudited) rival ??= otherOwner;
@@ -184,6 +189,7 @@ export class ObjectWriter {
       if (wanted) await this.#put(wanted);
       else if (subject.kind === "certificates") await store.removeCertificate(subject.id);
       else await store.remove(subject.kind, subject.id);
+      if (!wanted) this.#storedApps.delete(key);
       if (this.#failed.delete(key)) this.#options.onFailure(key, null);
     } catch (error) {
       if (this.#wanted.get(key) !== wanted) return;
@@ -211,18 +217,28 @@ export class ObjectWriter {
       return;
     }
     const app = outputKey({ kind: "apps", id: String(wanted.body["app"]) });
-    if (wanted.kind === "hostnames" && this.#failed.has(app))
+    // The machines of an app whose change has failed keep serving under its previous settings.
+    if (this.#failed.has(app) && (wanted.kind === "hostnames" || !this.#storedApps.has(app)))
       throw new Error("its app is not published");
-    await store.put(declarationOf(wanted));
+    const declared = declarationOf(wanted);
+    const key = outputKey(wanted);
+    const { unusableRules = [] } = wanted;
+    // An earlier release may have stored the same rules.
+    if (unusableRules.length > 0 && this.#storedApps.get(key) !== declared.fingerprint)
+      throw new Error(unusableRules.join("; "));
+    await store.put(declared);
+    if (wanted.kind === "apps") this.#storedApps.set(key, declared.fingerprint);
   }
 }
 
 /** Throws if the object is invalid. */
 function declarationOf(wanted: Wanted): NonNullable<Wanted["declared"]> {
   if (wanted.declared !== undefined) return wanted.declared;
-  const result = declare({ ...wanted, kind: wanted.kind as DeclaredKind }, APP_SETTINGS);
+  const result = readDeclaration({ ...wanted, kind: wanted.kind as DeclaredKind }, APP_SETTINGS);
   if (!result.ok) throw new Error(result.error.join("; "));
-  const { declaration } = result.value;
+  const { declaration, unusableRules } = result.value;
+  // The rules of a hostname's app come from routes, whose values are literal by specification.
+  wanted.unusableRules = isServiceApp(wanted.id) ? unusableRules : [];
   return (wanted.declared = {
     ...declaration,
     fingerprint: fingerprintOf(declaration.kind, declaration.document),
@@ -236,6 +252,10 @@ function fingerprintIfValid(wanted: Wanted): string | null {
     // The attempt to write the object reports the error.
     return null;
   }
+}
+
+function isServiceApp(id: string): boolean {
+  return id.startsWith("k8s:service:");
 }
 
 function subjectOf(key: string): Subject {

@@ -9,7 +9,7 @@ import { RuleRequest } from "../../../../routing/rules/rule-request.ts";
 import { RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
 import { kubernetesSection } from "../../../config/kubernetes-section.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { declare } from "../declaration.ts";
+import { readDeclaration } from "../declaration.ts";
 import { reduceObject } from "./api-paths.ts";
 import { NGINX_PREFIX } from "./core/ingress/nginx-annotations.ts";
 import type { Output, Scheme, TranslatorSettings } from "./core/model.ts";
@@ -303,7 +303,7 @@ export class TranslatorFixture {
       if (output === null) this.outputs.delete(key);
       else this.outputs.set(key, output);
       if (output === null || output.kind === "certificates") continue;
-      const declared = declare({ ...output, kind: output.kind }, APP_SETTINGS);
+      const declared = readDeclaration({ ...output, kind: output.kind }, APP_SETTINGS);
       if (!declared.ok) throw new Error(`${key} is invalid: ${declared.error.join("; ")}`);
     }
     const failure = this.translator

@@ -138,6 +138,12 @@ export class MemberApps {
     return { retained: new Set(this.#retained.keys()), warnings };
   }
 
+  /** Returns the settings that any source of this host defines for an app. Its rules close it until they apply. */
+  listSettings(appId: string): string[] {
+    const all = [...this.#options.queries.sources.values()].flatMap((list) => list().apps);
+    return all.flatMap(({ app, set }) => (app === appId ? Object.keys(set) : []));
+  }
+
   #stateOf(one: WantedApp): State {
     if (!this.#confirmed.covers(one)) return STATES.unprotected;
     const comparison = this.#comparisons.get(one.key);

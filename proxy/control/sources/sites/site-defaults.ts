@@ -2,7 +2,7 @@
 import { isObject } from "#model/settings/setting-values.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { declare } from "../declaration.ts";
+import { readDeclaration } from "../declaration.ts";
 import { appDigestOf } from "../document-digest.ts";
 import type { FileObject } from "../files/document-file.ts";
 
@@ -19,7 +19,7 @@ export function withSiteDefaults<Found extends FileObject>(
   if (!isSite || defaults.limit_profile !== "relaxed" || !isObject(object.body)) return object;
   const own = isObject(object.body["settings"]) ? object.body["settings"] : {};
   const body = { ...object.body, settings: { limit_profile: "relaxed", ...own } };
-  const read = declare({ kind, id: document.id, body }, APP_SETTINGS);
+  const read = readDeclaration({ kind, id: document.id, body }, APP_SETTINGS);
   // Only settings that are within a few characters of their maximum length can fail.
   if (!read.ok) return object;
   const digestWithoutDefaults = appDigestOf(declaration);

@@ -84,7 +84,8 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     ...(tls === "internal" && { redirect_https: "when_ready" }),
     ...own,
     ...(auth && { forward_auth: auth.setting }),
-    ...(rules.length > 0 && { routes: rules.map(({ rule }) => rule) }),
+    // A null stays, so that it is reported like any other access rule without a value.
+    ...(rules.length > 0 && own["routes"] !== null && { routes: rules.map(({ rule }) => rule) }),
   };
   const group = {
     name: app,

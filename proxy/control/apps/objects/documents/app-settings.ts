@@ -4,7 +4,7 @@
  */
 import { z } from "zod";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
-import { success, type Result } from "#base/result.ts";
+import { failure, success, type Result } from "#base/result.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { nestKeys, readSettingPath, type SettingsPatch } from "#model/settings/settings-patch.ts";
 import {
@@ -15,7 +15,7 @@ import {
 } from "#model/settings/settings-schema.ts";
 import { appSettings } from "../../../../../replica/config-fields.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import { ineffectiveSettings } from "./setting-effects.ts";
+import { describeUnusableRules } from "../../../../filters/unusable-rules.ts";
 import { parse } from "./validation.ts";
 
 export interface UncheckedPatch {
@@ -32,43 +32,46 @@ export const uncheckedSettings = z
     `an object of at most ${SETTINGS_LENGTH_MAX} characters of JSON`,
   );
 
-/** Validates the settings of a document from `readDocument`, and converts them to their stored form. */
+export interface CheckedApp {
+  /** The document with its settings in their stored form. */
+  readonly document: AppDocument;
+  /** The normalized settings. */
+  readonly settings: AppSettings;
+  /** Describes the access rules that cannot work. They are errors, unless they are already published. */
+  readonly unusableRules: readonly string[];
+}
+
+/** Validates the settings of a document from `readDocument`. */
 export function checkApp(
   schema: SettingsSchema,
   document: AppDocument,
-): Result<AppDocument, readonly string[]> {
-  const written: unknown = JSON.parse(document.settings ?? "{}");
+): Result<CheckedApp, readonly string[]> {
+  const written = JSON.parse(document.settings ?? "{}") as AppSettings;
   const read = parse(z.object({ settings: appSettings(schema) }), { settings: written });
   if (!read.ok) return read;
   const empty = typeof document.settings === "string" ? EMPTY_SETTINGS : null;
-  return success({ ...document, settings: schema.toColumn(read.value.settings) ?? empty });
+  const { settings } = read.value;
+  return success({
+    document: { ...document, settings: schema.toColumn(settings) ?? empty },
+    settings,
+    unusableRules: describeUnusableRules(written, settings),
+  });
 }
 
 /**
- * Returns the likely mistakes in valid settings. `json` comes from `uncheckedSettings`, and `checked` is
- * the column or the patch's settings that validation has made of it.
+ * Returns the likely mistakes in valid settings. `json` comes from `uncheckedSettings`, and `normalized` is
+ * the result of its validation.
  */
 export function settingWarnings(
   schema: SettingsSchema,
   json: string | null | undefined,
-  checked: AppSettings | string | null | undefined,
+  normalized: AppSettings,
 ): string[] {
-  const normalized = typeof checked === "string" ? schema.decodeColumn(checked).stored : checked;
   const written = parseObject(json ?? "{}") ?? {};
-  // YAML reads a key without a value as null, for example if a template's variable is unset.
-  const empty = Object.keys(written).filter(
-    (name) => written[name] === null && schema.isAccessRule(schema.nameOf(name) ?? ""),
-  );
   const ambiguous = findAmbiguousUnits(written, (key) => /ms$/i.test(key));
   return [
-    ...empty.map(
-      (name) =>
-        `settings.${name}: the access rule has no value, so it is ignored and the app may be open;` +
-        " add a value or remove the key",
-    ),
     ...ambiguous.map(({ keys, warning }) => `settings.${keys.join(".")}: ${warning}`),
-    ...schema.syntaxWarnings(normalized ?? null),
-    ...ineffectiveSettings(normalized ?? null),
+    ...schema.syntaxWarnings(normalized),
   ];
 }
 
@@ -90,9 +93,12 @@ export function checkPatch(
     set: complete,
     unset,
   });
+  if (!read.ok) return read;
+  const all = { ...read.value.set, ...partial };
+  const unusable = describeUnusableRules(complete, all, "set");
+  if (unusable.length > 0) return failure(unusable);
   const names = Object.keys(partial);
-  if (!read.ok || names.length === 0) return read;
-  return success({ ...read.value, set: { ...read.value.set, ...partial }, partial: names });
+  return names.length === 0 ? read : success({ ...read.value, set: all, partial: names });
 }
 
 function withoutBigint(_key: string, value: unknown): unknown {

@@ -3,14 +3,15 @@
  * together.
  *
  * A machine document always describes the complete machine. An unknown field is ignored with a
- * warning, so that a newer publisher works with an older replica. An invalid value rejects the
- * whole document, and nothing is written.
+ * warning, so that a newer publisher works with an older replica. It is an error if it may be an access
+ * rule, as any unknown field of an app may. An invalid value rejects the whole document, and nothing is written.
  */
 import { z } from "zod";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { failure, success, type Result } from "#base/result.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { isMarker } from "#model/settings/protected-settings.ts";
 import { CONNECT_AS } from "#model/rows/source-address.ts";
 import { TCP_MODES } from "#model/rows/tcp-claims.ts";
@@ -34,7 +35,7 @@ import {
   SERVICE_ADDRESS_FORM,
   type ServiceAddress,
 } from "./service-address.ts";
-import { unknownFields } from "./unknown-fields.ts";
+import { isAccessRuleName, unknownFields } from "./unknown-fields.ts";
 import { describeIssue, parse } from "./validation.ts";
 import { printShort } from "#base/text/print-short.ts";
 import { type UncheckedPatch, uncheckedSettings } from "./app-settings.ts";
@@ -45,15 +46,20 @@ export interface ReadDocument<Kind extends ObjectKind> {
   readonly warnings: readonly string[];
 }
 
+interface ReadOptions {
+  readonly isStrict?: boolean;
+  readonly acceptsPrinted?: boolean;
+}
+
 /**
  * Validates the body of `PUT /v1/{kind}/{id}`. The error lists every invalid field. With
- * `isStrict`, unknown fields are errors too.
+ * `isStrict`, all unknown fields are errors. With `acceptsPrinted`, the fields that `GET` adds are not unknown.
  */
 export function readDocument<Kind extends ObjectKind>(
   kind: Kind,
   id: string,
   body: unknown,
-  { isStrict = false } = {},
+  { isStrict = false, acceptsPrinted = !isStrict }: ReadOptions = {},
 ): Result<ReadDocument<Kind>, readonly string[]> {
   const storedId = readId(kind, id);
   if (storedId === null) {
@@ -61,12 +67,16 @@ export function readDocument<Kind extends ObjectKind>(
   }
   const schema = SCHEMAS[kind];
   const parsed = PARSERS[kind].safeParse(body, { reportInput: true });
-  const unknown = unknownFields(schema, body);
+  const unknown = unknownFields(schema, body).filter(({ path, isPrinted }) =>
+    path === "id" ? (body as { id: unknown }).id !== id : !(isPrinted && acceptsPrinted),
+  );
   // A misspelled field often explains why another is missing, so it is listed with the errors.
-  const rejected = unknown.filter(({ path, hint }) =>
-    isStrict
-      ? path !== "id" || (body as { id: unknown }).id !== id
-      : !parsed.success && hint !== "",
+  const rejected = unknown.filter(
+    ({ hint, isPrinted, isAccessRule }) =>
+      isStrict ||
+      isAccessRule ||
+      (kind === "apps" && !isPrinted) ||
+      (!parsed.success && hint !== ""),
   );
   if (!parsed.success || rejected.length > 0) {
     return failure([
@@ -75,7 +85,9 @@ export function readDocument<Kind extends ObjectKind>(
     ]);
   }
   const problems =
-    kind === "hostnames" ? targetProblems(storedId, parsed.data as Body<"hostnames">) : [];
+    kind === "hostnames"
+      ? targetProblems(storedId, parsed.data as Body<"hostnames">)
+      : lostRuleProblems(body as object);
   if (problems.length > 0) return failure(problems);
   const document = TO_DOCUMENT[kind](storedId, parsed.data as never) as DocumentByKind[Kind];
   const warnings = [
@@ -278,6 +290,27 @@ const TO_DOCUMENT: {
 function readId(kind: ObjectKind, written: string): string | null {
   if (kind === "hostnames") return readHostnameOrPort(written);
   return OBJECT_ID.test(written) ? written : null;
+}
+
+/** `GET` omits an access rule that it cannot read, so publishing its response unchanged would open the app. */
+function lostRuleProblems({
+  settings,
+  unreadable_settings: names,
+}: {
+  settings?: unknown;
+  unreadable_settings?: unknown;
+}): string[] {
+  if (!Array.isArray(names)) return [];
+  const lost = names.filter(
+    (name) =>
+      typeof name === "string" &&
+      isAccessRuleName(name) &&
+      !(isObject(settings) && name in settings),
+  );
+  return lost.map(
+    (name) =>
+      `settings.${name}: the stored rule is unreadable, and would be removed; set it, or omit unreadable_settings`,
+  );
 }
 
 function rejectMissingTargets(

@@ -27,7 +27,6 @@ function flatten(object: unknown): Map<string, string> {
   for (const [field, value] of Object.entries(isObject(object) ? object : {})) {
     if (REPLICA_FIELDS.has(field) || value === null || value === "") continue;
     if (!Array.isArray(value)) add(field, value);
-    else if (field === "empty_rules") for (const name of value) add(`settings.${name}`, null);
     else {
       for (const part of value as Record<string, unknown>[]) {
         const { name, service, resolved_address: _resolved, via: _via, ...fields } = part;

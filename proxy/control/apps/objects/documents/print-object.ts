@@ -9,7 +9,6 @@ import type {
   ObjectKind,
   StoredObject,
 } from "../../../../../replica/store/write/objects.ts";
-import { printEmptyRules } from "./empty-rules.ts";
 import { printTarget } from "./hostname-target.ts";
 
 /** Converts a stored object to its API form: the document, its owner and its last update time. */
@@ -66,7 +65,6 @@ const TO_JSON: {
     name: app.name,
     default_service: app.defaultService ?? null,
     ...printSettings(schema, app.settings ?? ""),
-    ...printEmptyRules(schema, app.settings ?? ""),
     node: app.nodeId,
     updated_at: app.updatedAtMs,
   }),

@@ -27,5 +27,5 @@ export function withStricterSettings(
   const exceptions = compare(merge(names)).tightened.filter((name) => !tightened.includes(name));
   const checked = checkApp(APP_SETTINGS, { ...base, settings: merge([...names, ...exceptions]) });
   // Settings that cannot be combined must not cost the rule.
-  return { app: checked.ok ? checked.value : { ...base, settings: other ?? null }, names };
+  return { app: checked.ok ? checked.value.document : { ...base, settings: other ?? null }, names };
 }

@@ -78,7 +78,7 @@ export function describeAppSettings(hostsOf: () => Hosts): void {
     for (const body of [
       { settings: {} },
       { set: { via: 7 } },
-      { set: { via: null } },
+      { set: { vai: null } },
       { unset: ["via.x"] },
       [],
     ]) {

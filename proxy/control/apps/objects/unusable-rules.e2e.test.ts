@@ -63,6 +63,11 @@ test.each(["", "?strict=true"])("PUT%s accepts the objects that GET returns", as
   }
 });
 
+test("PATCH with null removes a setting, and sets the others", async () => {
+  await host.api.json("PATCH", APP, { set: { ip_allow: null, via: true } });
+  expect((await host.api.json("GET", APP)).body).toHaveProperty("settings", { via: true });
+});
+
 const SITE = '{"sites": [{"hostnames": "new.test", "paths": {"/a": 3000}, ';
 const HOSTNAMES = '"hostnames": [{"id": "new.test", "app": "new"}]';
 const NEW_APP = JSON.stringify({ id: "new", settings: OFFICE });

@@ -107,7 +107,15 @@ export function readDocument<Kind extends ObjectKind>(
 
 /** Validates the form of the body of `PATCH /v1/apps/{id}`. Pass the result to `checkPatch`. */
 export function readPatch(body: unknown): Result<UncheckedPatch, readonly string[]> {
-  return parse(PATCH, body);
+  if (!isObject(body) || !isObject(body["set"])) return parse(PATCH, body);
+  // For one key of a setting, null could also mean that a header is removed from messages.
+  const { removed = [], others = [] } = Object.groupBy(
+    Object.entries(body["set"]),
+    ([name, value]) => (value === null && !name.includes(".") ? "removed" : "others"),
+  );
+  const read = parse(PATCH, { ...body, set: Object.fromEntries(others) });
+  if (!read.ok) return read;
+  return success({ ...read.value, unset: [...read.value.unset, ...removed.map(([name]) => name)] });
 }
 
 const CHECK_DURATIONS: ReadonlySet<string> = new Set(["interval", "timeout", "grace_period"]);

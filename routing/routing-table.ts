@@ -211,6 +211,7 @@ export class RoutingTable {
       [...this.#candidates.own.listeners, ...own.listeners].map(({ port }) => port),
     );
     const changed = own.hostAddresses.symmetricDifference(this.#candidates.own.hostAddresses);
+    this.#candidates.hostAddresses.setBridges(own.bridges ?? []);
     this.#candidates.hostAddresses.ownAddressesChanged(changed);
     this.#candidates.own = own;
     this.#rows.touchPorts(ports);

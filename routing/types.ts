@@ -112,6 +112,16 @@ export interface OwnAddresses {
   readonly listeners: readonly OwnListener[];
   /** IP addresses of the host's network interfaces. */
   readonly hostAddresses: ReadonlySet<string>;
+  readonly bridges?: readonly OwnBridge[];
+}
+
+/** A bridge that leads only to containers and virtual machines on this edge's computer. */
+export interface OwnBridge {
+  /** The name of the interface. */
+  readonly name: string;
+  readonly network: string;
+  /** The parts of `network` that a more specific route leads elsewhere. */
+  readonly except: readonly string[];
 }
 
 /** A candidate's load: below its soft limit, between its soft and hard limits, or full. */

@@ -24,7 +24,7 @@ import { noteBatch, noteRow } from "../threads/breadcrumbs.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { standpointOf } from "../config/host-role.ts";
 import { rowFault } from "../data-plane/fault.ts";
-import { OwnListeners } from "../listeners/own-listeners.ts";
+import { OwnAddressWatch } from "./own-address-watch.ts";
 import { DistanceProber } from "./distance-prober.ts";
 import { machineHostTest } from "./routing-guards.ts";
 import { ChangeRecorder } from "./history/change-recorder.ts";
@@ -98,10 +98,8 @@ export class RouteBuilder {
   readonly feed: TableFeed;
   readonly sources: readonly NumberedSource[];
   readonly history: ChangeRecorder;
-  readonly #own: OwnListeners;
+  readonly #own: OwnAddressWatch;
   readonly #prober: DistanceProber;
-  /** Periodically checks whether the host's IP addresses have changed. */
-  readonly #ownTimer: NodeJS.Timeout;
   readonly #stopping = new AbortController();
   /** One change stream follower per source replica. */
   readonly #followers: readonly StreamFollower[];
@@ -130,7 +128,7 @@ export class RouteBuilder {
     const write = (statements: readonly Statement[]): void => {
       options.events.publishGlobal?.(statements);
     };
-    this.#own = new OwnListeners({
+    this.#own = new OwnAddressWatch({
       config,
       log,
       onChange: (places) => this.#whenUnfrozen(() => this.table.setOwn(places)),
@@ -173,7 +171,8 @@ export class RouteBuilder {
       },
       onSelf: (service, listener) => {
         // The global cluster also lists this edge's own gateway, which is expected.
-        if (!service.startsWith(`${gatewayOf(node)}/`)) this.#own.warnOnce(service, listener);
+        if (!service.startsWith(`${gatewayOf(node)}/`))
+          this.#own.listeners.warnOnce(service, listener);
       },
     });
     this.#prober = this.#createProber(config);
@@ -209,8 +208,7 @@ export class RouteBuilder {
         },
       });
     });
-    this.#ownTimer = setInterval(() => this.#own.refresh(), HOST_ADDRESSES_PERIOD_MS).unref();
-    this.#own.followBound(this.#stopping.signal);
+    this.#own.follow(this.#stopping.signal);
   }
 
   /**
@@ -340,7 +338,7 @@ export class RouteBuilder {
       case "hostMoved":
         return this.table.hostMoved(update.nodeId);
       case "bound":
-        return this.#own.bound(update);
+        return this.#own.listeners.bound(update);
       case "quarantine":
         return this.setQuarantine(update.state, update.isRefeed);
       case "globalOpen":
@@ -357,7 +355,6 @@ export class RouteBuilder {
    */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    clearInterval(this.#ownTimer);
     this.#stopping.abort();
     this.#prober.stop();
     this.#region?.stop();
@@ -419,12 +416,6 @@ function streamOf(at: number): StreamNumber {
   assert(at === 0 || at === 1, "a routing table must have one or two sources");
   return at;
 }
-
-/**
- * Interval for refreshing the host's IP addresses. A failover can move an address to another host,
- * where it may belong to a machine.
- */
-const HOST_ADDRESSES_PERIOD_MS = 60_000;
 
 /**
  * Returns a hash of the source files in `routing/`. Two processes with the same ID derive the same

@@ -17,6 +17,11 @@ export interface Link {
   readonly network: string;
 }
 
+interface Route extends Link {
+  readonly router: string | null;
+  readonly isDefault: boolean;
+}
+
 export interface HostNetwork {
   /** The addresses of the interfaces, other than loopback. */
   readonly addresses: readonly string[];
@@ -40,17 +45,34 @@ export function readHostNetwork(): HostNetwork {
 
 /** Parses the text of `/proc/net/route`, whose numbers are little-endian. */
 export function parseRoutes(text: string): Omit<HostNetwork, "addresses"> {
-  const links: Link[] = [];
-  const routers = new Set<string>();
+  const routes = routesIn(text);
+  const links = routes.flatMap(({ router, isDefault, ...link }) =>
+    router || isDefault ? [] : link,
+  );
+  return { links, routers: [...new Set(routes.flatMap(({ router }) => router ?? []))] };
+}
+
+/** Returns the IPv4 networks that the host reaches through a router. */
+export function readRoutedNetworks(): string[] {
+  return routesIn(readRoutes()).flatMap(({ router, network }) => (router ? network : []));
+}
+
+function routesIn(text: string): Route[] {
+  const routes: Route[] = [];
   const ipOf = (hex: string): string => Buffer.from(hex, "hex").toReversed().join(".");
   for (const line of text.split("\n")) {
     const [name = "", destination = "", router = "", , , , , mask = ""] = line.split(/\s+/);
     if (!/^[\dA-F]{8}$/.test(mask)) continue;
     const bits = Number.parseInt(mask, 16).toString(2).replaceAll("0", "").length;
-    if (router !== "00000000") routers.add(ipOf(router));
-    else if (bits > 0) links.push({ name, network: `${ipOf(destination)}/${bits}` });
+    const network = `${ipOf(destination)}/${bits}`;
+    routes.push({
+      name,
+      network,
+      isDefault: bits === 0,
+      router: router === "00000000" ? null : ipOf(router),
+    });
   }
-  return { links, routers: [...routers] };
+  return routes;
 }
 
 /** A recorded bridge counts only while an interface has both its name and its network. */

@@ -23,8 +23,13 @@ export interface CandidateInputs {
 export function readCandidateInputs({ words }: TableMemory, names: Names): CandidateInputs | null {
   const text = names.text(words[ROOT.madeFor] as number);
   if (text === "") return null;
-  const { listeners, hostAddresses, ...by } = JSON.parse(text) as WrittenOwn & CandidateInputs;
-  return { ...by, own: { listeners, hostAddresses: new Set(hostAddresses) } };
+  const {
+    listeners,
+    hostAddresses,
+    bridges = [],
+    ...by
+  } = JSON.parse(text) as WrittenOwn & CandidateInputs;
+  return { ...by, own: { listeners, hostAddresses: new Set(hostAddresses), bridges } };
 }
 
 /** Stores the inputs in table memory, replacing the previous ones. */
@@ -38,7 +43,7 @@ export function writeCandidateInputs(
   names.release(before);
 }
 
-/** Returns whether two sets of listeners and interface addresses are equal. */
+/** Returns whether two sets of listeners, interface addresses and bridges are equal. */
 export function isSameOwn(one: OwnAddresses, other: OwnAddresses): boolean {
   return JSON.stringify(writtenOwn(one)) === JSON.stringify(writtenOwn(other));
 }
@@ -53,8 +58,14 @@ export function isSameStandpoint(one: EdgeLocation, other: EdgeLocation): boolea
   );
 }
 
-type WrittenOwn = Pick<OwnAddresses, "listeners"> & { readonly hostAddresses: readonly string[] };
+type WrittenOwn = Omit<OwnAddresses, "hostAddresses"> & {
+  readonly hostAddresses: readonly string[];
+};
 
-function writtenOwn({ listeners, hostAddresses }: OwnAddresses): WrittenOwn {
-  return { listeners, hostAddresses: [...hostAddresses].toSorted() };
+function writtenOwn({ listeners, hostAddresses, bridges = [] }: OwnAddresses): WrittenOwn {
+  return {
+    listeners,
+    hostAddresses: [...hostAddresses].toSorted(),
+    ...(bridges.length > 0 && { bridges }),
+  };
 }

@@ -104,7 +104,7 @@ export class Candidates {
     this.isOutdated =
       before !== null &&
       (before.build !== parts.build || !isSameStandpoint(before.standpoint, parts.standpoint));
-    this.hostAddresses = new HostAddresses(parts, before?.hosts ?? [], () => this.#saveInputs());
+    this.hostAddresses = new HostAddresses(parts, before ?? {}, () => this.#saveInputs());
     this.own = before?.own ?? this.#own;
   }
 

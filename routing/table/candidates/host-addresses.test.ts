@@ -10,6 +10,8 @@ import {
 import { allocateSharedTable } from "../shared-table.ts";
 
 const IP = "192.0.2.2";
+const DOCKER = { name: "docker0", network: "172.17.0.0/16", except: ["172.17.9.0/24"] };
+const OWN = { listeners: [], hostAddresses: new Set<string>(), bridges: [DOCKER] };
 const VANISHED = { hosts: [{ name: "w", ip: IP, hasVanished: true }], down: ["w"] };
 
 test.each(["127.0.0.1", "127.9.9.9", "[::1]", "0.0.0.0", "[::]", "[::ffff:127.0.0.1]"])(
@@ -54,6 +56,53 @@ test("a vanished host stays excluded after an upgrade, until it returns", () => 
 
 test("another computer's loopback stays excluded after an upgrade", () => {
   expect(isServed(tableWith({}).upgrade())).toBe(false);
+});
+
+test.each(["172.17.0.2", "172.17.0.1", "[::ffff:172.17.0.2]", "[fd00::2]"])(
+  "another computer's machine at %s is excluded while the edge has a bridge there",
+  (ip) => {
+    const { table } = tableWith({ ip });
+    expect(isServed(table)).toBe(true);
+    table.setOwn({ ...OWN, bridges: [DOCKER, { ...DOCKER, network: "fd00::/64" }] });
+    expect(isServed(table)).toBe(false);
+    expect(table.explain("a.test", 0).excluded[0]?.reason).toContain("bridge docker0 instead of w");
+    table.setOwn({ ...OWN, bridges: [] });
+    expect(isServed(table)).toBe(true);
+  },
+);
+
+test.each<[string, (table: RoutingTable) => void]>([
+  ["its host gossips on loopback", (table) => setNode(table, "w", "127.0.0.2")],
+  ["its host has the edge's external address", (table) => setNode(table, "edge", IP)],
+  [
+    "its host has a local address",
+    (table) => table.setOwn({ ...OWN, hostAddresses: new Set([IP]) }),
+  ],
+  ["its host gossips on that bridge", (table) => setNode(table, "w", "172.17.0.5")],
+  ["the edge gossips on that bridge", (table) => setNode(table, "edge", "172.17.0.1")],
+])("a machine in the network of the edge's bridge is served if %s", (_, change) => {
+  const { table } = tableWith({ ip: "172.17.0.2" });
+  table.setOwn(OWN);
+  change(table);
+  expect(isServed(table)).toBe(true);
+});
+
+test.each(["172.17.9.2", "172.18.0.2"])(
+  "a machine at %s, which no bridge receives, is served",
+  (ip) => {
+    const { table } = tableWith({ ip });
+    table.setOwn(OWN);
+    expect(isServed(table)).toBe(true);
+  },
+);
+
+test("a machine behind the edge's bridge stays excluded after an upgrade, until the bridge is deleted", () => {
+  const { table, upgrade } = tableWith({ ip: "172.17.0.2" });
+  table.setOwn(OWN);
+  const next = upgrade();
+  expect(isServed(next)).toBe(false);
+  next.setOwn({ ...OWN, bridges: [] });
+  expect(isServed(next)).toBe(true);
 });
 
 function tableWith(facts: MachineFacts) {

@@ -1,6 +1,7 @@
 /**
  * Excludes the direct addresses that would lead this edge to another computer than the machine's: the loopback
- * addresses of a remote host, and the address of a host that vanished long ago.
+ * addresses of a remote host, its containers' addresses that are on a bridge of this computer too, and the
+ * address of a host that vanished long ago.
  *
  * Host records have no address, so the addresses are kept on the heap. A saved table has only those of the
  * hosts with an excluded service, and the replica reports the others when it has started.
@@ -9,10 +10,11 @@ import { leadsToLoopback } from "#base/net/host-port.ts";
 import { httpProtocolOf } from "#model/rows/http-protocols.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import { isGlobalNode } from "../../regions/global-rows.ts";
-import type { OwnAddresses, RowChange } from "../../types.ts";
+import type { OwnAddresses, OwnBridge, RowChange } from "../../types.ts";
 import { readPlace } from "../memory/addresses.ts";
 import { MACHINE, SERVICE } from "../memory/layout.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
+import { OwnBridges } from "../own-bridges.ts";
 import type { Rows } from "../records/rows.ts";
 import { parseAddress } from "../table-rows.ts";
 
@@ -36,6 +38,12 @@ interface Parts {
   readonly ownNodeId: string;
 }
 
+/** The state from a saved table. */
+interface Saved {
+  readonly hosts?: readonly HostAddress[];
+  readonly own?: Pick<OwnAddresses, "bridges">;
+}
+
 export class HostAddresses {
   readonly #parts: Parts;
   readonly #byName: Map<string, HostAddress>;
@@ -44,9 +52,14 @@ export class HostAddresses {
   readonly #onChange: () => void;
   /** False while no host has vanished, which saves a lookup for most services. */
   #mayHaveVanished: boolean;
+  #bridges: OwnBridges;
+  #bridgesText: string;
 
   /** `onChange` is called when `saved` has changed. */
-  constructor(parts: Parts, saved: readonly HostAddress[], onChange: () => void) {
+  constructor(parts: Parts, before: Saved, onChange: () => void) {
+    const { hosts: saved = [], own: { bridges = [] } = {} } = before;
+    this.#bridges = new OwnBridges(bridges);
+    this.#bridgesText = JSON.stringify(bridges);
     this.#parts = parts;
     this.#byName = new Map(saved.map((host) => [host.name, host]));
     this.#excluded = new Set(this.#byName.keys());
@@ -63,16 +76,17 @@ export class HostAddresses {
     if (this.#byName.size === 0) return null;
     const place = readPlace(this.#parts.memory, service + SERVICE.address);
     if (place === null || place.via !== undefined) return null;
-    if (!this.#mayHaveVanished && !leadsToLoopback(place.host)) return null;
+    if (!this.#mayHaveVanished && !this.#leadsHere(place.host)) return null;
     const host = this.#hostOf(service);
     if (host === undefined) return null;
     const { name, ip, hasVanished } = host;
-    if (leadsToLoopback(place.host)) {
-      const isHere =
-        own.hostAddresses.has(ip) || ip === this.#byName.get(this.#parts.ownNodeId)?.ip;
-      if (isHere) return null;
-      return `is a loopback address of ${name}, which is another computer; enable the relay, or publish an address that edges can reach`;
-    }
+    const ownIp = this.#byName.get(this.#parts.ownNodeId)?.ip ?? "";
+    const isHere = own.hostAddresses.has(ip) || ip === ownIp;
+    if (leadsToLoopback(place.host))
+      return isHere ? null : `is a loopback address of ${name}, which is another computer; ${FIX}`;
+    const bridge = isHere ? null : this.#bridges.interceptorOf(place.host, [ip, ownIp]);
+    if (bridge !== null)
+      return `would reach this edge's own bridge ${bridge} instead of ${name}, which is another computer; ${FIX}`;
     if (!hasVanished || place.host !== ip || this.#isVouchedFor(service)) return null;
     return `may have a new owner, because ${name} is gone and the address stopped responding; start Patina there, or publish the machine on another host`;
   }
@@ -116,6 +130,20 @@ export class HostAddresses {
     for (const { name, ip } of this.#byName.values()) if (ips.has(ip)) this.#touch(name, false);
   }
 
+  /** Marks the machines on the former bridges and on the new ones. */
+  setBridges(bridges: readonly OwnBridge[]): void {
+    const text = JSON.stringify(bridges);
+    if (text === this.#bridgesText) return;
+    for (const name of this.#byName.keys()) this.#touch(name, false);
+    this.#bridges = new OwnBridges(bridges);
+    this.#bridgesText = text;
+    for (const name of this.#byName.keys()) this.#touch(name, false);
+  }
+
+  #leadsHere(ip: string): boolean {
+    return leadsToLoopback(ip) || this.#bridges.has(ip);
+  }
+
   #set(name: string, host: HostAddress | undefined): void {
     const before = this.#byName.get(name);
     // A host that gossips on loopback is on this computer, and a wildcard address shows nothing.
@@ -123,17 +151,21 @@ export class HostAddresses {
     else if (!this.#byName.delete(name)) return;
     if (this.#excluded.delete(name)) this.#onChange();
     this.#touch(name, before?.hasVanished === true || host?.hasVanished === true);
-    if (name === this.#parts.ownNodeId) this.ownAddressesChanged(new Set([before?.ip, host?.ip]));
+    if (name !== this.#parts.ownNodeId) return;
+    const ips = [before?.ip ?? "", host?.ip ?? ""];
+    const isOnBridge = ips.some((ip) => this.#bridges.has(ip));
+    if (isOnBridge) for (const other of this.#byName.keys()) this.#touch(other, false);
+    else this.ownAddressesChanged(new Set(ips));
   }
 
-  /** Marks all of a host's machines for rebuilding, or only those on loopback. */
+  /** Marks all of a host's machines for rebuilding, or only those on loopback and on bridges. */
   #touch(name: string, isAll: boolean): void {
     const { memory, rows } = this.#parts;
     const { nodes, services, machines } = rows;
     for (let one = nodes.firstMachine(nodes.find(name)); one !== 0; one = nodes.nextMachine(one)) {
       for (let service = services.first(one); service !== 0; service = services.next(service)) {
         const ip = readPlace(memory, service + SERVICE.address)?.host ?? "";
-        if (isAll || leadsToLoopback(ip)) machines.touch(one);
+        if (isAll || this.#leadsHere(ip)) machines.touch(one);
       }
     }
   }
@@ -156,5 +188,6 @@ export class HostAddresses {
   }
 }
 
+const FIX = "enable the relay, or publish an address that edges can reach";
 /** The saved hosts are one string, which is rewritten for each change. */
 const SAVED_MAX = 250;

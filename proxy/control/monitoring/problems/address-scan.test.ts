@@ -9,6 +9,12 @@ test.each<[string, string[], string | null]>([
     ["edge a 172.17.0.2:80", "w b [::ffff:172.17.0.2]:80"],
     "172.17.0.2:80 (a-1 of edge, and b-1 of w)",
   ],
+  [
+    "another computer's address on the edge's bridge",
+    ["edge a 172.18.0.2:80", "w b 172.18.0.2:80"],
+    "own container bridge: b-1 (172.18.0.2:80 on w, docker0 here)",
+  ],
+  ["the edge's own container", ["edge a 172.18.0.2:80"], null],
   ["one host's apps at one address", ["w a 10.0.0.2:80", "w b 10.0.0.2:80"], null],
   ["a stopped machine's address", ["edge a 10.0.0.2:80 http stopped", "w b 10.0.0.2:80"], null],
   ["a shared HTTPS origin", ["edge a 203.0.113.1:443 https", "w b 203.0.113.1:443 https"], null],
@@ -35,7 +41,10 @@ test.each<[string, string[], string | null]>([
   }
   const select = (sql: string, params: unknown[]) =>
     Promise.resolve(database.prepare(sql).raw().all(params));
-  const scan = new AddressScan({ store: { select } as never, ownIps: () => ["192.0.2.1"] });
+  const scan = new AddressScan(
+    { store: { select } as never, ownIps: () => ["192.0.2.1"] },
+    { read: () => [{ name: "docker0", network: "172.18.0.0/16", except: [] }] },
+  );
   const messages = (await scan.list()).map(({ message }) => message);
   expect(messages).toHaveLength(expected === null ? 0 : 1);
   expect(messages.join()).toContain(expected ?? "");

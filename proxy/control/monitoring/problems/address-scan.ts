@@ -10,13 +10,20 @@ import { httpProtocolOf } from "#model/rows/http-protocols.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { SqlValue } from "../../../../replica/types.ts";
+import { OwnBridges } from "../../../../routing/table/own-bridges.ts";
 import { parseAddress } from "../../../../routing/table/table-rows.ts";
+import type { OwnBridge } from "../../../../routing/types.ts";
+import { ContainerBridges } from "../../../relay/host/container-bridges.ts";
 import type { Problem } from "../../problem.ts";
 
 interface AddressScanOptions {
   readonly store: Pick<StoreClient, "select">;
-  /** Returns the IP addresses of this computer. */
+  /** Returns the IP addresses of this computer, starting with the edge's gossip address. */
   readonly ownIps: () => readonly string[];
+}
+
+interface Bridges {
+  read(): readonly OwnBridge[];
 }
 
 type Service = Readonly<
@@ -27,10 +34,12 @@ type Service = Readonly<
 
 export class AddressScan {
   readonly #options: AddressScanOptions;
+  readonly #bridges: Bridges;
   #problems: Promise<Problem[]> = Promise.resolve([]);
   #dueAtMs = 0;
 
-  constructor(options: AddressScanOptions) {
+  constructor(options: AddressScanOptions, bridges: Bridges = new ContainerBridges()) {
+    this.#bridges = bridges;
     this.#options = options;
   }
 
@@ -48,17 +57,25 @@ export class AddressScan {
 
   async #scan(): Promise<Problem[]> {
     const own = new Set(this.#options.ownIps());
+    const [ownIp = ""] = own;
+    const bridges = new OwnBridges(this.#bridges.read());
     const firstByAddress = new Map<string, Service>();
     const found: Record<keyof typeof MESSAGES, string[]> = {
       loopback: [],
+      bridge: [],
       shared: [],
       plaintext: [],
     };
     for await (const service of this.#readServices()) {
       const { machine, app, host, hostIp, ip, address, isTls } = service;
+      const isRemote = hostIp !== "" && !leadsToLoopback(hostIp) && !own.has(hostIp);
       if (leadsToLoopback(ip)) {
-        if (hostIp !== "" && !leadsToLoopback(hostIp) && !own.has(hostIp))
-          found.loopback.push(`${machine} (${address} on ${host})`);
+        if (isRemote) found.loopback.push(`${machine} (${address} on ${host})`);
+        continue;
+      }
+      const bridge = isRemote ? bridges.interceptorOf(ip, [hostIp, ownIp]) : null;
+      if (bridge !== null) {
+        found.bridge.push(`${machine} (${address} on ${host}, ${bridge} here)`);
         continue;
       }
       const isPublic = !isPrivate(ip);
@@ -71,7 +88,7 @@ export class AddressScan {
           `${address} (${first.machine} of ${first.host}, and ${machine} of ${host})`,
         );
     }
-    return (["shared", "loopback", "plaintext"] as const).flatMap((kind) =>
+    return (["shared", "loopback", "bridge", "plaintext"] as const).flatMap((kind) =>
       found[kind].length === 0 ? [] : warningOf(MESSAGES[kind](firstItems(found[kind]))),
     );
   }
@@ -104,6 +121,9 @@ const MESSAGES = {
     " Correct or delete one of the machines, or enable the relay.",
   loopback: (list: string) =>
     `An edge cannot reach machines on another computer's loopback: ${list}.` +
+    " Enable the relay, or publish addresses that edges can reach.",
+  bridge: (list: string) =>
+    `An edge excludes other computers' machines whose addresses lead to its own container bridge: ${list}.` +
     " Enable the relay, or publish addresses that edges can reach.",
   plaintext: (list: string) =>
     `Edges send unencrypted traffic to public addresses: ${list}.` +

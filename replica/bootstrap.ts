@@ -29,12 +29,20 @@ export class BootstrapNames {
   readonly #entries: readonly string[];
   readonly #self: Address;
   readonly #log: Logger;
+  readonly #listMembers: () => Promise<readonly string[]>;
   /** The current lookup interval, in periods. `#left` counts the periods until the next lookup. */
   #pause = 0;
   #left = 0;
   #found = new Set<Address>();
 
-  constructor(entries: readonly string[], self: Address, log: Logger) {
+  /** `listMembers` supplies the addresses if no entry names another host. */
+  constructor(
+    entries: readonly string[],
+    self: Address,
+    log: Logger,
+    listMembers: () => Promise<readonly string[]> = async () => [],
+  ) {
+    this.#listMembers = listMembers;
     this.#entries = entries;
     this.#self = self;
     this.#log = log;
@@ -49,7 +57,7 @@ export class BootstrapNames {
   async lookUpAll(): Promise<ResolvedBootstrap> {
     this.#left = Infinity;
     this.#found = new Set();
-    const resolved = await resolveBootstrap(this.#entries, this.#self, this.#log, this.#found);
+    const resolved = await this.#resolve();
     const isComplete = resolved.problems.length === 0;
     this.#pause = isComplete ? PERIODS_MAX : Math.min(this.#pause * 2 || 1, PERIODS_MAX);
     this.#left = this.#pause;
@@ -60,6 +68,18 @@ export class BootstrapNames {
   isDue(): boolean {
     this.#left -= 1;
     return this.#left <= 0;
+  }
+
+  async #resolve(): Promise<ResolvedBootstrap> {
+    let entries = this.#entries;
+    try {
+      if (entries.every((entry) => entry === this.#self)) entries = await this.#listMembers();
+    } catch (error) {
+      const problem = `cannot read the list of the cluster's members: ${errorText(error)}`;
+      this.#log.warn?.("bootstrap-unresolved", problem);
+      return { addresses: [], problems: [problem] };
+    }
+    return await resolveBootstrap(entries, this.#self, this.#log, this.#found);
   }
 }
 

@@ -80,6 +80,11 @@ export interface ReplicaOptions extends ApiOptions, DriverOptions, GossipTranspo
   readonly onChangesets?: (changesets: readonly Changeset[]) => void;
   /** Lets a new replica join from a snapshot. If omitted, it fetches everything by sync. */
   readonly snapshotJoin?: SnapshotJoin;
+  /**
+   * Returns the addresses of the members that the host's other files show. They replace an empty
+   * `gossip.bootstrap` while the database has started empty and has not caught up.
+   */
+  readonly listKnownMembers?: () => Promise<readonly string[]>;
   /** Options for the admin socket. If omitted, no socket is opened. */
   readonly admin?: AdminOptions;
 }
@@ -309,12 +314,16 @@ class RunningReplica implements Replica {
   }
 
   async #join(core: ReplicaCore, driver: ReplicaDriver): Promise<void> {
-    const { gossip, freshness, log, metrics } = this.#options;
+    const { gossip, freshness, log, metrics, listKnownMembers } = this.#options;
     const members = restoreMembers(await this.#store.loadMembers(), this.#options);
+    // `patina rebuild` stores a new cluster ID, under which the former members have no data.
+    const mayHaveLostData = (): boolean =>
+      core.completeness.record?.cause === "empty" && this.#store.clusterId === null;
     const names = new BootstrapNames(
       gossip.standalone ? [] : gossip.bootstrap,
       this.gossipAddress,
       log,
+      async () => (mayHaveLostData() ? await listKnownMembers?.() : []) ?? [],
     );
     const lookup = names.lookUpAll();
     const bootstrap = await withinLimit(lookup, LOOKUP_WAIT_MS, null);

@@ -359,11 +359,11 @@ export class App {
 
   async #loadFirstTable({ table }: Components, options: { isFileOnly: boolean }): Promise<void> {
     if (table === null) return;
-    const { config, mode } = this.#options.effective;
+    const { effective } = this.#options;
     const load = () => table.loadFirst(options);
-    const mayBeNew = mode === "edge" && this.#lifecycle.phase === "active";
+    const mayBeNew = effective.mode === "edge" && this.#lifecycle.phase === "active";
     const { first, isNew } = mayBeNew
-      ? await (await import("./new-edge.ts")).loadAndClassify(config, load)
+      ? await (await import("./new-edge.ts")).loadAndClassify(effective, load)
       : { first: await load(), isNew: false };
     const { fds } = this.#options;
     const isReturning = mayBeNew && fds.isReturning;

@@ -153,6 +153,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
     freshness: freshnessOptions(),
     requestLoad: new RequestLoadReader(data.beat),
     held: data.held,
+    listKnownMembers,
     revokedKeys: new RemovalStore(stateFolder).keys,
     apiFds: data.apiFds,
     onApiBound: (addresses) =>
@@ -231,6 +232,12 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
     reportImpairment: (job, reason) => sendToMain({ kind: "impaired", job, reason }),
     quicAddonPath: data.effective.http3AddonPath,
   };
+}
+
+async function listKnownMembers(): Promise<string[]> {
+  const known = await import("../../control/hosts/discovery/known-members.ts");
+  const cluster = isGlobal ? "global" : "regional";
+  return await known.listKnownMembers({ config, cluster, stateFolder });
 }
 
 async function forwardWake(body: unknown): Promise<unknown> {

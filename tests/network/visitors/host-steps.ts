@@ -1,6 +1,5 @@
 /** Performs the steps that disturb a host or its line. Each step also repairs what it has broken. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { PORTS } from "../lab/host.ts";
 import type { World } from "./app-steps.ts";
 import type { HostStep } from "./plan.ts";
 
@@ -28,8 +27,6 @@ export async function performHostStep(step: HostStep, world: World): Promise<voi
       // This follows "Rebuild a host" in the manual, for a host that has lost only its database.
       await cause(() => host.stop(), wait);
       host.wipe();
-      if (host === cluster.signer)
-        host.setConfig("gossip", "bootstrap", [`${cluster.host("edge-2").ip}:${PORTS.gossip}`]);
       await host.start();
       return apps.publishMachines(host.name);
     case "crash-main":

@@ -1,4 +1,4 @@
-/** Searches for live members while all those that this host knows are gone. */
+/** Searches for live members while all those that this host knows are gone, and records the members in a file. */
 import { ENROLLMENT_SERVICE } from "../enrollment/service.ts";
 import type { ControlService } from "../../service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
@@ -9,9 +9,17 @@ export const DISCOVERY_SERVICE: ControlService = {
     const [uplink, enrollment] = [context.find(UPLINK_SERVICE), context.find(ENROLLMENT_SERVICE)];
     if (uplink === null && context.config.gossip.standalone) return null;
     const { MemberSearch } = await import("./member-search.ts");
-    return new MemberSearch(context, {
+    const { recordMembers } = await import("./member-recorder.ts");
+    const stopRecording = await recordMembers(context);
+    const search = new MemberSearch(context, {
       directory: uplink?.directory ?? null,
       contactSigner: () => enrollment?.contactSigner(),
     });
+    return {
+      stop() {
+        search.stop();
+        stopRecording();
+      },
+    };
   },
 };

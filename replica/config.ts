@@ -38,9 +38,8 @@ export const dbSection = z.strictObject({
     .enum(["normal", "full"])
     .default("normal")
     .describe(
-      "Durability of acknowledged writes. With `normal` they survive a process crash, but a" +
-        " power failure can lose the most recent ones. With `full` they also survive a power" +
-        " failure, at the cost of one fsync per commit.",
+      "With `normal`, only API writes wait for an fsync, so a power failure can lose the latest" +
+        " changes from peers and sources, which then arrive again. With `full`, every commit waits.",
     ),
   transaction_ms: milliseconds
     .optional()

@@ -175,7 +175,10 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "patina_collection_unresolved_rows",
     "Rows that differed from a peer's in the last audit, and were kept.",
   ),
-  counter("patina_store_log_syncs_total", "WAL fsyncs performed before responding to peers."),
+  counter(
+    "patina_store_log_syncs_total",
+    "WAL fsyncs performed before confirming API writes or responding to peers.",
+  ),
   gauge("patina_store_queue_requests", "Requests queued in the store thread."),
   gauge(
     "patina_store_db_version",

@@ -21,7 +21,7 @@ export interface Recipients {
   readonly plane: Pick<DataPlane, "handleUpdate"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
   readonly table: Pick<TableReplacement, "send" | "ask" | "forwardWake"> | null;
-  readonly quarantine: Pick<QuarantineStore, "answer"> | null;
+  readonly quarantine: Pick<QuarantineStore, "run"> | null;
   readonly http3Status: Http3Status | null;
   readonly replica: ReplicaRecipient;
   readonly global: ReplicaRecipient | null;
@@ -131,7 +131,7 @@ export class MessageRouter {
   /** Returns the result of a replica's query as plain data, or null if there is no routing table. */
   async #query(query: EdgeQuery): Promise<unknown> {
     if (query.kind === "http3") return this.#to.http3Status;
-    if (query.kind === "quarantine") return this.#to.quarantine?.answer(query) ?? null;
+    if (query.kind === "quarantine") return (await this.#to.quarantine?.run(query)) ?? null;
     try {
       return (await this.#to.table?.ask(query)) ?? null;
     } catch (error) {

@@ -61,7 +61,7 @@ export interface EdgeResults {
     | Hold
     | OriginHold
     | BlamedChangeset
-    | { readonly problem: string };
+    | { readonly problem: string; readonly isUnsaved?: true };
   appSettings: SettingsView;
   appMachines: AppMachines;
   routeDecision: RouteView;

@@ -47,6 +47,8 @@ export interface ApiBackend {
     statements: MaybeSerialized<PackedStatements>,
     timeoutMs: number,
   ): Promise<PackedOutcome>;
+  /** Resolves once all finished writes are on the disk, however long that takes. May reject with `STORE_FSYNC`. */
+  fsync(): Promise<void>;
   /**
    * Runs a read-only query. Fails with `STORE_TIMEOUT` after `timeoutMs`, where 0 means no limit.
    */

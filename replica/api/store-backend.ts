@@ -2,16 +2,17 @@
  * The production `ApiBackend`. It sends transactions to the store and queries to the query threads.
  * Each commit is reported to the replica in the same event-loop iteration in which the store responds.
  */
-import { PatinaError } from "#base/errors.ts";
+import { errorText, PatinaError } from "#base/errors.ts";
 import type { OwnHistoryDriver } from "../driver/own-history-driver.ts";
 import type { ActorId, LocalCommit } from "../types.ts";
 import type { QueryThread } from "../query/query-thread.ts";
+import { isStoreClosed, storeError } from "../store/errors.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import type { SubscriptionThread } from "../subscriptions/subscription-thread.ts";
 import type { ApiBackend, Health } from "./api-types.ts";
 
 export interface StoreBackendOptions {
-  readonly store: Pick<StoreClient, "actorId" | "transactPacked">;
+  readonly store: Pick<StoreClient, "actorId" | "transactPacked" | "fsync">;
   readonly queries: Pick<QueryThread, "query" | "queryLines">;
   readonly streams: Pick<SubscriptionThread, "open">;
   readonly versions: ApiBackend["versions"];
@@ -50,14 +51,15 @@ export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
     versions: options.versions,
     transact: async (statements, timeoutMs) => {
       const answer = await transact(statements, timeoutMs);
-      // nextTick runs after the promises that write the response, so the client can already read
-      // it, but before any other I/O is handled.
+      // nextTick runs after the promises that request the fsync for the response, but before any other
+      // I/O is handled.
       process.nextTick(() => {
         if (answer.commit !== null) options.onCommit(answer.commit);
         options.onTransaction?.();
       });
       return answer;
     },
+    fsync: () => store.fsync().catch(throwFsyncError),
     query: (statement, timeoutMs) => queries.query(statement, timeoutMs),
     queryLines: (statement, timeoutMs) => queries.queryLines(statement, timeoutMs),
     stream: (target) => options.streams.open(target),
@@ -65,4 +67,11 @@ export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
     isIncomplete: () => completeness?.state === "incomplete",
     status: () => options.status(),
   };
+}
+
+/** The store's own code, `STORE_FULL`, would report that the write was rolled back. */
+function throwFsyncError(cause: unknown): never {
+  if (isStoreClosed(cause)) throw cause;
+  const effect = "the write has taken effect, but a power failure can lose it";
+  throw storeError("STORE_FSYNC", `${errorText(cause)}; ${effect}`, { cause });
 }

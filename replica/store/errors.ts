@@ -79,6 +79,12 @@ export const STORE_ERRORS = {
     retryable: true,
     httpStatus: 507,
   },
+  STORE_FSYNC: {
+    meaning: "the disk has failed to store a write after its commit",
+    effect: "the write has taken effect, but a power failure can lose it",
+    retryable: false,
+    httpStatus: 507,
+  },
   STORE_EXTENSION: {
     meaning: "the cr-sqlite extension is missing or cannot be loaded",
     effect: "the database was not opened",

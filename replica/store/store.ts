@@ -56,7 +56,7 @@ import type { MemberRecord } from "./thread/store-messages.ts";
 import { HostRecords } from "./write/host-records.ts";
 import { HostedObjects } from "./write/hosted-objects.ts";
 import { TimeLimit } from "./write/time-limit.ts";
-import { WalFsync } from "./maintenance/wal-fsync.ts";
+import { openWalFsync, type WalFsync } from "./maintenance/wal-fsync.ts";
 
 export interface StoreOptions extends DatabaseOptions {
   /**
@@ -120,7 +120,7 @@ export interface StoreStats extends MaintenanceStats, DeferredReport {
    * cluster ID.
    */
   readonly tombstonesCollected: number;
-  /** Number of WAL fsyncs performed on behalf of sync responses. */
+  /** Number of WAL fsyncs performed on behalf of API writes and sync responses. */
   readonly logSyncs: number;
 }
 
@@ -167,13 +167,13 @@ export class Store {
   readonly #definitions: CheckDefinitions;
   readonly #renewTriggers: RenewTriggers;
   readonly publisher: ChangePublisher;
+  readonly wal: WalFsync;
   readonly #open: OpenDatabase;
   readonly #database: Database.Database;
   readonly #clocks: StoreClocks;
   readonly #hooks: ApplyHooks;
   readonly #ownFiles: readonly SchemaFile[];
   readonly #maintenance: Maintenance;
-  readonly #log: WalFsync;
   readonly #writesRowsDirectly: boolean;
   readonly #hasOwnerRule: boolean;
   readonly #limit: TimeLimit;
@@ -195,7 +195,7 @@ export class Store {
     this.#database = this.#open.database;
     this.#clocks = clocks;
     this.#maintenance = new Maintenance(this.#database, options.path, () => this.ledger.lastLocal);
-    this.#log = new WalFsync(options.path, { isOff: options.synchronous === "full" });
+    this.wal = openWalFsync(this.#database, options);
     this.actorId = this.#open.actorId;
     this.databaseId = this.#open.databaseId;
     this.nodeId = options.nodeId;
@@ -235,13 +235,13 @@ export class Store {
       this.collector = new Collector(this.collectionStorage);
       const { parts, commit } = this.#migrate(options.schemaFiles, 0n, null);
       this.#parts = parts;
-      if (commit !== null) this.#log.committed();
+      if (commit !== null) this.wal.committed();
       parts.applier.applyDeferred();
       this.#publishedLocal = this.ledger.lastLocal;
       this.publisher = new ChangePublisher(this.#publisherSource());
     } catch (thrown) {
       this.#maintenance.close();
-      this.#log.close();
+      this.wal.close();
       this.#open.close();
       throw toStoreError(thrown, "STORE_CORRUPT");
     }
@@ -258,7 +258,7 @@ export class Store {
     const { parts, change, commit, isReopened } = this.#migrate(files, ts, former);
     if (parts !== former) former.writer.close();
     this.#parts = parts;
-    if (commit !== null) this.#log.committed();
+    if (commit !== null) this.wal.committed();
     const keptMerged = parts.applier.applyDeferred();
     if (parts !== former) this.publisher.replaceSource(this.#publisherSource());
     else if (keptMerged > 0) this.publisher.committed();
@@ -292,7 +292,7 @@ export class Store {
     const changes = this.#batchChanges;
     this.#batchChanges = null;
     if (this.ledger.lastLocal === before) return outcomes;
-    this.#log.committed();
+    this.wal.committed();
     try {
       this.#committed(changes);
     } catch (thrown) {
@@ -323,14 +323,6 @@ export class Store {
   /** Reads versions for sync responses. See `VersionServer.read`. */
   get server(): VersionServer {
     return this.#parts.server;
-  }
-
-  /**
-   * Calls `done` once all local commits are fsynced. Sync responses wait for this. See
-   * `WalFsync.whenSynced`.
-   */
-  whenDurable(done: (error: Error | null) => void): void {
-    this.#log.whenSynced(done);
   }
 
   /** The underlying connection. Replicated rows must not be written through it. */
@@ -534,7 +526,7 @@ export class Store {
     const dbVersion = this.ledger.lastLocal;
     const timeouts = this.#timeouts;
     const fault = this.#fault;
-    const { syncs: logSyncs } = this.#log;
+    const { syncs: logSyncs } = this.wal;
     const tombstonesCollected = this.#open.collected?.tombstones ?? 0;
     const gauges = { queued, dbVersion, logSyncs, tombstonesCollected };
     const { kept, unfit } = this.#deferred.readReport();
@@ -571,7 +563,7 @@ export class Store {
   close(): void {
     this.publisher.close();
     this.#maintenance.close();
-    this.#log.close();
+    this.wal.close();
     this.#parts.writer.close();
     this.#open.close();
   }
@@ -639,7 +631,7 @@ export class Store {
       this.#batchChanges += lastSeq + 1;
       return;
     }
-    this.#log.committed();
+    this.wal.committed();
     this.#committed(lastSeq + 1);
   }
 

@@ -46,6 +46,7 @@ export class QuarantineStore {
   #timer: NodeJS.Timeout | undefined;
   #writing: Promise<void> = Promise.resolve();
   readonly #save = serialTask(() => this.#write());
+  #saveFailure: string | null = null;
   #isStopped = false;
 
   /** Loads the saved state. Call `processStallReports` next: nothing is written or expired until then. */
@@ -115,6 +116,16 @@ export class QuarantineStore {
   cautionEnded(): void {
     this.#quarantine.cautionEnded();
     this.#settle();
+  }
+
+  /** Like `answer`, but reports a release or a drop only once it is on the disk. */
+  async run(query: QueryOf<"quarantine">): Promise<EdgeResults["quarantine"]> {
+    const result = this.answer(query);
+    if ("problem" in result || query.action === "list" || query.action === "show") return result;
+    await this.#writing;
+    if (this.#saveFailure === null) return result;
+    const problem = `the change has taken effect, but a restart can undo it: ${this.#saveFailure}`;
+    return { problem, isUnsaved: true };
   }
 
   /** Runs a `patina quarantine` command and returns its result as plain data. */
@@ -252,7 +263,9 @@ export class QuarantineStore {
     const { stateFolder, log } = this.#options;
     try {
       await writeQuarantine(stateFolder, this.state);
+      this.#saveFailure = null;
     } catch (error) {
+      this.#saveFailure = errorText(error);
       const msg =
         "cannot save the quarantine, so a restart will lose its latest changes:" +
         ` ${errorText(error)}`;

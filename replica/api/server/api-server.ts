@@ -18,6 +18,7 @@ import type { ApiCertificate } from "./api-certificate.ts";
 import { INCOMPLETE_HEADER, type ApiBackend } from "../api-types.ts";
 import { BodyReader } from "../body/body-reader.ts";
 import { httpStatusOf } from "../errors.ts";
+import { DurableResponse, isWriteRoute } from "./durable-response.ts";
 import { HostValidator } from "./host-validator.ts";
 import type { ApiMessage, ApiResponse } from "./http-exchange.ts";
 import { Http2Connections } from "./http2-connections.ts";
@@ -247,6 +248,7 @@ export class ApiServer {
   ): Promise<void> {
     this.stats.requests++;
     let pool: string | null = null;
+    let durable: DurableResponse | null = null;
     try {
       const page = this.#options.findPage?.(message);
       if (page) {
@@ -267,9 +269,10 @@ export class ApiServer {
       pool = this.#admit(route, token);
       const isAppToken = token?.scope === "app";
       if (this.#options.backend.isIncomplete?.()) response.setHeader(INCOMPLETE_HEADER, "true");
+      if (isWriteRoute(route)) durable = this.#awaitingFsync(response);
       await route.handle({
         message,
-        response,
+        response: durable ?? response,
         url,
         segments: match.segments,
         token,
@@ -279,11 +282,21 @@ export class ApiServer {
         stats: this.stats,
         onQuery: this.#options.onQuery ?? (() => undefined),
       });
+      // A write keeps its slot during the fsync, which bounds those that wait for a stalled disk.
+      await durable?.settle();
     } catch (error) {
-      this.#sendFailure(response, error);
+      await durable?.settle();
+      if (durable?.hasFailed !== true) this.#sendFailure(response, error);
     } finally {
       if (pool !== null) this.#release(pool);
     }
+  }
+
+  #awaitingFsync(response: ApiResponse): DurableResponse {
+    return new DurableResponse(response, {
+      fsync: () => this.#options.backend.fsync(),
+      onFailure: (error) => this.#sendFailure(response, error),
+    });
   }
 
   /** Counts a request against its concurrency limit and returns the counter's key. Throws a 503. */

@@ -6,6 +6,7 @@
 import { type MessagePort, MessageChannel } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import type { CollectorView } from "../../core/collection/collector.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type {
@@ -368,6 +369,9 @@ export class StoreClient implements ChangeStore {
 
   /** Resolves once all earlier local commits have been fsynced. */
   readonly makeDurable = this.#method("makeDurable");
+
+  /** Resolves once the effects of all finished calls are on the disk. Concurrent callers share a request. */
+  readonly fsync = serialTask(this.#method("fsync"));
 
   /**
    * Makes the store assign a new actor ID (replica identity) at its next startup and republish the

@@ -159,12 +159,16 @@ export const STORE_OPERATIONS = {
   ),
 };
 
-/** The signature of each request. The worker implements `apply` itself, because it runs in slices. */
+/**
+ * The signature of each request. The worker implements `apply` itself, because it runs in slices, and
+ * `fsync`, which is not queued.
+ */
 export type StoreCalls = {
   readonly [Name in keyof Operations]: Operations[Name] extends Operation<infer Args, infer Reply>
     ? { readonly args: Args; readonly reply: Reply }
     : never;
 } & {
+  readonly fsync: { readonly args: []; readonly reply: void };
   readonly apply: {
     readonly args: [
       packed: PackedChangesets,

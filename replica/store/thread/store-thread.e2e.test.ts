@@ -127,6 +127,21 @@ test("sync reads fsync the WAL first, at most once per local commit", async () =
   expect((await client.stats()).logSyncs).toBe(2);
 });
 
+test("concurrent fsync calls share one fsync, which also covers merges and local tables", async () => {
+  const { client } = await start(folder.options("a"));
+  const syncAll = async (): Promise<number> => {
+    await Promise.all(Array.from({ length: 10 }, () => client.fsync()));
+    return (await client.stats()).logSyncs;
+  };
+  await client.transact([{ sql: "INSERT INTO t VALUES ('x', 1, 'b')", params: [] }], TS);
+  expect([await syncAll(), await syncAll()]).toEqual([1, 1]);
+  await client.apply([changesetOf(1, "of another")]);
+  expect((await client.stats()).logSyncs).toBe(1);
+  expect(await syncAll()).toBe(2);
+  await client.saveClusterId(7);
+  expect(await syncAll()).toBe(3);
+});
+
 test("a database can be opened by only one store at a time, and keeps its actor ID and members after reopening", async () => {
   const members = [
     { actorId: actor(3), address: "[::1]:8787", state: `{"a":1}`, rttMinMs: 12, updatedAtMs: 5 },

@@ -91,6 +91,11 @@ export class WorkLoop {
 
   #accept(port: MessagePort, call: StoreCall): void {
     const { id } = call;
+    if (call.name === "fsync") {
+      return this.#store.wal.whenAllSynced((error) =>
+        reply(port, error ? this.#failure(id, error) : { kind: "done", id, value: undefined }),
+      );
+    }
     if (call.name === "apply") {
       const [packed, isUrgent, isSynced, isJoining, mayPause] = call.args;
       this.#pacer.mayPause = mayPause;
@@ -217,7 +222,7 @@ export class WorkLoop {
         const value = request.operation.run(context, ...request.args);
         const done = (): void => reply(port, { kind: "done", id, value }, context.buffers);
         if (request.operation.scheduling !== "durableRead") done();
-        else this.#store.whenDurable((error) => (error === null ? done() : fail(error)));
+        else this.#store.wal.whenSynced((error) => (error === null ? done() : fail(error)));
       }
     } catch (thrown) {
       fail(thrown);

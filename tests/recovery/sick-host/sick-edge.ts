@@ -26,6 +26,7 @@ import { expect } from "vitest";
 import { freePorts } from "../../../bin/demo/ports.ts";
 import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
 import { callPatina } from "../../support/command-fixture.ts";
+import { generatedToken } from "../../support/host-files.ts";
 import { openHosts } from "../../support/host-logs.ts";
 import { startPatina } from "../../support/process-fixture.ts";
 import { get, LIMIT_MS, send, until } from "../../support/request-fixture.ts";
@@ -89,8 +90,7 @@ export async function startSickEdge() {
     await supervisor.end();
     openHosts.delete(logs);
   });
-  const put = (path: string, document: object) =>
-    send(api, `/v1/${path}`, { method: "PUT", body: JSON.stringify(document) });
+  const { call, put } = apiClientOf(api, join(disk, "patina.db"));
   const logged = (event: string) => log.lines.filter((line) => line["event"] === event);
   await until("the edge has started", () => logged("edge-ready").length > 0);
   await publishApp(put, app, config);
@@ -101,7 +101,7 @@ export async function startSickEdge() {
   const resources = stack.move();
   const clients = clientsOf({ http, https, ca: certificates.authority });
   const metric = (series: string) => readMetric(health, series);
-  const ports = { app, health };
+  const ports = { app, health, http };
   const parts = {
     host,
     log,
@@ -112,11 +112,22 @@ export async function startSickEdge() {
     supervisor,
     ports,
     renew,
+    call,
     put,
     logged,
     metric,
   };
   return { ...parts, ...clients, close: () => resources.disposeAsync() };
+}
+
+function apiClientOf(port: number, databaseFile: string) {
+  const call = (method: string, path: string, body?: unknown) => {
+    const authorization = `Bearer ${generatedToken(databaseFile)}`;
+    const headers = { authorization, "content-type": "application/json" };
+    const content = body === undefined ? {} : { body: JSON.stringify(body) };
+    return send(port, `/v1/${path}`, { method, headers, ...content });
+  };
+  return { call, put: (path: string, document: object) => call("PUT", path, document) };
 }
 
 async function publishApp(

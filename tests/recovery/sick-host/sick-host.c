@@ -29,7 +29,7 @@
   static __typeof__(name) *real; \
   if (!real) real = dlsym(RTLD_NEXT, #name)
 
-enum { HEALTHY, SLOW, STALLED, UNREACHABLE, FULL, READ_ONLY };
+enum { HEALTHY, SLOW, STALLED, UNREACHABLE, FULL, READ_ONLY, SYNC_STALLED, SYNC_FAILING };
 
 static volatile struct {
   int disk, clock_offset_secs, is_resolver_silent, audited[2], finding_count;
@@ -65,6 +65,12 @@ static bool fails(const char *call, const char *path, bool is_write) {
   audit(call, path);
   if (!starts_with(path, disk)) return false;
   while (control->disk == UNREACHABLE || (is_write && control->disk == STALLED)) usleep(20000);
+  bool is_sync = strcmp(call, "fsync") == 0;
+  while (is_sync && control->disk == SYNC_STALLED) usleep(20000);
+  if (is_sync && control->disk == SYNC_FAILING) {
+    errno = EIO;
+    return true;
+  }
   int fault = is_write ? control->disk : HEALTHY;
   if (fault == SLOW) usleep(100000);
   if (fault != FULL && fault != READ_ONLY) return false;

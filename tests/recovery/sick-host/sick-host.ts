@@ -4,7 +4,16 @@ import { closeSync, openSync, readFileSync, writeFileSync, writeSync } from "nod
 import { join } from "node:path";
 
 /** `slow` delays each write by 100 ms. `stalled` blocks writes, and `unreachable` blocks every operation. */
-const DISK_STATES = ["healthy", "slow", "stalled", "unreachable", "full", "read-only"] as const;
+const DISK_STATES = [
+  "healthy",
+  "slow",
+  "stalled",
+  "unreachable",
+  "full",
+  "read-only",
+  "sync-stalled",
+  "sync-failing",
+] as const;
 export type DiskCondition = (typeof DISK_STATES)[number];
 
 export class SickHost {

@@ -153,7 +153,10 @@ export class EdgeBackend implements DashboardBackend {
   }
 
   async release(id: string): Promise<boolean> {
-    return !("problem" in (await this.#ask({ kind: "quarantine", action: "release", id })));
+    const result = await this.#ask({ kind: "quarantine", action: "release", id });
+    if (!("problem" in result)) return true;
+    if (result.isUnsaved === true) throw new PatinaError("STORE_FSYNC", result.problem);
+    return false;
   }
 
   /**

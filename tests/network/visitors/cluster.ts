@@ -51,7 +51,7 @@ export class Cluster implements AsyncDisposable {
     const { signer } = cluster;
     const layout = hasRegions ? ["--cluster-per-region"] : [];
     // `program` may be an earlier release, which creates a secure cluster only with the flag.
-    await signer.setUp("init", "--region=ams", `--addr=${signer.ip}`, ...layout);
+    await signer.setUp("init", "--secure", "--region=ams", `--addr=${signer.ip}`, ...layout);
     await signer.start();
     cluster.#joined.add(signer);
     const others = INITIAL_HOSTS.filter((name) => name !== signer.name);

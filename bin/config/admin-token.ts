@@ -63,9 +63,11 @@ function generateToken(file: string): string {
     const temporaryPath = `${file}.${process.pid}`;
     writeAtomicallySync(file, `${token}\n`, { durable: true, mode: 0o600, temporaryPath });
   } catch (error) {
-    const isFull = (error as NodeJS.ErrnoException).code === "ENOSPC";
+    const { code, syscall } = error as NodeJS.ErrnoException;
+    // A directory that rejects this file rejects the database too, so both failures have the same code.
+    const isBadPath = syscall === "mkdir" && code !== "ENOSPC";
     const text = `db.path: cannot save the API's admin token: ${errorText(error)}`;
-    throw new PatinaError(isFull ? "STORE_FULL" : "CONFIG_INVALID", text, { cause: error });
+    throw new PatinaError(isBadPath ? "CONFIG_INVALID" : "STORE_FULL", text, { cause: error });
   }
   return token;
 }

@@ -10,6 +10,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { RangeSet } from "#base/range-set.ts";
+import { DELETION_PREFIX } from "#model/rows/app-deletions.ts";
 import { loadConfig, stateFolderOf } from "../../bin/config/config-file.ts";
 import { saveNodeName } from "../../bin/config/node-name.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
@@ -146,7 +147,8 @@ async function dump(): Promise<HostDump> {
   const select = (sql: string) => replica.store.select(sql, []);
   const hasOrders = (await select("SELECT 1 FROM sqlite_master WHERE name = 'orders'")).length > 0;
   const rows = await select(
-    "SELECT 'apps/' || id, name FROM apps" +
+    // The records of deletions are not objects that the writers have written.
+    `SELECT 'apps/' || id, name FROM apps WHERE id NOT GLOB '${DELETION_PREFIX}*'` +
       " UNION ALL SELECT 'hostnames/' || hostname, app_id FROM hostnames" +
       " UNION ALL SELECT 'machines/' || coalesce(id, machine_id)," +
       " iif(state = 'started' AND address NOT NULL, address, 'incomplete')" +

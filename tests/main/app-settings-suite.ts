@@ -99,16 +99,16 @@ function patina(host: TestHost, ...words: string[]) {
   return callPatina([...words, "--config", host.configFile]);
 }
 
-async function runExample({ apiAddress }: TestHost): Promise<void> {
+async function runExample(host: TestHost): Promise<void> {
   const page = readFileSync(
     new URL("../../docs/reference/app-settings.md", import.meta.url),
     "utf8",
   );
   const [example = ""] = /^curl -X PUT http:\/\/127\.0\.0\.1:8081\/[^`]*?\}'$/m.exec(page) ?? [];
-  await promisify(execFile)("sh", [
-    "-c",
-    `${example.replace("127.0.0.1:8081", apiAddress)} --noproxy '*'`,
-  ]);
+  const script = example
+    .replace("127.0.0.1:8081", host.apiAddress)
+    .replace("$(sudo patina tokens admin)", (await patina(host, "tokens", "admin")).stdout.trim());
+  await promisify(execFile)("sh", ["-c", `${script} --noproxy '*'`]);
 }
 
 const MISTAKES = [

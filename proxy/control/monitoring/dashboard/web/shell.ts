@@ -183,7 +183,7 @@ function toolButton(name: IconName, label: string, onClick: () => void): Compone
 
 function accessOf({ has_auth: hasAuth, scope, app }: Whoami): string {
   if (!hasAuth) return "No token required";
-  return { admin: "Admin", read: "Read-only", app: `App ${app}` }[scope];
+  return { admin: "Admin", read: "Read-only", metrics: "Metrics", app: `App ${app}` }[scope];
 }
 
 function NotFound(): ComponentChild {

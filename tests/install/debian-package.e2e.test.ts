@@ -125,6 +125,23 @@ describe("on a minimal Debian", needs("debootstrap"), () => {
     expect(await versions()).toEqual([await current()]);
   });
 
+  test("the package keeps the previous version active until the config decides about an API without a token", async () => {
+    const current = (): Promise<string> => run("readlink -f /usr/lib/patina/current");
+    const before = await current();
+    // These edits leave the files of a stopped host of 0.8 whose API had no token.
+    await run(`
+      cd /var/lib/patina/state
+      sed -i '/^bearer-token/d' /etc/patina/patina.toml
+      sed -i 's/"authz":/"unknown":/' effective-config.json`);
+    const configure = (): Promise<string> => run("/var/lib/dpkg/info/patina.postinst configure");
+    await expect(configure()).rejects.toThrow(/api\.authz\.required[^]*dpkg --configure patina/);
+    expect(await current()).toBe(before);
+
+    await run("sed -i '/^.api.authz.$/a required = true' /etc/patina/patina.toml");
+    await configure();
+    expect(await current()).not.toBe(before);
+  });
+
   test("installing the package after its removal starts the enabled unit, but an upgrade does not", async () => {
     // These scripts stand in for a systemd on which only the edge's unit is enabled, and none is running.
     await run(`

@@ -51,7 +51,7 @@ describe.runIf(EMULATE !== "")("a release on arm64", { timeout: TEST_MS_MAX }, (
 
   afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-  test("the package has the same libraries for both architectures, and is at most 10 MB", () => {
+  test("the package has the same libraries for both architectures, and is at most 11 MB", () => {
     const list = (platform: string) => globSync("*", { cwd: join(cwd, "dist/carried", platform) });
     expect(list("linux-arm64")).toContain("http3-addon");
     expect(list("linux-arm64")).toEqual(list("linux-x64"));
@@ -59,7 +59,7 @@ describe.runIf(EMULATE !== "")("a release on arm64", { timeout: TEST_MS_MAX }, (
       statSync(join(cwd, path)),
     );
     const bytes = files.reduce((sum, file) => sum + (file.isFile() ? file.size : 0), 0);
-    expect(bytes).toBeLessThan(10_000_000);
+    expect(bytes).toBeLessThan(11_000_000);
   });
 
   test("every arm64 binary has its segments aligned for 64 KiB pages", async () => {

@@ -467,8 +467,11 @@ async function outputOf(
 const VERSION = /^\d+\.\d+\.\d+\n$/;
 const NOT_SHIPPED =
   /\.ts(?<!\.d\.ts)$|(?:^|\/)(?:tests|bench|sim|fixtures|packing)\/|fixture|\.test\./;
-/** The native libraries use about 1.4 MB of this for each architecture. */
-const UNPACKED_BYTES_MAX = 10_000_000;
+/**
+ * The code, the manual and the native libraries, which use about 1.4 MB for each architecture, need about 10 MB.
+ * The rest is headroom, so that the limit catches a dependency or an asset that is shipped by mistake.
+ */
+const UNPACKED_BYTES_MAX = 11_000_000;
 const OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 /** UID of `nobody` on Debian and most other distributions. */
 const NOBODY = 65_534;

@@ -3,7 +3,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { parse } from "yaml";
-import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASE_0_8, RELEASES } from "../support/earlier-tree.ts";
 import { needs } from "../support/peer-tests.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
@@ -100,6 +100,18 @@ test("an installation of the chart of 0.3 keeps its CA in an upgrade", WEEKLY, a
   const { code, output } = await runScenario("chart-scenario.ts", context.signal, tree.value);
   expect(code, output).toBe(0);
 });
+
+test(
+  "a Helm upgrade from 0.8 stops until the values decide about each new default",
+  OPTIONS,
+  async (context) => {
+    const tree = await earlierTree(RELEASE_0_8);
+    if (!tree.ok) return context.skip(tree.error);
+    context.onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+    const { code, output } = await runScenario("decisions-scenario.ts", context.signal, tree.value);
+    expect(code, output).toBe(0);
+  },
+);
 
 function runScenario(file: string, signal: AbortSignal, ...args: readonly string[]) {
   return runSandboxed([join(import.meta.dirname, file), ...args], { signal });

@@ -30,6 +30,9 @@ export const RELEASES = {
 /** The only release whose hosts must work in one cluster with those of this version. */
 export const PREVIOUS_RELEASE = RELEASES["0.7"];
 
+/** The last release whose API needs no token by default. */
+export const RELEASE_0_8 = "d32ac894";
+
 /**
  * Extracts `commit` and returns the directory, which the caller must remove. Fails with a reason if
  * git does not have the commit, for example in a copy without history. In CI it throws

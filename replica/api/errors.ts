@@ -16,13 +16,13 @@ export const API_ERRORS = {
     httpStatus: 503,
   },
   API_HOST: {
-    meaning: "the API has no token configured, and the request's host is not an allowed host",
+    meaning: "the API requires no token, and the request's host is not an allowed host",
     effect: "none",
     retryable: false,
     httpStatus: 403,
   },
   API_ORIGIN: {
-    meaning: "the API has no token configured, so cross-origin browser requests are rejected",
+    meaning: "the API requires no token, so cross-origin browser requests are rejected",
     effect: "none",
     retryable: false,
     httpStatus: 403,

@@ -40,7 +40,7 @@ async function startIdleSource() {
     writeFileSync(join(path, name), `apps: [{ id: ${name[0]} }]`);
   const worker = new SourceWorker(
     {
-      settings: { source: "files", path, env: [], defaults: {} },
+      settings: { source: "files", path, env: [], defaults: { limit_profile: "relaxed" } },
       host: { node: "one", region: "ams", address: "127.0.0.1" },
       published: [],
       machines: [],

@@ -19,6 +19,7 @@ import {
   currentSigners,
   type RenewalSource,
 } from "../../proxy/control/hosts/enrollment/host/renewal.ts";
+import { readKnownMembers } from "../../proxy/control/hosts/discovery/known-members.ts";
 import { readListedMembers } from "../../proxy/control/hosts/enrollment/host/renewed-files.ts";
 import { VersionsFile } from "../../proxy/control/apps/purges/versions-file.ts";
 import { ContainerRecords } from "../../proxy/control/sources/docker/container-records.ts";
@@ -86,6 +87,11 @@ const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
     { value: { ok: false, error: expect.stringMatching(/^the content/) } },
   ],
   ["members.json", (at) => readListedMembers(join(at, "client.pem")), { value: [] }],
+  [
+    "known-members.json",
+    (at) => readKnownMembers(join(at, "known-members.json")),
+    { error: expect.stringContaining("known-members.json is damaged") },
+  ],
   ["uplink-members.json", listUplinkMembers, { value: ["192.0.2.1:8787"] }],
   ["signers.json", listSigners, { value: ["192.0.2.1:8790"] }],
   ["bridges.json", readRecordedBridges, { value: [] }],

@@ -18,7 +18,7 @@ import {
   type WindowResult,
 } from "./scoring.ts";
 import { startHaproxy } from "./stacks/haproxy.ts";
-import { startPatina, startPatinaWithRelay } from "./stacks/patina.ts";
+import { startPatina, startPatinaWithRelay, startReleasedPatina } from "./stacks/patina.ts";
 import { startTraefik } from "./stacks/traefik.ts";
 import { Testbed } from "./testbed.ts";
 import { type Machine, range, REGIONS, regionsOf } from "./topology.ts";
@@ -34,7 +34,7 @@ export interface WindowRequest {
 const STARTERS = {
   patina: startPatina,
   relay: startPatinaWithRelay,
-  released: startPatinaWithRelay,
+  released: startReleasedPatina,
   traefik: startTraefik,
   haproxy: startHaproxy,
 };

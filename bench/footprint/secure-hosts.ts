@@ -39,7 +39,9 @@ export async function measureSecureHosts(
     const listeners = await addressFlags("signer.addr", "proxy.http", "proxy.tls.addr");
     // The edge must not contact a public CA.
     const ca = `--set=acme.directory=https://127.0.0.1:${(await freePorts(1))[0]}/directory`;
-    await edge.start("run", ["init", ca, ...listeners]);
+    // The baseline needs `--secure` for the setup that the checkout creates by default.
+    const mode = build === SECURE_BASELINE ? ["--secure"] : [];
+    await edge.start("run", ["init", ...mode, ca, ...listeners]);
     const output = await edge.call("join-token", "create", "--role=worker");
     const token = /patina1_\S+/.exec(output)?.[0] ?? output;
     await create("agent").start("agent", ["join", token, "--wait=1m"]);

@@ -29,6 +29,12 @@ export async function startPatinaWithRelay(testbed: Testbed): Promise<Stack> {
   return await publishApps(testbed);
 }
 
+/** Like `startPatinaWithRelay`, but for Patina 0.5, whose `init` enables the relay only with `--secure`. */
+export async function startReleasedPatina(testbed: Testbed): Promise<Stack> {
+  await startSecureCluster(testbed.hosts, () => [], ["--secure"]);
+  return await publishApps(testbed);
+}
+
 async function publishApps(testbed: Testbed): Promise<Stack> {
   await forEachConcurrently([...testbed.machines], WRITES_MAX, (one) => publish(testbed, one));
   await forEachConcurrently(range(testbed.apps), WRITES_MAX, async (app) => {

@@ -8,12 +8,13 @@ import { API_TOKEN, type Host, PORTS } from "./host.ts";
 export async function startSecureCluster(
   hosts: readonly Host[],
   keysOf: (host: Host) => string[] = () => [],
+  initFlags: readonly string[] = [],
 ): Promise<void> {
   const [signer, ...others] = hosts as [Host, ...Host[]];
   const start = (host: Host, command: readonly string[]): Promise<void> =>
     setUpHost(host, [...command, `--addr=${host.ip}`], keysOf(host));
   const layout = signer.global === null ? [] : ["--cluster-per-region"];
-  await start(signer, ["init", `--region=${signer.region}`, ...layout]);
+  await start(signer, ["init", `--region=${signer.region}`, ...layout, ...initFlags]);
   for (const host of others) {
     const isFirst = hosts.find(({ region }) => region === host.region) === host;
     const flags = [`--role=${host.isEdge ? "edge" : "worker"}`, `--region=${host.region}`];

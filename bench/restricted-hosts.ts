@@ -9,6 +9,7 @@ import { restrictedMachineId } from "#model/rows/grants.ts";
 import { sentMachine, SimulatedHost } from "../proxy/control/hosts/uplink/host-fixture.ts";
 import { untilTrue } from "../tests/support/request-fixture.ts";
 import { type Change, Changes, last, MACHINE, TableUpdates } from "./change.ts";
+import { ADMIN_HEADERS } from "./support/admin-token.ts";
 import {
   type Host,
   LocalCluster,
@@ -189,7 +190,11 @@ async function* measureKill(context: BenchContext): AsyncIterable<Sample> {
     process.kill(member.pid, "SIGKILL");
     const isPublished = async (): Promise<boolean> => {
       const path = `/v1/machines/${restrictedMachineId(host.name, `after-${run}`)}`;
-      const { statusCode, body } = await edge.api.request({ method: "GET", path });
+      const { statusCode, body } = await edge.api.request({
+        method: "GET",
+        path,
+        headers: ADMIN_HEADERS,
+      });
       await body.dump();
       return statusCode === 200;
     };

@@ -1,6 +1,7 @@
 /** Runs an edge, and optionally worker hosts, from one commit, and moves their machines. */
 import { Pool } from "undici";
 import { VERSION_HEADER } from "../../replica/api/routes/wait-route.ts";
+import { ADMIN_HEADERS, ADMIN_JSON_HEADERS } from "../support/admin-token.ts";
 import { type Host, LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
 import type { EdgeBuild } from "../proxy/earlier-edge.ts";
@@ -58,7 +59,7 @@ export async function startFleet(context: BenchContext, options: FleetOptions): 
     const response = await (clients[app % clients.length] as Pool).request({
       method: "PUT",
       path: `/v1/machines/${nameOf(app)}`,
-      headers: { "content-type": "application/json" },
+      headers: ADMIN_JSON_HEADERS,
       body: JSON.stringify(body),
     });
     const text = await response.body.text();
@@ -68,7 +69,7 @@ export async function startFleet(context: BenchContext, options: FleetOptions): 
   // Consecutive moves go to different hosts, and each waits for all earlier writes of its host.
   for (const _ of writers) {
     const path = `/v1/wait?version=${await put()}`;
-    const response = await routes.request({ method: "GET", path });
+    const response = await routes.request({ method: "GET", path, headers: ADMIN_HEADERS });
     const text = await response.body.text();
     if (response.statusCode !== 200) throw new Error(`${path} failed: ${text}`);
   }

@@ -1,6 +1,7 @@
 /** Starts replicas of Patina or Corrosion with equal settings, and uses both through the same API calls. */
 import { createInterface } from "node:readline";
 import { request } from "undici";
+import { ADMIN_JSON_HEADERS } from "../support/admin-token.ts";
 import { startCorrosion } from "../support/corrosion-node.ts";
 import { sleep, type Host, type LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
@@ -77,7 +78,7 @@ export async function subscribe(
 ): Promise<void> {
   const { statusCode, body } = await request(`http://127.0.0.1:${apiPort}/v1/subscriptions`, {
     method: "POST",
-    headers: { "content-type": "application/json" },
+    headers: ADMIN_JSON_HEADERS,
     body: JSON.stringify("SELECT id, name, value FROM events"),
     bodyTimeout: 0,
   });

@@ -10,7 +10,8 @@
  * repeats them for each expensive case, and reports the worst value of each figure.
  */
 import { TestClient, type TestResponse } from "../../proxy/testing/test-client.ts";
-import { get, until } from "../../tests/support/request-fixture.ts";
+import { send, until } from "../../tests/support/request-fixture.ts";
+import { ADMIN_HEADERS, ADMIN_JSON_HEADERS } from "../support/admin-token.ts";
 import {
   type Host,
   LocalCluster,
@@ -77,7 +78,7 @@ async function prepareRequests(
   await edge.ready();
   await until(
     "the API listens",
-    async () => (await get(edge.apiPort, "/v1/status")).status === 200,
+    async () => (await send(edge.apiPort, "/v1/status", { headers: ADMIN_HEADERS })).status === 200,
   );
   await edge.put("hostnames/quiet.test", { app: "quiet" });
   await edge.put("machines/quiet-1", machineOn(await startMachine(context.stack), "quiet"));
@@ -153,8 +154,7 @@ class QuietApp {
     const body = JSON.stringify({ settings: { response_headers: { "x-revision": revision } } });
     // The expensive app uses the host's one API connection, in which this call must not queue.
     const url = `http://127.0.0.1:${this.#edge.apiPort}/v1/apps/quiet`;
-    const headers = { "content-type": "application/json" };
-    const response = await fetch(url, { method: "PUT", headers, body });
+    const response = await fetch(url, { method: "PUT", headers: ADMIN_JSON_HEADERS, body });
     const text = await response.text();
     if (!response.ok) throw new Error(`the quiet app's change got ${response.status}: ${text}`);
     const current = async () =>

@@ -7,6 +7,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { Client } from "undici";
 import type { UsagePage } from "../../proxy/usage/usage-types.ts";
+import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { type Host, LocalCluster, sleep } from "../support/local-cluster.ts";
 import type { BenchContext, FigureSpec, Sample } from "../support/measure.ts";
 import { residentMemory } from "../support/process-figures.ts";
@@ -114,7 +115,7 @@ async function send(client: Client, app: number): Promise<void> {
 }
 
 async function get({ api }: Host, path: string): Promise<string> {
-  const { statusCode, body } = await api.request({ method: "GET", path });
+  const { statusCode, body } = await api.request({ method: "GET", path, headers: ADMIN_HEADERS });
   const text = await body.text();
   if (statusCode !== 200) throw new Error(`${path} failed with status ${statusCode}: ${text}`);
   return text;

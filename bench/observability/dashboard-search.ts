@@ -5,6 +5,7 @@
  */
 import { launchBrowser } from "../../tests/dashboard/browser-fixture.ts";
 import { chromium } from "../../tests/http2/chromium.ts";
+import { ADMIN_HEADERS, ADMIN_TOKEN } from "../support/admin-token.ts";
 import { LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext, FigureSpec, Sample } from "../support/measure.ts";
 import { appIdOf, hostnameOf, startLargeEdge } from "./large-edge.ts";
@@ -33,13 +34,16 @@ export async function measureDashboard(context: BenchContext): Promise<Sample[]>
     const sample: Record<string, number> = {};
     if (browser !== null) {
       await using page = await browser.newPage();
+      // The tab is already signed in, so that the time does not include the login form.
+      await page.addInitScript(`sessionStorage.setItem("patina-token", "${ADMIN_TOKEN}")`);
       const startedMs = performance.now();
       await page.goto(`http://127.0.0.1:${edge.apiPort}/dashboard/#/apps?q=${text}`);
       await page.evaluate(untilShown(hostnameOf(apps - 1)));
       sample[IN_BROWSER] = performance.now() - startedMs;
     }
+    const path = `/v1/search?q=${text}`;
     const startedMs = performance.now();
-    const { body } = await edge.api.request({ method: "GET", path: `/v1/search?q=${text}` });
+    const { body } = await edge.api.request({ method: "GET", path, headers: ADMIN_HEADERS });
     const found = await body.text();
     sample[IN_API] = performance.now() - startedMs;
     if (!found.includes(hostnameOf(apps - 1))) throw new Error(`the search returned ${found}`);

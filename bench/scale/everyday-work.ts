@@ -6,6 +6,8 @@ import { send } from "../../tests/support/request-fixture.ts";
 interface Target {
   readonly folder: string;
   readonly apiPort: number;
+  /** Headers that give an API request admin access. */
+  readonly headers: Readonly<Record<string, string>>;
 }
 
 /** Runs one command or view. `app` belongs to the edge, and has a machine with its ID and the hostname `ID.test`. */
@@ -56,9 +58,11 @@ function command(...lines: readonly string[]): Work {
 }
 
 function view(...paths: readonly string[]): Work {
-  return async ({ apiPort }, app) => {
+  return async ({ apiPort, headers }, app) => {
     for (const path of paths) {
-      const { status, text } = await send(apiPort, `/v1/${path.replaceAll("APP", app)}`);
+      const { status, text } = await send(apiPort, `/v1/${path.replaceAll("APP", app)}`, {
+        headers,
+      });
       if (status !== 200) throw new Error(`GET /v1/${path} returned ${status}: ${text}`);
     }
   };

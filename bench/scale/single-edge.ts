@@ -4,6 +4,7 @@ import { recordersOf } from "../../proxy/usage/usage-fixture.ts";
 import { allocateUsage } from "../../proxy/usage/usage-layout.ts";
 import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
 import { send, until } from "../../tests/support/request-fixture.ts";
+import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { type Host, sleep } from "../support/local-cluster.ts";
 import { childrenOf } from "../support/process-figures.ts";
 import { appOf, type Region } from "./platform-data.ts";
@@ -24,7 +25,8 @@ export async function measureWrites(bed: Testbed, seconds: number): Promise<[num
     await untilReady(edge);
     await until(
       "the API is up",
-      async () => (await send(edge.apiPort, "/v1/whoami")).status === 200,
+      async () =>
+        (await send(edge.apiPort, "/v1/whoami", { headers: ADMIN_HEADERS })).status === 200,
       WAIT_MS,
     );
     await untilStatus(edge, await bed.deploy(edge));
@@ -56,7 +58,7 @@ export async function countWithThreads(bed: Testbed, threads: number): Promise<n
   await untilReady(edge);
   await until(
     "the API is up",
-    async () => (await send(edge.apiPort, "/v1/whoami")).status === 200,
+    async () => (await send(edge.apiPort, "/v1/whoami", { headers: ADMIN_HEADERS })).status === 200,
     WAIT_MS,
   );
   bed.progress(`an edge with ${threads} threads is ready`);
@@ -66,7 +68,9 @@ export async function countWithThreads(bed: Testbed, threads: number): Promise<n
   };
   await Promise.all(Array.from({ length: 8 }, visit));
   bed.progress("it has served each app twice");
-  const { text } = await send(edge.apiPort, "/v1/usage?after=syd&limit=10000");
+  const { text } = await send(edge.apiPort, "/v1/usage?after=syd&limit=10000", {
+    headers: ADMIN_HEADERS,
+  });
   const { usage } = JSON.parse(text) as { usage: { requests: number }[] };
   await edge.stop();
   return apps - usage.filter(({ requests }) => requests === 2).length;

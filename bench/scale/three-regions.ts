@@ -5,6 +5,7 @@ import { GLOBAL_SCHEMA } from "../../proxy/process/replicas/schema-sources.ts";
 import { rankOf } from "../../routing/regions/region-summary.ts";
 import { poll, send, untilTrue } from "../../tests/support/request-fixture.ts";
 import { fill } from "../new-edge/filled-store.ts";
+import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { type Host, sleep } from "../support/local-cluster.ts";
 import { percentile, type Sample } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";
@@ -92,7 +93,7 @@ async function awaitPublication(bed: Testbed, edges: Edges): Promise<Times> {
   const [publisher, , iad] = edges;
   const startMs = performance.now();
   // The first overview makes every edge check all settings, which takes minutes with its pauses.
-  await send(iad.apiPort, "/v1/fleet");
+  await send(iad.apiPort, "/v1/fleet", { headers: ADMIN_HEADERS });
   const missing = sampleOf(bed, "ams", 200);
   const times: number[] = [];
   const isPublished = async (): Promise<boolean> => {
@@ -121,7 +122,7 @@ async function measureWork(bed: Testbed, edges: Edges, idleMs: number): Promise<
   for (let round = 0; round < ROUNDS; round += 1) {
     for (const [name, work] of Object.entries(EVERYDAY_WORK)) {
       await sleep(/status|overview/.test(name) ? OVERVIEW_CACHE_MS : 50);
-      await measure(name, () => work(edge, app));
+      await measure(name, () => work({ ...edge, headers: ADMIN_HEADERS }, app));
     }
   }
   const idle = await cpuDuring(edges, () => sleep(idleMs));
@@ -140,7 +141,9 @@ async function measureWork(bed: Testbed, edges: Edges, idleMs: number): Promise<
 
 /** Waits for the passes over all certificates and settings, which each edge makes once after its startup. */
 async function awaitStartupScans(bed: Testbed, edges: Edges): Promise<void> {
-  await Promise.all(edges.map(({ apiPort }) => send(apiPort, "/v1/fleet")));
+  await Promise.all(
+    edges.map(({ apiPort }) => send(apiPort, "/v1/fleet", { headers: ADMIN_HEADERS })),
+  );
   const isQuiet = async () =>
     (await cpuDuring(edges, () => sleep(5_000), /query|certificate/)) < 50;
   if (await poll(isQuiet, { limitMs: 180_000 })) return bed.progress("the edges are idle");

@@ -7,6 +7,7 @@ import {
   type CustomCertificate,
   makeCustomCertificate,
 } from "../../proxy/testing/custom-certificates.ts";
+import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import type { Host } from "../support/local-cluster.ts";
 import { type SoakMachine, startSoakMachine } from "./machine.ts";
 
@@ -107,7 +108,11 @@ export class Churn {
 
 /** Deletes an object, unless it does not exist. */
 export async function remove({ api }: Pick<Host, "api">, path: string): Promise<void> {
-  const { statusCode, body } = await api.request({ method: "DELETE", path: `/v1/${path}` });
+  const { statusCode, body } = await api.request({
+    method: "DELETE",
+    path: `/v1/${path}`,
+    headers: ADMIN_HEADERS,
+  });
   const text = await body.text();
   if (statusCode >= 300 && statusCode !== 404) throw new Error(`DELETE ${path} failed: ${text}`);
 }

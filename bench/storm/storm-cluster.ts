@@ -4,6 +4,7 @@ import { storeMachines, waitForRows } from "../platform/machine-owners.ts";
 import { startEdge } from "../platform/patina.ts";
 import type { Stage } from "../platform/stage.ts";
 import { LOAD_CORE, pinnedTo } from "../proxy/pinning.ts";
+import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { sleep, type Host } from "../support/local-cluster.ts";
 import { PROBED_APPS, StopReports } from "./stop-reports.ts";
 import { StormPeer } from "./storm-peer.ts";
@@ -77,7 +78,11 @@ export async function hasReachedWorker({ worker, hosts }: StormCluster): Promise
 }
 
 async function get<Body>({ api, name }: Host, path: string): Promise<Body> {
-  const response = await api.request({ method: "GET", path: `/v1/${path}` });
+  const response = await api.request({
+    method: "GET",
+    path: `/v1/${path}`,
+    headers: ADMIN_HEADERS,
+  });
   const text = await response.body.text();
   if (response.statusCode === 200) return JSON.parse(text) as Body;
   throw new Error(`${name} responded with ${response.statusCode} to GET ${path}: ${text}`);

@@ -36,6 +36,7 @@ import {
 } from "../../tests/support/host-files.ts";
 import { HostRunner } from "../../tests/support/host-runner.ts";
 import { poll } from "../../tests/support/request-fixture.ts";
+import { ADMIN_JSON_HEADERS, AUTHZ } from "./admin-token.ts";
 import type { BenchContext } from "./measure.ts";
 
 /** Describes a host to start. */
@@ -82,7 +83,7 @@ export interface Host {
    * process.
    */
   readonly pid: number;
-  /** One keep-alive connection to the host's API. */
+  /** One keep-alive connection to the host's API. Each request needs `ADMIN_HEADERS`. */
   readonly api: Pool;
   /** Waits until `/readyz` returns 200. */
   ready(): Promise<void>;
@@ -191,7 +192,8 @@ function configOf(spec: HostSpec, ports: Ports): Record<string, unknown> {
     bootstrap: spec.bootstrap.map(({ gossip }) => gossip),
   };
   // The benchmarks write faster than the write rate limit allows, so disable it.
-  return loopbackConfig(host, { replica: { brake: { enabled: false } } }, spec.config ?? {});
+  const replica = { brake: { enabled: false } };
+  return loopbackConfig(host, { api: { authz: AUTHZ }, replica }, spec.config ?? {});
 }
 
 function spawnHost({ spec, folder, ports }: Placement): Started {
@@ -250,7 +252,7 @@ interface ApiCall {
   readonly body: unknown;
 }
 
-/** Calls a host's API and returns the response body. Throws on an error response. */
+/** Calls a host's API with the admin token, and returns the response body. Throws on an error response. */
 export async function callApi(
   { api, name }: Pick<Host, "api" | "name">,
   { method, path, body }: ApiCall,
@@ -258,7 +260,7 @@ export async function callApi(
   const response = await api.request({
     method,
     path: `/v1/${path}`,
-    headers: { "content-type": "application/json" },
+    headers: ADMIN_JSON_HEADERS,
     body: JSON.stringify(body),
   });
   const text = await response.body.text();

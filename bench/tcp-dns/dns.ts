@@ -12,6 +12,7 @@ import { freePorts } from "../../bin/demo/ports.ts";
 import { askUdp, outcomeOf, queryOf } from "../../proxy/testing/test-dns.ts";
 import { startPatina } from "../../tests/support/process-fixture.ts";
 import { get, until } from "../../tests/support/request-fixture.ts";
+import { ADMIN_JSON_HEADERS, AUTHZ } from "../support/admin-token.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../support/measure.ts";
 import { has } from "../proxy/installed.ts";
 import { LOAD_CORE, PROXY_CORE } from "../proxy/pinning.ts";
@@ -100,7 +101,7 @@ async function startEdge(stack: AsyncDisposableStack): Promise<Edge> {
   const file = join(path, "patina.toml");
   const config = {
     db: { path: "patina.db" },
-    api: { addr: api },
+    api: { addr: api, authz: AUTHZ },
     dns: { addr: dns },
     proxy: { http },
     telemetry: { prometheus: { addr: metrics } },
@@ -133,7 +134,7 @@ async function publish(edge: Edge, ip: string, state: string): Promise<void> {
   const services = [{ name: "web", address: `${ip}:3000` }];
   const response = await fetch(`http://${edge.api}/v1/machines/m-${ip.replaceAll(".", "-")}`, {
     method: "PUT",
-    headers: { "content-type": "application/json" },
+    headers: ADMIN_JSON_HEADERS,
     body: JSON.stringify({ app: "shop", state, services }),
   });
   const text = await response.text();

@@ -42,7 +42,8 @@ beforeAll(async () => {
       `patina_certificates SELECT id || '.test', 'status', '{"at":1,"state":"active","reason":""}'`,
     ].map((insert) => `${ids} INSERT INTO ${insert} FROM a`);
     expect((await cluster.host(name).api("POST", "/v1/transactions", statements)).status).toBe(200);
-    const query = { method: "POST", body: '"SELECT count(*) FROM hostnames"' };
+    const headers = cluster.host(name).authorization;
+    const query = { method: "POST", headers, body: '"SELECT count(*) FROM hostnames"' };
     await until("the region is published", async () =>
       (await send(globals[at]!.apiPort, "/v1/queries", query)).text.includes(`[${apps}]`),
     );
@@ -80,8 +81,8 @@ async function excessOf(names: readonly string[], idleMs: number): Promise<strin
     await host.put(`/v1/machines/${app}`, machine.document(app));
     await host.put(`/v1/hostnames/${app}.test`, { app });
     await host.routes(`${app}.test`, "m");
-    for (const name of names)
-      await EVERYDAY_WORK[name]!({ folder: host.folder, apiPort: host.ports.api }, app);
+    const target = { folder: host.folder, apiPort: host.ports.api, headers: host.authorization };
+    for (const name of names) await EVERYDAY_WORK[name]!(target, app);
   }
   await sleep(idleMs);
   const [small, large] = [readWork("small"), readWork("large")];

@@ -9,6 +9,7 @@ import { setKey } from "../../../bin/config/config-file.ts";
 import { freePorts } from "../../../bin/demo/ports.ts";
 import { rootFolder } from "../../../bin/setup/paths.js";
 import { poll } from "../../../tests/support/request-fixture.ts";
+import { AUTHZ } from "../../support/admin-token.ts";
 import { callApi, endProcess } from "../../support/local-cluster.ts";
 import { childrenOf } from "../../support/process-figures.ts";
 
@@ -40,7 +41,7 @@ export class ProbedHost implements AsyncDisposable {
     fs.mkdirSync(this.#probes, { recursive: true });
   }
 
-  /** A client with the admin token. It exists once the host has started. */
+  /** A client for the host's API. It exists once the host has started. */
   get api(): Pool {
     return this.#api as Pool;
   }
@@ -56,12 +57,8 @@ export class ProbedHost implements AsyncDisposable {
     const [gossip, api] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
     const addresses = [`--set=gossip.addr=${gossip}`, `--set=api.addr=${api}`];
     await this.call(...setup, `--name=${this.name}`, "--addr=127.0.0.1", ...addresses);
-    this.#configure(keys);
-    const token = /^bearer-token = "(.+)"/m.exec(fs.readFileSync(this.#configFile, "utf8"))?.[1];
-    this.#api = new Pool(`http://${api}`).compose((dispatch) => (options, handler) => {
-      const headers = { authorization: `Bearer ${token}`, ...(options.headers as object) };
-      return dispatch({ ...options, headers }, handler);
-    }) as unknown as Pool;
+    this.#configure({ ...keys, "api.authz": AUTHZ });
+    this.#api = new Pool(`http://${api}`);
     const logFile = join(this.directory, "log.jsonl");
     const log = fs.openSync(logFile, "a");
     const env = { ...process.env, NODE_OPTIONS, PATINA_SOAK_PROBES: this.#probes };

@@ -104,8 +104,7 @@ describe.runIf(EMULATE !== "")("a release on arm64", { timeout: TEST_MS_MAX }, (
         [`/v1/machines/${name}-1`]: { app: name, region: "ams", state: "started", services },
       };
       for (const [path, document] of Object.entries(documents)) {
-        const request = { method: "PUT", body: JSON.stringify(document) };
-        const { status, text } = await send(portOf(platform.config(host).api.addr), path, request);
+        const { status, text } = await platform.callApi(host, "PUT", path, document);
         expect(status, text).toBe(200);
       }
     };

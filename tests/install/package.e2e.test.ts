@@ -314,8 +314,8 @@ async function expectToRun(installed: Installed): Promise<void> {
     const { port } = machine.address() as AddressInfo;
     const service = { name: "web", address: `127.0.0.1:${port}` };
     const document = { app: "hello", region: "test", state: "started", services: [service] };
-    await publish(worker.api, "hostnames/hello.test", { app: "hello", service: "web" });
-    await publish(worker.api, "machines/hello-1", document);
+    await publish(worker, "hostnames/hello.test", { app: "hello", service: "web" });
+    await publish(worker, "machines/hello-1", document);
     await until("the edge routes to the machine", async () => {
       const answer = await send(edge.http, "/", { headers: { host: "hello.test" } });
       return answer.status === 200 && answer.text === "hello";
@@ -342,17 +342,19 @@ async function expectToEmbed(installed: Installed): Promise<void> {
   expect(await outputOf(nodeOf(installed.folder), args, { cwd, env })).toBe("404\ntrue true\n");
 }
 
-async function publish(port: number, path: string, document: unknown): Promise<void> {
-  const request = { method: "PUT", body: JSON.stringify(document) };
-  const { status, text } = await send(port, `/v1/${path}`, request);
+async function publish({ api, token }: Host, path: string, document: unknown): Promise<void> {
+  const headers = { authorization: `Bearer ${token}` };
+  const request = { method: "PUT", headers, body: JSON.stringify(document) };
+  const { status, text } = await send(api, `/v1/${path}`, request);
   expect(status, text).toBeLessThan(300);
 }
 
-/** The ports and gossip address of a host that is ready. */
+/** The ports, gossip address and admin token of a host that is ready. */
 interface Host {
   readonly http: number;
   readonly api: number;
   readonly gossip: string;
+  readonly token: string;
 }
 
 async function startHost(
@@ -386,7 +388,8 @@ async function startHost(
     // These two events are logged by different threads, in either order.
     if (!isReady || host.gossip === "") continue;
     child.stderr.resume();
-    return host;
+    const token = await patina(installed, ["tokens", "admin", "--config", config]);
+    return { ...host, token: token.trim() };
   }
   throw new Error(`patina ${command} exited before it was ready:\n${said}`);
 }

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { accessWarnings, listenersOf } from "../../proxy/process/listener-access.ts";
 import { globalReplicaConfig } from "../../proxy/process/replicas/global-replica-config.ts";
+import { isApiOpen } from "../../replica/api/api-access.ts";
 import { loadConfig } from "./config-file.ts";
 import { databaseGroupsOf } from "./database-group.ts";
 import { overridesFromFlags } from "./overrides.ts";
@@ -95,6 +96,21 @@ test("the global API requires the regional API's token unless it has its own", (
     "one",
     "two",
   ]);
+});
+
+test("the global API is open with the regional one only on loopback, and unless it has its own authz", () => {
+  const open = "api.authz.required=false";
+  const isOpen = (...overrides: string[]) =>
+    isApiOpen(globalReplicaConfig(load(...overrides), "/state").api);
+  expect([isOpen(), isOpen(open), isOpen(open, "global.api.authz.bearer-token=two")]).toEqual([
+    false,
+    true,
+    false,
+  ]);
+  expect(isOpen("global.api.addr=192.0.2.1:8082")).toBe(false);
+  expect(() => load(open, "global.api.addr=192.0.2.1:8082")).toThrow(
+    /global\.api\.addr: .*loopback/,
+  );
 });
 
 test("an edge's listeners and access warnings include those of [global]", () => {

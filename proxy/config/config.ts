@@ -7,6 +7,7 @@
  */
 import { z } from "zod";
 import { LEVELS } from "#base/logger.ts";
+import { globalApiOf } from "../../replica/api/api-access.ts";
 import {
   adminSection,
   apiSection,
@@ -33,7 +34,6 @@ import { checkEnrollment, renewalSection, signerSection } from "./enrollment-sec
 import { uplinkSection } from "./uplink-section.ts";
 import { type CertificatesConfig, certificatesSection } from "./certificates-section.ts";
 import { type GlobalConfig, globalSection } from "./global-section.ts";
-import { globalApiOf } from "./host-role.ts";
 import { type ListeningConfig, portConflicts } from "./port-conflicts.ts";
 import { proxySection } from "./proxy-section.ts";
 import { cacheSection } from "./cache-section.ts";

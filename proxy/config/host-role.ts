@@ -31,13 +31,3 @@ export function acceptsRestrictedHosts({ gossip, restricted_hosts }: PatinaConfi
   const isMutual = !plaintext && tls?.client !== undefined && tls.ca_file !== undefined;
   return restricted_hosts.accept && !standalone && isMutual;
 }
-
-/** Returns the global API's config. It can change every region's routes, so it inherits the token. */
-export function globalApiOf(
-  { authz }: PatinaConfig["api"],
-  global: PatinaConfig["api"],
-): PatinaConfig["api"] {
-  // A global API with its own `authz` does not inherit `required = false`.
-  const own = global.authz && { "bearer-token": authz?.["bearer-token"], ...global.authz };
-  return { ...global, authz: own ?? authz };
-}

@@ -4,10 +4,10 @@
  * a firewall may restrict it further.
  */
 import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { isApiOpen } from "../../replica/api/api-access.ts";
+import { globalApiOf, isApiOpen } from "../../replica/api/api-access.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { adminPathOf, type EffectiveConfig } from "./effective-config.ts";
-import { acceptsRestrictedHosts, globalApiOf, metricsAddressOf } from "../config/host-role.ts";
+import { acceptsRestrictedHosts, metricsAddressOf } from "../config/host-role.ts";
 import { aboutGlobalReplica, globalReplicaConfig } from "./replicas/global-replica-config.ts";
 
 export interface ListenerAccess {

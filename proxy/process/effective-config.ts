@@ -165,8 +165,11 @@ export function listenOf(config: PatinaConfig, mode: Mode): SupervisorConfig["li
 }
 
 /** See `SupervisorConfig.readyFiles`. */
-function readyFilesOf({ db, global, gossip, replica }: PatinaConfig): string[] | undefined {
-  const hasPeers = gossip.bootstrap.length > 0 || (global?.gossip.bootstrap.length ?? 0) > 0;
+function readyFilesOf(config: PatinaConfig): string[] | undefined {
+  const { db, global, gossip, renewal, replica, signer } = config;
+  const hasBootstrap = gossip.bootstrap.length > 0 || (global?.gossip.bootstrap.length ?? 0) > 0;
+  // The files from `patina init` or `patina join` can show other members.
+  const hasPeers = hasBootstrap || (renewal ?? signer) !== undefined;
   // Importing `tableFileOf` would load the routing table's code into every thread and command.
   return hasPeers || replica.engine === "corrosion" ? [db.path, `${db.path}.table`] : undefined;
 }

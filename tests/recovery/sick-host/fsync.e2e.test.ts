@@ -30,7 +30,7 @@ test("a write is not confirmed during a stalled fsync, while it takes effect and
 
 test.each<[string, string, unknown]>([
   ["PUT", "apps/other", { name: "other" }],
-  ["PATCH", "apps/other", { name: "patched" }],
+  ["PATCH", "apps/other", { set: { cache: true } }],
   ["POST", "transactions", ["UPDATE apps SET name = 'sql' WHERE id = 'other'"]],
   ["POST", "apps/shop/purge", { all: true }],
   ["POST", "machines/shop-1/cordon", undefined],
@@ -38,6 +38,8 @@ test.each<[string, string, unknown]>([
   ["PUT", "grants/hosts/w", { apps: ["shop"] }],
   ["DELETE", "apps/other", undefined],
 ])("%s /v1/%s gets 507 while fsync fails, also when it is repeated", async (...request) => {
+  // The first write to a truncated WAL makes SQLite fsync its header, and would be rolled back.
+  expect((await edge.put("apps/probe", { name: "before" })).status).toBe(200);
   edge.host.setDisk("sync-failing");
   for (let count = 0; count < 2; count++) {
     const { status, text } = await edge.call(...request);

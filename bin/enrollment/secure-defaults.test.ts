@@ -92,3 +92,14 @@ test("a joining host writes each inherited value that is not the default", async
   await platform.add("worker");
   expect(inheritedKeysOf(platform.config("worker"))).toEqual(keys);
 });
+
+test("init on a worker host accepts another ACME directory, which the edges that join get", async () => {
+  const directory = "https://127.0.0.1:14000/dir";
+  await using platform = await Platform.create(
+    "--role=worker",
+    `--set=acme.directory=${directory}`,
+  );
+  await platform.add("edge", "--role=edge");
+  for (const host of ["first", "edge"])
+    expect(platform.config(host).acme).toMatchObject({ directory, default_tls: "auto" });
+});

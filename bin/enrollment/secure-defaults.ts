@@ -38,7 +38,10 @@ export function newSecureDefaults(configFile: string, set: readonly string[] = [
 export function secureKeysOf(source: NewHost): Record<string, unknown> {
   const { host, secure } = source.grant;
   if (secure === undefined || source.isChart === true) return {};
+  // A worker host that signs passes its `[acme]` section on to new edges, so a partial one is completed.
+  const setsAcme = overridesFromFlags(source.set ?? []).some(({ key }) => key.startsWith("acme."));
   return {
+    ...(setsAcme && { acme: { ...secure.acme } }),
     "api.authz.bearer-token": randomBytes(24).toString("hex"),
     "sources.files.path": SITES_DIRECTORY,
     ...(host.role === "edge" && httpsKeysOf(secure, source)),

@@ -142,12 +142,14 @@ async function createCluster(paths: HostPaths, options: InitOptions): Promise<Ne
   await signer.directory.initialize({ isPerRegion });
   await signer.directory.createEdgeKey();
   await signer.directory.saveInheritedKeys(NEW_CLUSTER_KEYS);
-  await signer.directory.saveSecureDefaults(newSecureDefaults(paths.configFile, set));
+  const defaults = newSecureDefaults(paths.configFile, set);
+  await signer.directory.saveSecureDefaults(defaults);
   if (isPerRegion) await signer.directory.addRegion(region);
   const keys = await generateHostKeys();
   const grant = await signer.admitSigner(admission, keyRequestsOf(keys, addresses));
   assert(!(grant instanceof Rejection), "a new cluster must accept its first host");
-  const notes = await writeHostFiles(paths, keys, { grant, addresses, signer: section, set });
+  const source = { grant: { ...grant, secure: defaults }, addresses, signer: section, set };
+  const notes = await writeHostFiles(paths, keys, source);
   const summary = `Created a cluster with the ${role} ${name} at ${ip}, in the region ${region}.`;
   return { summary, notes };
 }

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
+import { deletionRowId } from "#model/rows/app-deletions.ts";
 import { sentMachine, SimulatedHost } from "../../proxy/control/hosts/uplink/host-fixture.ts";
 import type { MemberMessage } from "../../proxy/control/hosts/uplink/messages.ts";
 import { REMOVED_TEXT } from "../../proxy/removals/own-removal.ts";
@@ -411,7 +412,9 @@ async function expectOthersUnaffected(): Promise<void> {
 /** Returns all rows of the routing tables, except for the hostile host's own and the leases. */
 async function rowsOfOthers(): Promise<string> {
   const queries = [
-    "apps WHERE id NOT GLOB 'settings/@grant/identity/*' OR id GLOB '*/good'",
+    // The operator's deletion of the approved app `wiki` leaves a record.
+    `apps WHERE (id NOT GLOB 'settings/@grant/identity/*' OR id GLOB '*/good')
+      AND id NOT GLOB '${deletionRowId("wiki", "*")}'`,
     "hostnames",
     "nodes WHERE id NOT IN ('bad', 'flood', 'asker') AND id NOT GLOB 'actor/*'",
     "machines WHERE id NOT GLOB 'bad~*'",

@@ -54,6 +54,20 @@ test.each(["", '{"format":1,"id":', "[]", "\0".repeat(100)])(
   },
 );
 
+test("a release is reported once it is saved, and as a problem if the save fails", async () => {
+  const now = Date.now();
+  await writeStall(stateFolder, evidence(now - 2_000), 20);
+  const other = { ...evidence(now - 1_000), breadcrumb: { ...ROW, actor: "x", key: "m2" } };
+  await writeStall(stateFolder, other, 20);
+  const store = await open();
+  const release = (id: string) => store.run({ kind: "quarantine", action: "release", id });
+  const file = join(stateFolder, "quarantine.json");
+  expect(await release("c1")).toMatchObject({ id: "c1" });
+  expect(readFileSync(file, "utf8")).not.toContain('"c1"');
+  mkdirSync(`${file}.tmp`);
+  expect(await release("c2")).toMatchObject({ isUnsaved: true });
+});
+
 test("a truncated quarantine file is renamed, and the state is rebuilt from the stall reports", async () => {
   const now = Date.now();
   const other = { ...ROW, key: "m2", version: 8 };

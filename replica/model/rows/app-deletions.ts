@@ -5,14 +5,13 @@
  * its region. It has no owner, so it outlives the host that wrote it. Version 0.8 accepts a row without an owner
  * below the prefix of approvals, and ignores this one because it is not a valid approval.
  */
-import { randomBytes } from "node:crypto";
 import { APPROVAL_PREFIX } from "./approvals.ts";
 
 export const DELETION_PREFIX = `${APPROVAL_PREFIX}@deleted/`;
 
 /** Returns a unique ID for a deletion, which starts with its time in Unix milliseconds. */
 export function newDeletionId(nowMs: number): string {
-  return `${Math.trunc(nowMs)}-${randomBytes(6).toString("hex")}`;
+  return `${Math.trunc(nowMs)}-${crypto.getRandomValues(new Uint8Array(6)).toHex()}`;
 }
 
 /** Returns the time of a deletion by the clock of the host that performed it. */

@@ -4,6 +4,7 @@
  */
 import { Pool } from "undici";
 import { get, send, until, untilTrue } from "../../tests/support/request-fixture.ts";
+import { ADMIN_TOKEN } from "../support/admin-token.ts";
 import { type Host, type LocalCluster, machineOn, sleep } from "../support/local-cluster.ts";
 import { type BenchContext, percentile, type Sample } from "../support/measure.ts";
 import { EXPENSIVE_WRITES, manyRules } from "./known-cases.ts";
@@ -50,7 +51,6 @@ export class TokenLoad {
       name: "tokens",
       kind: "edge",
       bootstrap: [],
-      config: { api: { authz: { "bearer-token": ADMIN_TOKEN } } },
       code: context.flags.get("code"),
     });
     await edge.ready();
@@ -188,7 +188,6 @@ export class TokenLoad {
   }
 }
 
-const ADMIN_TOKEN = "the-admin-token-of-the-benchmark";
 /** The default quotas allow 1,000 machines with 10,000 services. */
 const MACHINES = 1_000;
 const SERVICES = 10;

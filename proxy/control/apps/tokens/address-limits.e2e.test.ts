@@ -214,10 +214,18 @@ test("a token can update and stop a machine at a shared address, but not start i
     expect(await put({ ...machine, state })).toContain(IN_USE);
 });
 
-test("on a host with autostart, a token cannot publish a stopped machine at another app's address", async () => {
-  const { put } = startPlain({ autostart: { start_command: ["true"] } });
+test("a token cannot reserve another app's address with a stopped machine", async () => {
+  const { put } = startPlain();
   await host.publisher.backend.put("machines", machineOf("other", "192.0.2.7:80"));
   expect(await put({ ...machineOf("mine", "192.0.2.7:80"), state: "stopped" })).toContain(IN_USE);
+});
+
+test("on a host with autostart, a token cannot update a stopped machine at another app's address", async () => {
+  const { put } = startPlain({ autostart: { start_command: ["true"] } });
+  const stopped = { ...machineOf("mine", "192.0.2.7:80"), state: "stopped" };
+  for (const one of [stopped, machineOf("other", "192.0.2.7:80")])
+    await host.publisher.backend.put("machines", one);
+  expect(await put({ ...stopped, version: "2" })).toContain(IN_USE);
 });
 
 test("without a relay, only a token of a release without ports and quotas keeps all ports", async () => {

@@ -91,9 +91,8 @@ export class AddressLimits {
       else if (!this.#isOwnedBy(grant.app, place.host))
         unlabelled.set(placeText(place), { place, isOwn });
     }
-    if (this.#mayConnectTo(machine))
-      for (const { place, isOwn } of unlabelled.values())
-        await this.#assertFree(grant, place, isOwn);
+    for (const { place, isOwn } of unlabelled.values())
+      await this.#assertFree(machine, place, isOwn);
     const marked = withBindings(machine, bound);
     return { ...marked, state: this.#stateOf(marked) };
   }
@@ -147,14 +146,17 @@ export class AddressLimits {
     );
   }
 
-  /** Throws if another app has a service at the place, unless the token's app already shares it. */
-  async #assertFree({ app }: AppGrant, place: Place, isOwn: boolean): Promise<void> {
+  /**
+   * Throws if another app has a service at the place, unless the machine's app already shares it. That includes
+   * a stopped machine, which would keep the other app from starting its own again.
+   */
+  async #assertFree(machine: MachineDocument, place: Place, isOwn: boolean): Promise<void> {
+    const app = machine.appId;
     const users = await this.#searches.run(app, () =>
       findAddressUsers(this.#options, place, isOwn),
     );
-    const isShared = users.some(
-      (one) => one.app === app && one.host === place.host && one.state === "started",
-    );
+    const own = users.filter((one) => one.app === app && one.host === place.host);
+    const isShared = own.some(({ state }) => state === "started" || !this.#mayConnectTo(machine));
     if (!isShared && users.some((one) => one.app !== app))
       throw scopeError(`${placeText(place)} leads to a backend of another app`);
   }

@@ -27,9 +27,12 @@ export function findAdminToken(config: PatinaConfig): string | undefined {
   }
 }
 
-/** Returns the config with its generated token, if it has one. Throws like `findAdminToken`. */
-export function withSavedAdminToken(config: PatinaConfig): PatinaConfig {
-  const token = findAdminToken(config);
+/**
+ * Returns the config as `withAdminToken` would, but saves nothing. If there is no token yet, a placeholder stands in
+ * for it only if `isReplacing` is true. Throws like `findAdminToken`.
+ */
+export function withSavedAdminToken(config: PatinaConfig, isReplacing: boolean): PatinaConfig {
+  const token = findAdminToken(config) ?? (isReplacing ? "a new token" : undefined);
   return token === undefined ? config : withToken(config, token);
 }
 

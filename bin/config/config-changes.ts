@@ -63,11 +63,12 @@ export function planReload(
     kept.length === 0
       ? wanted
       : loadConfig({ ...options, overrides: [...overrides, ...structuredClone(kept)] });
-  const next = withSavedAdminToken(loaded.config);
+  const hasToken = running.api.authz?.["bearer-token"] !== undefined;
+  const next = withSavedAdminToken(loaded.config, hasToken);
   return {
     loaded,
     applied: changesBetween(running, next),
-    needsRestart: changesBetween(next, withSavedAdminToken(wanted.config)),
+    needsRestart: changesBetween(next, withSavedAdminToken(wanted.config, hasToken)),
   };
 }
 

@@ -52,7 +52,7 @@ function awaitedPeers({ collection, rings }: ReplicaCore): string {
   if (bootstrap?.hasUnresolved === true) entries.push("a name that does not resolve");
   return entries.length === 0
     ? "a complete peer, or for its peers to reach their bootstrap peers"
-    : `a complete peer, or for these entries of gossip.bootstrap: ${entries.join(", ")}`;
+    : `a complete peer, or for these bootstrap peers: ${entries.join(", ")}`;
 }
 
 /**

@@ -52,7 +52,9 @@ test("the generated token is private, is accepted, and appears in no log or chec
 test("commands find the generated token, also if --api-addr names the host's own API", async () => {
   expect(await patina("apps", "list")).toMatchObject({ code: 0 });
   expect(await patina("apps", "list", "--api-addr", host.apiAddress)).toMatchObject({ code: 0 });
-  expect(await patina("tokens", "create", "reader", "--read-only")).toMatchObject({ code: 0 });
+  const grants = ["--app", "shop", "--network", "127.0.0.1", "--loopback-port", "3000-3009"];
+  expect(await patina("tokens", "create", "shop-ci", ...grants)).toMatchObject({ code: 0 });
+  expect((await patina("tokens", "list")).stdout).toContain("127.0.0.1 ports=3000-3009");
 });
 
 test("commands do not send the host's token to another address", async () => {
@@ -82,7 +84,10 @@ test("a reload and a restart keep the token, and a reload replaces one whose fil
   expect((await put(host, first)).status).toBe(200);
 
   rmSync(tokenFile());
-  expect(await reload()).toMatchObject({ code: 0, stdout: expect.stringContaining("api.authz") });
+  expect(await reload()).toMatchObject({
+    code: 0,
+    stdout: expect.stringMatching(/api\.authz\.bearer-token +"\[secret]" -> "\[secret]"/),
+  });
   const authorization = `Bearer ${readFileSync(tokenFile(), "utf8").trim()}`;
   expect([(await put(host, first)).status, (await put(host, { authorization })).status]).toEqual([
     401, 200,

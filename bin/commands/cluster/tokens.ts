@@ -15,6 +15,7 @@ interface Token {
   readonly hostnames?: readonly string[];
   readonly custom_domains?: boolean;
   readonly networks?: readonly string[];
+  readonly loopback_ports?: readonly string[];
   readonly expires_at: number | null;
 }
 
@@ -90,16 +91,12 @@ export async function list(options: ObjectOptions): Promise<void> {
   const { tokens } = await callJson<{ tokens: Token[] }>(apiTarget(options), call);
   if (options.json === true) return printJson({ tokens });
   if (tokens.length === 0) return remark('this host has no tokens; see "patina tokens create"');
-  const rows = tokens.map(
-    ({ name, scope, app, hostnames = [], custom_domains, networks = [], expires_at }) => [
-      name,
-      app === undefined ? scope : `${scope} ${app}`,
-      [...(custom_domains === true ? ["custom-domains"] : []), ...hostnames, ...networks].join(
-        " ",
-      ) || "-",
-      expiryText(expires_at),
-    ],
-  );
+  const rows = tokens.map((token) => [
+    token.name,
+    token.app === undefined ? token.scope : `${token.scope} ${token.app}`,
+    grantsText(token),
+    expiryText(token.expires_at),
+  ]);
   printFirst(rows, (shown) =>
     print(fitColumns([["token", "scope", "grants", "expires (UTC)"], ...shown])),
   );
@@ -119,6 +116,18 @@ function quotaOf(flag: string, typed?: string, app?: string): number | null | un
   if (/^\d{1,10}$/.test(typed)) return Number(typed);
   if (typed === "none") return null;
   throw usageError(`${flag}: found "${typed}"; allowed: a whole number, or "none"`);
+}
+
+function grantsText(token: Token): string {
+  const { custom_domains, hostnames = [], networks = [], loopback_ports: ports = [] } = token;
+  return (
+    [
+      ...(custom_domains === true ? ["custom-domains"] : []),
+      ...hostnames,
+      ...networks,
+      ...(ports.length === 0 ? [] : [`ports=${ports.join(",")}`]),
+    ].join(" ") || "-"
+  );
 }
 
 function expiryText(expiresAt: number | null): string {

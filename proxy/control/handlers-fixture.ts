@@ -20,6 +20,7 @@ export interface ServiceParts {
   readonly bearerToken?: string | null;
   readonly tokens?: ApiTokens;
   readonly reservedDomains?: readonly string[];
+  readonly hasDefaultAuth?: () => Promise<boolean>;
   readonly dashboardData?: DashboardOptions;
   readonly requests?: RequestStore;
   readonly usage?: () => Promise<UsageBackend>;
@@ -28,8 +29,8 @@ export interface ServiceParts {
 /** Returns the handlers of all services. The routes of services that are not set up here return 404. */
 export function serviceHandlers(backend: ObjectBackend, parts: ServiceParts): ApiHandlers {
   const { bearerToken = null, tokens = null, dashboardData: data = null } = parts;
-  const { reservedDomains = [] } = parts;
-  const publisher = { expiredHosts: { hasExpired: () => false } };
+  const { reservedDomains = [], hasDefaultAuth = () => Promise.resolve(false) } = parts;
+  const publisher = { expiredHosts: { hasExpired: () => false }, hasDefaultAuth };
   return apiHandlersOf(
     new Map<ControlService, object | null>([
       ...SERVICES.map((service) => [service, null] as const),

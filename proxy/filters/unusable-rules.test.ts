@@ -34,6 +34,11 @@ test.each<[Record<string, unknown>, string]>([
   [{ forward_auth: { ...CHECK, path: "/check?rd=$request_uri" } }, "forward_auth.path"],
   [limit({ path_prefix: "/login/*" }), 'path_prefix: "/login"'],
   [limit({ by: "header:$http_x_key" }), 'write "x-key"'],
+  [{ basic_auth: [], auth_public_paths: "/" }, "every protected path is public"],
+  [{ auth_paths: "/a,/b/c", auth_public_paths: "/a,/b" }, "every protected path is public"],
+  [{ ip_allow: ["10.0.0.1", "203.0.113.5/0"] }, 'write "0.0.0.0/0"'],
+  [{ auth_skip_networks: "10.0.0.1, 2001:db8::/0" }, 'write "::/0"'],
+  [{ routes: [{ match: { path_prefix: "/admin/" } }, BLOCK] }, "routes.1: an earlier rule"],
   [{ route_from: "shop-*" }, "each name in full"],
 ])("the settings %j are unusable, and the message names the fix", (settings, fix) => {
   expect(describe(settings)).toEqual([expect.stringContaining(fix)]);
@@ -42,6 +47,14 @@ test.each<[Record<string, unknown>, string]>([
 test.each<Record<string, unknown>>([
   { ip_allow: [], via: null, auth_paths: null },
   block({ path: "/a%2A" }),
+  { auth_public_paths: "/" },
+  { basic_auth: [], auth_paths: "/a,/b", auth_public_paths: "/a,/b/c" },
+  { ip_allow: ["0.0.0.0/0", "::/0", "10.1.2.3/8"] },
+  { routes: [BLOCK, { match: BLOCK.match }] },
+  { routes: [{ match: { path_prefix: "/ADMIN" } }, BLOCK] },
+  { routes: [{ match: { ...BLOCK.match, method: "GET" } }, BLOCK] },
+  { routes: [{ match: BLOCK.match, hostnames: "in.test" }, BLOCK] },
+  { routes: [{ match: { path_prefix: "/" } }, { respond: { status: 404 } }] },
   { routes: [{ ...BLOCK, hostnames: "later.test", to: null }] },
   { routes: [{ match: { path: "/api/*" }, to: { service: "api" } }] },
   { routes: [{ ...BLOCK, respond: { status: 403, body: "$remote_addr" } }] },

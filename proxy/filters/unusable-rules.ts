@@ -5,7 +5,9 @@
 import { type SyntaxTree, syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { type CaseFields, selectCaseless } from "../../routing/rules/path-case.ts";
 import { ROUTES_SYNTAX } from "../../routing/rules/rule-syntax.ts";
+import { hasOnlyPublicPaths, ONLY_PUBLIC_PATHS } from "./auth-mistakes.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "./settings.ts";
 
 export interface UnusableRule {
@@ -29,6 +31,8 @@ export function findUnusableRules(written: AppSettings, normalized: AppSettings)
   const all = [
     ...findEmptyValues(written, isGuarding),
     ...findEmptyMethods(rules),
+    ...findZeroPrefixes(written),
+    ...findShadowedDenials(normalized),
     ...syntaxWarnings(syntax, normalized)
       .filter(({ keys }) => !PAGE_FIELDS.includes(String(keys.at(-1))) || keys[0] === "routes")
       .map(({ keys, warning }) => ({ keys, message: warning })),
@@ -36,15 +40,28 @@ export function findUnusableRules(written: AppSettings, normalized: AppSettings)
   return all.slice(0, FINDINGS_MAX);
 }
 
-/** Returns one line for each unusable rule. `field` is the name of the settings in their document. */
+/** Returns one line for each unusable rule of an app. `field` is the name of the settings in their document. */
 export function describeUnusableRules(
   written: AppSettings,
   normalized: AppSettings | null,
   field = "settings",
 ): string[] {
-  return findUnusableRules(written, normalized ?? {}).map(
-    ({ keys, message }) => `${field}.${keys.join(".")}: ${message}`,
+  const rules = findUnusableRules(written, normalized ?? {});
+  // The same values can work in `proxy.app_defaults`, because an app can replace the public paths.
+  if (hasOnlyPublicPaths(normalized ?? {}))
+    rules.push({ keys: ["auth_public_paths"], message: ONLY_PUBLIC_PATHS });
+  return rules.map(({ keys, message }) => `${field}.${keys.join(".")}: ${message}`);
+}
+
+/** Returns the routing rules that respond with 400 or more, except for those of Kubernetes routes. */
+export function listDenials(normalized: AppSettings): AppSettings[] {
+  const rules = objectsIn(normalized["routes"]);
+  const actions = rules.map(
+    ({ name, respond, to }) =>
+      ({ name, respond, to: to ? objectsIn(to) : undefined }) as CaseFields,
   );
+  const denials = selectCaseless(actions);
+  return rules.filter((_rule, at) => denials.has(actions[at] as CaseFields));
 }
 
 /** YAML reads a key as null if its last entry is commented out, or if a template's variable is unset. */
@@ -77,6 +94,44 @@ function* findEmptyMethods(rules: readonly AppSettings[]): Generator<UnusableRul
   }
 }
 
+/** Finds an entry such as `203.0.113.5/0`, which is normalized to the network of all addresses. */
+function* findZeroPrefixes(written: AppSettings): Generator<UnusableRule> {
+  for (const [typed, value] of Object.entries(written)) {
+    if (!ADMITTING_LISTS.includes(APP_SETTINGS.nameOf(typed) ?? "")) continue;
+    const entries = [value].flat().flatMap((one) => String(one).split(/[,\s]+/));
+    const entry = entries.find((one) => /\/0+$/.test(one) && /[1-9a-f]/i.test(one));
+    if (entry === undefined) continue;
+    const all = entry.includes(":") ? "::/0" : "0.0.0.0/0";
+    const message = `"${entry}" admits every address; correct the prefix length, or write "${all}"`;
+    yield { keys: [typed], message };
+  }
+}
+
+/** Finds denials whose conditions all repeat those of earlier forwarding rules, which have precedence. */
+function* findShadowedDenials(normalized: AppSettings): Generator<UnusableRule> {
+  const denials = new Set(listDenials(normalized));
+  if (denials.size === 0) return;
+  const forwardedByScope = new Map<string, Set<string>>();
+  for (const [at, rule] of objectsIn(normalized["routes"]).entries()) {
+    const { hostnames, listeners, match, respond, redirect } = rule;
+    const scope = JSON.stringify([hostnames, listeners]);
+    const forwarded = forwardedByScope.getOrInsert(scope, new Set());
+    const matches = objectsIn(match ?? {}).map(describeMatch);
+    if (denials.has(rule)) {
+      // A rule without conditions is a fallback, which a site with `paths` gets even if nothing is left for it.
+      const isFallback = (hostnames ?? listeners ?? match) === undefined;
+      if (!isFallback && matches.length > 0 && matches.every((one) => forwarded.has(one)))
+        yield { keys: ["routes", at], message: SHADOWED };
+    } else if ((respond ?? redirect) === undefined) {
+      for (const one of matches) forwarded.add(one);
+    }
+  }
+}
+
+function describeMatch({ path_prefix: prefix = "", ...others }: AppSettings): string {
+  return JSON.stringify([String(prefix).replace(/\/$/, ""), others]);
+}
+
 /** Returns whether a rule responds, redirects some requests, or leads to another app, which may check them. */
 function protectsMachines({ respond, redirect, match, to }: AppSettings): boolean {
   if (respond !== undefined || (redirect !== undefined && match !== undefined)) return true;
@@ -105,4 +160,7 @@ const EMPTY_FIELD =
   "the key has no value, so the rule would forward other requests than intended; add a value or remove the key";
 const EMPTY_METHODS =
   "an empty list of methods matches no request; omit the method to match all of them";
+const ADMITTING_LISTS = ["ip_allow", "auth_skip_networks", "maintenance_allow"];
+const SHADOWED =
+  "an earlier rule forwards the requests that this rule denies; move this rule ahead of it, or remove one of the two";
 const FINDINGS_MAX = 20;

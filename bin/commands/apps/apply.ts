@@ -30,7 +30,8 @@ import {
   warnAboutFailingBackends,
 } from "./applied-sites.ts";
 import type { DeployLimits } from "./deploy.ts";
-import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts";
+import { loadFiles, requireObjects } from "./object-files.ts";
+import { assertRulesWork } from "./rule-checks.ts";
 
 interface ApplyOptions extends DeployLimits {
   readonly dryRun?: boolean;
@@ -282,7 +283,7 @@ async function loadObjects(
   readSiteDefaults: () => SiteDefaults,
 ): Promise<AppliedSites> {
   const objects = requireObjects([path]);
-  remark(unusedProtections(objects, { hasOtherSources: true }));
+  await assertRulesWork(path, objects, api);
   if (objects.every(({ site }) => site === undefined)) return { objects, handovers: [] };
   // A site's machines must get the same IDs as from the host's watched directory.
   const node = await nodeOf(api);

@@ -2,13 +2,13 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
-import { didYouMean } from "#base/text/did-you-mean.ts";
 import { usageError } from "../../errors.ts";
 import {
   listDocumentFiles,
   loadDocumentFile,
   skippedFileWarning,
 } from "../../../proxy/control/sources/files/document-directory.ts";
+import { findConditionalErrors } from "../../../proxy/control/sources/files/conditional-errors.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import type { Environment } from "../../../proxy/control/sources/files/environment-values.ts";
 import { unusedRulesWarning } from "../../../proxy/control/sources/object-audit.ts";
@@ -31,7 +31,7 @@ export interface ObjectFiles {
 export function checkFiles(paths: readonly string[]): void {
   // No config allows a variable here, so the check reads none.
   const objects = requireObjects(paths, { allowed: null, values: {}, isOffline: true });
-  remark(unusedProtections(objects, { hasOtherSources: false }));
+  remark(unusedProtections(objects));
   const counts = DECLARED_KINDS.map((kind) => {
     const { length } = objects.filter(({ declaration }) => declaration.kind === kind);
     return `${length} ${length === 1 ? NOUNS[kind] : kind}`;
@@ -99,25 +99,27 @@ export function loadFiles(
 }
 
 /**
- * Warns about the access rules of apps that no object in the files uses. If such objects may be published
- * in another way, it warns only when the files use an undefined app with a similar ID.
+ * Warns about access rules that cannot work with only the objects in the files. A host or `patina apply` decides
+ * whether they are errors. If other sources may publish an app's routes, their absence alone is not reported.
  */
 export function unusedProtections(
   objects: readonly Found[],
-  { hasOtherSources }: { readonly hasOtherSources: boolean },
+  { hasOtherSources = false, hasDefaultAuth = false } = {},
 ): string[] {
   const used = new Set(
     objects.flatMap(({ declaration: { document } }) => ("appId" in document ? document.appId : [])),
   );
-  const apps = objects.filter(({ declaration }) => declaration.kind === "apps");
-  const undefinedIds = used.difference(
-    new Set(apps.map(({ declaration }) => declaration.document.id)),
+  const errorsByApp = Map.groupBy(
+    findConditionalErrors(objects).filter(({ kind }) => kind !== "auth" || !hasDefaultAuth),
+    ({ app }) => app,
   );
-  return apps.flatMap(({ file, declaration: { document } }) => {
-    const warning = used.has(document.id) ? null : unusedRulesWarning(document as AppDocument);
-    if (warning === null) return [];
-    const hint = didYouMean(document.id, undefinedIds);
-    return hasOtherSources && hint === "" ? [] : `${file}: ${warning}${hint}`;
+  return objects.flatMap(({ file, declaration: { kind, document } }) => {
+    if (kind !== "apps") return [];
+    const errors = errorsByApp.get(document.id);
+    if (errors !== undefined) return errors.map(({ text }) => `${file}: ${text}`);
+    if (hasOtherSources || used.has(document.id)) return [];
+    const warning = unusedRulesWarning(document as AppDocument);
+    return warning === null ? [] : `${file}: ${warning}`;
   });
 }
 

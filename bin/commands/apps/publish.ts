@@ -34,6 +34,11 @@ export async function publish(
   }: { readonly perSecond?: number; readonly strict?: boolean } = {},
 ): Promise<void> {
   const documents = readDocuments(file, strict);
+  if (documents.some(({ kind }) => kind === "apps")) {
+    // Publishing only machines is frequent, and does not need to load the schema of the settings.
+    const { assertRulesWork, outlineOf } = await import("./rule-checks.ts");
+    await assertRulesWork(file, documents.map(outlineOf), options);
+  }
   for (const [index, { kind, id, document, locate }] of documents.entries()) {
     if (index > 0 && perSecond < Infinity) await wait(1_000 / perSecond);
     const path = `/v1/${kind}/${encodeURIComponent(id)}${strict ? "?strict=true" : ""}`;

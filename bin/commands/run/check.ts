@@ -28,6 +28,7 @@ import { requireQuicBackends } from "../../config/native-components.ts";
 import { checkStart, findRunningProcess } from "../../config/start-check.ts";
 import { upgradeSteps } from "../../config/upgrade-steps.ts";
 import { overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
+import { hasAuthentication } from "../../../proxy/filters/auth-mistakes.ts";
 import { loadFiles, unusedProtections } from "../apps/object-files.ts";
 import { foldColumns } from "../../terminal/listing.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
@@ -114,7 +115,9 @@ function checkWatchedFiles(config: LoadedConfig["config"], mode: Mode): readonly
   const environment = { allowed: env, values: process.env, isOffline: true };
   const { objects, errors, warnings } = loadFiles([path], replica.node, environment);
   const hasOtherSources = (sources.docker ?? sources.consul ?? sources.kubernetes) !== undefined;
-  const unused = errors.length > 0 ? [] : unusedProtections(objects, { hasOtherSources });
+  const hasDefaultAuth = hasAuthentication(config.proxy.app_defaults);
+  const unused =
+    errors.length > 0 ? [] : unusedProtections(objects, { hasOtherSources, hasDefaultAuth });
   remark([...warnings, ...unused].map((text) => `warning: ${text}`));
   // A worker host does not know the edges' config.
   if (mode === "edge") {

@@ -20,7 +20,7 @@ import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, protectsRoutes, unpublishedApp } from "./app-holds.ts";
 import type { PassResult } from "./handover-state.ts";
 import { hasFieldsOf } from "./document-equality.ts";
-import { useAppliedFiles } from "./files/applied-files.ts";
+import { AppliedFiles } from "./files/applied-files.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineRetirement, type RetirementPlan } from "./machine-retirement.ts";
 import { mergeUnits } from "./merge-units.ts";
@@ -95,6 +95,7 @@ export class Reconciler {
   #delays: string[] = [];
   #hasHeldObjects = false;
   readonly #problemLog: ProblemLog;
+  readonly #appliedFiles: AppliedFiles;
   readonly #deferred = new Map<string, Deferred>();
   /** Objects that are known to exist in the database. */
   readonly #verified = new Set<string>();
@@ -112,6 +113,7 @@ export class Reconciler {
   constructor(options: ReconcilerOptions) {
     this.#options = options;
     this.#problemLog = new ProblemLog(options.source, options.log);
+    this.#appliedFiles = new AppliedFiles(options);
     this.#policy = options.policies[options.source];
     const warn = (text: string) =>
       options.log.warn?.("source-warning", text, { source: options.source });
@@ -209,7 +211,7 @@ export class Reconciler {
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
     const [units, declared] = [this.#units, new Map(this.#declarations)];
     const updates = this.#updates;
-    const unread = this.#unread && (await useAppliedFiles(this.#unread, declared, this.#options));
+    const unread = this.#unread && (await this.#appliedFiles.select(this.#unread, declared));
     const state = this.#describeSource(declared);
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;
@@ -536,7 +538,13 @@ export class Reconciler {
   #report(objects: number, conflicts: readonly SourceError[], admission?: Admission) {
     const { log, source, onPass } = this.#options;
     const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
-    const errors = [...this.#sourceProblems.map((text) => ({ text })), ...conflicts, ...failures];
+    const files = this.#appliedFiles;
+    const ofSource = [...this.#sourceProblems, ...files.errors.map(({ text }) => text)];
+    const errors = [
+      ...ofSource.map((text) => ({ text: files.describe(text) })),
+      ...conflicts,
+      ...failures,
+    ];
     const problems = new Set([...errors.map(({ text }) => text), ...this.#delays]);
     this.#problemLog.update(problems);
     const { published, removed } = this.#counts;
@@ -546,7 +554,10 @@ export class Reconciler {
     }
     this.#counts = { published: 0, removed: 0 };
     const { appByProblem = [], warnings: ofPolicy = [], remedyByMessage } = admission ?? {};
-    const appByMessage = new Map([...this.#appByMessage, ...appByProblem]);
+    const appByMessage = new Map(appByProblem);
+    for (const [text, app] of this.#appByMessage)
+      appByMessage.getOrInsert(files.describe(text), app);
+    for (const { text, app } of files.errors) appByMessage.set(files.describe(text), app);
     const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#steps?.audit.warnings ?? [])];
     onPass?.({ objects, problems: [...problems], warnings, appByMessage, remedyByMessage });
     return {

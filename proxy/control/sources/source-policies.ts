@@ -4,6 +4,7 @@ import type { Publisher } from "../apps/objects/publisher.ts";
 import type { AppHolds } from "./app-holds.ts";
 import { createDockerPolicy } from "./docker/docker-policy.ts";
 import { LabelApps } from "./docker/label-apps.ts";
+import { ANY_AUTH } from "./docker/traefik-rules.ts";
 import { createFilesPolicy } from "./files/files-policy.ts";
 import type { MemberApps } from "./restricted/member-apps.ts";
 import type { SharedSites } from "./sites/coordination/shared-sites.ts";
@@ -40,7 +41,8 @@ export function createRestrictedPolicies(publisher: Publisher, apps: MemberApps)
         };
       },
     },
-    docker: createDockerPolicy(publisher, apps, (id) => apps.listSettings(id)),
+    // This host cannot see whether the operator or the edges' defaults supply authentication.
+    docker: createDockerPolicy(publisher, apps, (id) => [...apps.listSettings(id), ANY_AUTH]),
     consul: { isAuthoritative: false, admit: (state) => apps.apply(state) },
   };
 }

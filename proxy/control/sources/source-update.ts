@@ -27,7 +27,7 @@ export interface Declaration {
    * containers are published only while it has these rules.
    */
   readonly requiredRules?: readonly string[];
-  /** For a container's machine, the access rules that its Traefik labels have and its own labels lack. */
+  /** For a container's machine, the access rules that its Traefik labels or its options for authentication need, and its own labels lack. */
   readonly traefikRules?: {
     /** The name of a label, by the setting that the app needs instead. */
     readonly labelByRule: Readonly<Record<string, string>>;
@@ -35,7 +35,22 @@ export interface Declaration {
   };
   /** The app of the entry in `sites` that defines this object. */
   readonly site?: string | undefined;
+  /** For an app in a file, its mistakes that the rest of the cluster may resolve. */
+  readonly conditionalErrors?: readonly ConditionalError[];
 }
+
+/** An access rule that cannot work unless the cluster has the part that `kind` names. See `conditional-errors.ts`. */
+export type ConditionalError = { readonly app: string; readonly text: string } & (
+  | { readonly kind: "auth" }
+  | { readonly kind: "hostnames"; readonly names: readonly string[] }
+  | {
+      readonly kind: "routes";
+      /** The app with a similar ID, for which the input has a hostname or machine but no access rule. */
+      readonly intended: string;
+      /** True if the input replaces the settings of that app. */
+      readonly isRedefined: boolean;
+    }
+);
 
 /** A declaration, and the unit from which it is published. */
 export type Wanted = Declaration & { readonly unit: string };
@@ -77,7 +92,11 @@ export interface UnreadUnit {
   /** The reason, such as "a.toml is invalid". Null if the unit is about to be read. */
   readonly reason: string | null;
   /** The objects of a file whose only errors are access rules that cannot work. See `applied-files.ts`. */
-  readonly rejected?: { readonly unit: string; readonly declarations: readonly Declaration[] };
+  readonly rejected?: {
+    readonly unit: string;
+    readonly declarations: readonly Declaration[];
+    readonly problems: readonly string[];
+  };
 }
 
 /**

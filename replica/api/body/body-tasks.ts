@@ -41,6 +41,8 @@ export type BodyTask =
       readonly options: unknown;
       /** Replaces the reader's size limit. */
       readonly bytesMax?: number | undefined;
+      /** See `JsonParserOptions`. */
+      readonly requiresUniqueKeys?: boolean;
     };
 
 /** A module that validates and converts the bodies of routes outside the replica. */
@@ -77,7 +79,8 @@ export class BodyTasks {
   async run(task: BodyTask, body: Buffer): Promise<BodyByKind[BodyTask["kind"]]> {
     // Only SQL parameters can contain blobs.
     const hasBytes = ["transaction", "query", "subscription"].includes(task.kind);
-    const parsed = parseJson(body.toString("utf8"), { hasBytes });
+    const requiresUniqueKeys = task.kind === "module" && task.requiresUniqueKeys === true;
+    const parsed = parseJson(body.toString("utf8"), { hasBytes, requiresUniqueKeys });
     if (!parsed.ok) {
       const reason = encodingProblem(body) ?? parsed.error;
       throw new HttpProblem(400, `Failed to parse the request body as JSON: ${reason}`);

@@ -13,12 +13,14 @@ export interface JsonParserOptions {
    * Whether arrays that contain only integers from 0 to 255 become `Uint8Array`s. Off by default.
    */
   readonly hasBytes?: boolean;
+  /** Whether a repeated key is a syntax error. By default, its last value is used. */
+  readonly requiresUniqueKeys?: boolean;
 }
 
 /** Parses a JSON document. Throws `SyntaxError`, or `RangeError` if it is nested too deeply. */
 export function parseLossless(text: string, options: JsonParserOptions = {}): unknown {
   try {
-    return new JsonParser(text, options.hasBytes ?? false).parse();
+    return new JsonParser(text, options).parse();
   } catch (error) {
     // Let JSON.parse throw instead, because its error describes the problem and the position.
     if (error instanceof SyntaxError) JSON.parse(text);
@@ -29,11 +31,13 @@ export function parseLossless(text: string, options: JsonParserOptions = {}): un
 class JsonParser {
   readonly #text: string;
   readonly #hasBytes: boolean;
+  readonly #requiresUniqueKeys: boolean;
   #at = 0;
 
-  constructor(text: string, hasBytes: boolean) {
+  constructor(text: string, { hasBytes = false, requiresUniqueKeys = false }: JsonParserOptions) {
     this.#text = text;
     this.#hasBytes = hasBytes;
+    this.#requiresUniqueKeys = requiresUniqueKeys;
   }
 
   parse(): unknown {
@@ -70,6 +74,8 @@ class JsonParser {
     while (code !== CLOSE_OBJECT) {
       if (code !== QUOTE) throw this.#broken();
       const name = this.#string();
+      if (this.#requiresUniqueKeys && Object.hasOwn(fields, name))
+        throw new SyntaxError(`the key ${JSON.stringify(name.slice(0, 64))} is repeated`);
       if (this.#skipSpace() !== COLON) throw this.#broken();
       this.#at += 1;
       const value = this.#value(this.#skipSpace());

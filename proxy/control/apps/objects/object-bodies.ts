@@ -41,11 +41,15 @@ export async function readObjectBody<Task extends ObjectBodyTask>(
   options: Task,
 ): Promise<ObjectBody<Task["kind"]>> {
   const bytesMax = options.kind === "blockList" ? BLOCK_LIST_BYTES_MAX : undefined;
+  // The dropped value of a repeated key could be an access rule.
+  const requiresUniqueKeys =
+    options.kind === "patch" || (options.kind === "document" && options.objectKind === "apps");
   const { value } = await bodies.read(message, {
     kind: "module",
     url: import.meta.url,
     options,
     bytesMax,
+    requiresUniqueKeys,
   });
   return value as ObjectBody<Task["kind"]>;
 }
@@ -56,7 +60,7 @@ export async function parseBody(
   task: ObjectBodyTask,
 ): Promise<ObjectBody<keyof ValueByKind>> {
   if (task.kind === "blockList") return readBlockListChange(json, task.isReplacement);
-  const { readDocument, readPatch } = await loadDocuments();
+  const { nullSettingsProblems, readDocument, readPatch } = await loadDocuments();
   if (task.kind === "patch") {
     const read = readPatch(json);
     return read.ok ? read : { ok: false, error: truncateList(read.error) };
@@ -64,6 +68,8 @@ export async function parseBody(
   const { objectKind, id, isStrict = false } = task;
   const read = readDocument(objectKind, id, json, { isStrict, acceptsPrinted: true });
   if (!read.ok) return { ok: false, error: truncateList(read.error) };
+  const problems = nullSettingsProblems(objectKind, json);
+  if (problems.length > 0) return { ok: false, error: problems };
   const { document, warnings } = read.value;
   return { ok: true, value: { document, warnings: truncateList(warnings) } };
 }

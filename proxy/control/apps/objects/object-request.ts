@@ -8,6 +8,8 @@ import type { ObjectBackend } from "./object-backend.ts";
 export interface ObjectRequest extends Omit<ServiceRequest, "backend"> {
   /** For an app token, the backend is confined to its app. */
   readonly backend: ObjectBackend;
+  /** See `Publisher.hasDefaultAuth`. */
+  readonly hasDefaultAuth: () => Promise<boolean>;
 }
 
 export interface ObjectRoute extends Omit<ServiceRoute<never>, "handle"> {

@@ -31,12 +31,19 @@ import { cacheEnabledByOption } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../../replica/api/routes/wait-route.ts";
-import { success, type Result } from "#base/result.ts";
+import { failure, success, type Result } from "#base/result.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
 import { type ObjectBody, readObjectBody } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 import { isLong, runSettingsTask, SETTINGS_PACER } from "./settings-runner.ts";
+import {
+  describeOrphanedOptions,
+  hasOnlyPublicPaths,
+  listOrphanedOptions,
+  ONLY_PUBLIC_PATHS,
+} from "../../../filters/auth-mistakes.ts";
 import { limitOf } from "../../list-pages.ts";
 
 export const OBJECT_ROUTES: readonly ObjectRoute[] = [
@@ -155,7 +162,11 @@ async function withSettings(
     { texts, payer },
   );
   if (!checked.ok) return checked;
-  return success({ ...checked.value, warnings: [...warnings, ...checked.value.warnings] });
+  const { orphaned, ...valid } = checked.value;
+  // An app token cannot change these settings, which the write reports.
+  if (orphaned.length > 0 && !write.isOfCustomer && !(await request.hasDefaultAuth()))
+    return failure([describeOrphanedOptions(orphaned)]);
+  return success({ ...valid, warnings: [...warnings, ...valid.warnings] });
 }
 
 async function describeWrite({ backend, token }: ObjectRequest, id: string) {
@@ -189,7 +200,11 @@ async function writePatch(
   const ofCache = hasCacheOption ? cacheEnabledByOption(await readStored()) : [];
   const { version, existed } = await backend.patchApp(id, read.value.patch);
   if (!existed) return notFound(request, "apps", id);
+  const { set, unset } = read.value.patch;
+  const names = [...Object.keys(set), ...unset.map(({ name }) => name)];
+  const changesAuth = names.some((name) => name.includes("auth"));
   const all = [
+    ...(changesAuth ? await authWarnings(request, (await readStored()) ?? {}) : []),
     ...ofCache,
     ...read.value.warnings,
     ...(await unusedRuleWarnings(request.backend, id)),
@@ -197,6 +212,14 @@ async function writePatch(
   ];
   const warnings = [...new Set(all)];
   sendJson(request.response, 200, warnings.length === 0 ? { version } : { version, warnings });
+}
+
+/** These are not errors, because the next patch may complete the change. */
+async function authWarnings(request: ObjectRequest, stored: AppSettings): Promise<string[]> {
+  const orphaned = listOrphanedOptions(stored);
+  if (orphaned.length > 0 && !(await request.hasDefaultAuth()))
+    return [describeOrphanedOptions(orphaned)];
+  return hasOnlyPublicPaths(stored) ? [`settings.auth_public_paths: ${ONLY_PUBLIC_PATHS}`] : [];
 }
 
 async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {

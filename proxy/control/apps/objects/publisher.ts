@@ -11,6 +11,7 @@ import { isIP } from "node:net";
 import { evictOldest } from "#base/bounded-map.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { clearCondition } from "#model/conditions/conditions.ts";
+import { AUTH_RULES, hasAuthentication } from "../../../filters/auth-mistakes.ts";
 import type { Logger } from "#base/logger.ts";
 import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss } from "#model/rows/lost-rules.ts";
@@ -56,6 +57,8 @@ interface PublisherOptions {
   readonly expiredHosts: ExpiredHosts;
   /** The value of `proxy.app_defaults`. */
   readonly appDefaults?: AppSettings;
+  /** See `OtherRegions.hasEdgeDefault`. */
+  readonly hasEdgeDefault?: (names: readonly string[]) => Promise<boolean>;
   readonly log: Logger;
 }
 
@@ -140,6 +143,12 @@ export class Publisher {
   /** The recorded origins, by `objectKey`. */
   get origins(): ReadonlyMap<string, Origin> {
     return this.#origins;
+  }
+
+  /** Returns whether the `proxy.app_defaults` of this host or of its edges authenticate requests. */
+  async hasDefaultAuth(): Promise<boolean> {
+    if (hasAuthentication(this.appDefaults)) return true;
+    return (await this.#options.hasEdgeDefault?.(AUTH_RULES)) ?? false;
   }
 
   /** Compares the protection of two versions of an app, with this host's `proxy.app_defaults`. */

@@ -28,6 +28,8 @@ export class PublishingFixture implements AsyncDisposable {
   currentProblems: readonly string[] = [];
   /** Whether the owner rule protects the objects of all other hosts. */
   protectsOwners = false;
+  /** The names of the settings in the edges' `proxy.app_defaults`. */
+  edgeDefaults: readonly string[] = [];
   /** The state of the replica and the clock, as the coordination of sites sees them. */
   isCurrent = true;
   nowMs = 0;
@@ -163,13 +165,20 @@ export class PublishingFixture implements AsyncDisposable {
       },
       nodeId: this.#node,
       expiredHosts: { hasExpired, isTurnToSucceed: hasExpired },
+      hasEdgeDefault: (names) =>
+        Promise.resolve(names.some((name) => this.edgeDefaults.includes(name))),
       resolver,
       log: this.#log,
     });
     this.#holds = new AppHolds(this.publisher.backend, {
       isRestrictedHost: this.#isRestrictedHost,
     });
-    this.api = await this.base.startSibling({ server: { backend: this.publisher.backend } });
+    this.api = await this.base.startSibling({
+      server: {
+        backend: this.publisher.backend,
+        hasDefaultAuth: () => this.publisher.hasDefaultAuth(),
+      },
+    });
   }
 
   async #close(): Promise<void> {

@@ -75,11 +75,13 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       log,
     });
     const targets = new LocalTargets(config, context.stateFolder);
+    const regions = openOtherRegions(context);
     const publisher = await Publisher.open({
       backend: uplink === null ? local : restrictToMachines(local, uplink),
       store,
       nodeId: config.replica.node,
       appDefaults: config.proxy.app_defaults,
+      hasEdgeDefault: (names) => regions.hasEdgeDefault(names),
       local: new LocalServices(config, targets),
       expiredHosts: {
         hasExpired: (name) => find(ABSENT_HOSTS_ROLE)?.hosts.hasExpired(name) === true,
@@ -104,7 +106,6 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
     const lookups = followNames(publisher, dns.interval_ms, log);
-    const regions = openOtherRegions(context);
     return {
       publisher,
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
@@ -172,7 +173,11 @@ function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
     handle: (request, objects) =>
-      route.handle({ ...request, backend: backendFor(request.token, objects) }),
+      route.handle({
+        ...request,
+        backend: backendFor(request.token, objects),
+        hasDefaultAuth: () => objects.publisher.hasDefaultAuth(),
+      }),
   };
 }
 

@@ -8,6 +8,7 @@ import { patchSettingsColumn, type SettingsPatch } from "#model/settings/setting
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { type ErrorRecord, errorToRecord } from "../../../../replica/store/errors.ts";
 import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
+import { listOrphanedOptions } from "../../../filters/auth-mistakes.ts";
 import { compareProtection, coversRules } from "../../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { assertSettingsAllowed, assertValuesAllowed } from "../tokens/app-limits.ts";
@@ -63,9 +64,10 @@ const TASKS = {
   print: (app: StoredObject) => JSON.stringify(printObject("apps", app, APP_SETTINGS)),
 };
 
+/** `orphaned` lists the options that need the authentication in `proxy.app_defaults`, unless they already do. */
 function validateApp(
   write: SettingsWrite & { readonly document: AppDocument },
-): Checked<{ document: AppDocument }> {
+): Checked<{ document: AppDocument; orphaned: string[] }> {
   const checked = checkApp(APP_SETTINGS, write.document);
   if (!checked.ok) return checked;
   const { document, settings, unusableRules } = checked.value;
@@ -73,7 +75,12 @@ function validateApp(
   const cost = checkRegexCost(APP_SETTINGS, write, "settings", settings);
   if (cost.errors.length > 0) return failure(cost.errors);
   const warnings = settingWarnings(APP_SETTINGS, write.document.settings, settings);
-  return success({ document, warnings: [...warnings, ...cost.warnings] });
+  const options = listOrphanedOptions(settings);
+  // A patch can leave such options, and a client must be able to publish what it has read.
+  const before = options.length > 0 ? APP_SETTINGS.decodeColumn(write.before ?? "").stored : null;
+  const known = listOrphanedOptions(before ?? {});
+  const orphaned = options.every((name) => known.includes(name)) ? [] : options;
+  return success({ document, orphaned, warnings: [...warnings, ...cost.warnings] });
 }
 
 function validatePatch(

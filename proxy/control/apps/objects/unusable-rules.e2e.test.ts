@@ -21,6 +21,12 @@ afterAll(() => host[Symbol.asyncDispose]());
 test.each<[string, string, object, string]>([
   ["PUT", APP, { settings: { ip_allow: null } }, "write [] to deny all clients"],
   ["PUT", APP, { settings: GLOB }, 'path_prefix: "/admin"'],
+  ["PUT", APP, { settings: null }, "write {} to remove"],
+  ["PUT", APP, { id: "other", settings: {} }, "id: differs from the ID in the URL"],
+  ["PUT", APP, { settings: { auth_paths: "/a" } }, "auth_paths: protects nothing"],
+  ["PUT", APP, { settings: { auth_public_paths: "/a" } }, "protects nothing"],
+  ["PUT", APP, { settings: { auth_skip_networks: "10.0.0.1" } }, "protects nothing"],
+  ["PUT", APP, { settings: { basic_auth_realm: "Shop" } }, "protects nothing"],
   ["PUT", APP, OFFICE, 'belong under "settings"'],
   ["PUT", APP, { setings: OFFICE }, 'did you mean "settings"'],
   ["PUT", APP, { allow: "10.0.0.0/8" }, "allow: unknown field"],
@@ -68,9 +74,42 @@ test("PATCH with null removes a setting, and sets the others", async () => {
   expect((await host.api.json("GET", APP)).body).toHaveProperty("settings", { via: true });
 });
 
+test.each([
+  ["PUT", '{"settings": {"ip_allow": []}, "settings": {}}'],
+  ["PATCH", '{"set": {"ip_deny": "10.0.0.1", "ip_deny": []}}'],
+])("a %s that repeats a key gets 400", async (method, body) => {
+  const headers = { "content-type": "application/json" };
+  expect((await host.api.call({ method, path: APP, headers, body })).status).toBe(400);
+});
+
+test("PUT accepts options for the authentication that the edges' defaults supply", async () => {
+  await using other = await PublishingFixture.start();
+  other.edgeDefaults = ["forward_auth"];
+  const settings = { auth_public_paths: "/" };
+  expect(await other.api.json("PUT", APP, { settings })).toMatchObject({ status: 200 });
+});
+
+test("PATCH warns about options without authentication, and PUT accepts the resulting app", async () => {
+  for (const [set, warning] of [
+    [{ auth_paths: "/a" }, "protects nothing"],
+    [{ basic_auth: [], auth_public_paths: "/a/b" }, null],
+    [{ auth_public_paths: "/a" }, "every protected path is public"],
+    [{ basic_auth: null, auth_public_paths: null }, "protects nothing"],
+  ] as const) {
+    const { status, body } = await host.api.json("PATCH", APP, { set });
+    expect([status, (body as { warnings?: string[] }).warnings]).toEqual([
+      200,
+      warning === null ? undefined : [expect.stringContaining(warning)],
+    ]);
+  }
+  const { body } = await host.api.json("GET", APP);
+  expect(await host.api.json("PUT", APP, body)).toMatchObject({ status: 200 });
+});
+
 const SITE = '{"sites": [{"hostnames": "new.test", "paths": {"/a": 3000}, ';
 const HOSTNAMES = '"hostnames": [{"id": "new.test", "app": "new"}]';
 const NEW_APP = JSON.stringify({ id: "new", settings: OFFICE });
+const TYPO = `{${HOSTNAMES}, "apps": [${NEW_APP.replace("new", "newx")}]}`;
 
 test.each([
   [
@@ -80,6 +119,14 @@ test.each([
   ],
   ["check", `${SITE}"routes": null}]}`, /routes: the access rule has no value/],
   ["apply", `${SITE}"basic_auth": null}]}`, /basic_auth: the access rule has no value/],
+  ["apply", TYPO, /app newx has ip_allow.*did you mean "new"/],
+  ["publish", TYPO, /app newx has ip_allow.*did you mean "new"/],
+  [
+    "apply",
+    `{${HOSTNAMES}, "apps": [{"id": "new", "settings": {"basic_auth_realm": "A"}}]}`,
+    /basic_auth_realm: protects nothing/,
+  ],
+  ["check", '{"apps": [{"id": "new", "settings": null}]}', /settings: the key has no value/],
   ["publish", `{${HOSTNAMES}, "apps": [{"id": "new", "ip_allow": []}]}`, /belong under/],
   ["publish", `{${HOSTNAMES}, "apps": ${NEW_APP}}`, /apps: not an array/],
   ["publish", `{${HOSTNAMES}, "app": [${NEW_APP}]}`, /did you mean "apps"/],
@@ -97,4 +144,17 @@ test.each([
   expect(stderr).toMatch(message);
   expect(code).not.toBe(0);
   expect(await host.ids("hostnames")).not.toContain("new.test");
+});
+
+test.each([
+  ["apply", "/v1/hostnames/blogs.test", { app: "blogs" }, "blog"],
+  ["publish", "/v1/apps/wiki", { settings: OFFICE }, "wiki"],
+])("patina %s accepts two similar IDs after a PUT to %s", async (command, path, body, app) => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-rules-"));
+  const file = join(directory.path, "similar.json");
+  const apps = [{ id: `${app}s`, settings: OFFICE }];
+  writeFileSync(file, JSON.stringify({ apps, hostnames: [{ id: `${app}.test`, app }] }));
+  await host.api.json("PUT", path, body);
+  const { code } = await callPatina([command, file, "--api-addr", `127.0.0.1:${host.api.port}`]);
+  expect(code).toBe(0);
 });

@@ -109,6 +109,17 @@ test.each(["single", "regional"] as const)(
   },
 );
 
+test("a worker host learns an edge's defaults, and remembers them while no edge responds", async () => {
+  const cluster = new Cluster();
+  const worker = cluster.add("worker", "worker");
+  const hasDefault = (name: string) => settled(worker.hasEdgeDefault(["via", name]));
+  expect(await hasDefault("ip_allow")).toBe(false);
+  cluster.add("edge", "single");
+  expect([await hasDefault("ip_allow"), await hasDefault("ip_deny")]).toEqual([true, false]);
+  cluster.lossesLeft = Infinity;
+  expect([await hasDefault("ip_allow"), await hasDefault("ip_deny")]).toEqual([true, false]);
+});
+
 test("a worker host that knows of other regions rejects a claim while no edge responds", async () => {
   const cluster = new Cluster();
   cluster.add("edge", "regional");

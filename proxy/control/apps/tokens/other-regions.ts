@@ -50,6 +50,7 @@ export class OtherRegions {
   readonly #unchecked = new Repeats();
   /** Whether the last edge that responded belongs to no global cluster. */
   #isSingle = false;
+  readonly #hasDefaultByNames = new Map<string, boolean>();
 
   constructor(options: OtherRegionsOptions) {
     this.#options = options;
@@ -77,6 +78,21 @@ export class OtherRegions {
         "no edge could check this write against the other regions and its own defaults; retry shortly";
       throw new PatinaError("TOKEN_UNVERIFIED", text);
     });
+  }
+
+  /**
+   * Returns whether a worker host's edges have a default for one of these settings. While no edge responds, the
+   * last response applies, or false if there is none.
+   */
+  async hasEdgeDefault(names: readonly string[]): Promise<boolean> {
+    if (this.#options.role !== "worker") return false;
+    const edges = (await this.#options.listEdges()).map(({ actorId }) => actorId);
+    if (edges.length === 0) return false;
+    const request = { id: randomUUID(), app: "", hostname: "", rules: names };
+    const isFinal = (): boolean => true;
+    const response = await this.#channel.call(edges, request, { pausesMs: PAUSES_MS, isFinal });
+    if (response) this.#hasDefaultByNames.set(names.join(), response.verdict === "taken");
+    return this.#hasDefaultByNames.get(names.join()) ?? false;
   }
 
   close(): void {

@@ -3,11 +3,17 @@ import { isSuffixWildcard } from "#base/net/public-names.ts";
 import { UNGUARDED } from "#model/rows/route-guards.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { readHostname } from "../../../../routing/table/table-rows.ts";
 import type { CertificateAdvice } from "../../../certificates/certificate-advice.ts";
 import { parseRecord } from "../../../certificates/records.ts";
 import { withoutQueries } from "../../../certificates/status-reason.ts";
+import {
+  describeOrphanedOptions,
+  hasAuthentication,
+  listOrphanedOptions,
+} from "../../../filters/auth-mistakes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { APP_LIMIT_REASON, PERIOD_MS } from "../../certificates/acme/core/app-budgets.ts";
 
@@ -43,6 +49,7 @@ export function settingChecks(edge: EdgeFacts | null): SettingCheck[] {
   if (edge === null) return [EMPTY_RULES];
   return [
     EMPTY_RULES,
+    ...(hasAuthentication(edge.defaults) ? [] : [ORPHANED_AUTH_OPTIONS]),
     missingServices(edge),
     missingConsent(edge),
     ...(edge.hasAcme ? [] : [UNORDERED_CERTIFICATES]),
@@ -68,6 +75,21 @@ const EMPTY_RULES: SettingCheck = {
       ` value, publish the app without the key, or run "patina apps unset ${app} ${rule}"`,
     namesOtherApp: false,
   }),
+};
+
+/** A patch or 0.8 can store such options. An app without hostnames may be in the middle of its setup. */
+const ORPHANED_AUTH_OPTIONS: SettingCheck = {
+  sql: (scope) => `
+    SELECT app.id, json_group_object(one.key, 1) FROM ${appsWith(scope, "auth_")}, json_each(app.settings) AS one
+    WHERE instr(one.key, 'auth') AND one.type <> 'null' AND (one.value <> '[]' OR one.key = 'basic_auth')
+      AND EXISTS (SELECT 1 FROM patina_hostnames WHERE app_id = app.id)
+    GROUP BY app.id HAVING NOT max(one.key IN ('basic_auth', 'forward_auth'))`,
+  describe([app, keys = ""]) {
+    const names = listOrphanedOptions(parseObject(keys) ?? {});
+    if (names.length === 0) return null;
+    const message = `The app ${app} may be open: ${describeOrphanedOptions(names)}`;
+    return { message, namesOtherApp: false };
+  },
 };
 
 /** An app without hostnames is skipped, because its rules are published before its machines. */

@@ -84,6 +84,16 @@ test.each<[string, boolean, object]>([
   expect(await scan(host)).toMatchObject(isUnused ? [{ subject: "shop", message }] : []);
 });
 
+test("the scan reports stored options of authentication until the app has some", async () => {
+  await using host = await PublishingFixture.start();
+  await storeShop(host, { auth_paths: ["/a"] });
+  await host.api.json("PUT", "/v1/hostnames/shop.test", { app: "shop" });
+  const message = expect.stringContaining("auth_paths: protects nothing");
+  expect(await scan(host)).toContainEqual(expect.objectContaining({ message }));
+  await host.api.json("PATCH", "/v1/apps/shop", { set: { basic_auth: [] } });
+  expect(await scan(host)).not.toContainEqual(expect.objectContaining({ message }));
+});
+
 test("the scan reports a variable in a header, except for a site, whose file may have escaped it", async () => {
   await using host = await PublishingFixture.start();
   const settings = { response_headers: { "x-a": "${DOMAIN}" } };

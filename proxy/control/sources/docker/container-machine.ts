@@ -18,7 +18,7 @@ import {
   type ContainerContext,
 } from "./container-address.ts";
 import type { Container } from "./docker-engine.ts";
-import { declareApp, isSettingLabel } from "./settings-labels.ts";
+import { declareApp, findOrphanedLabel, isSettingLabel } from "./settings-labels.ts";
 import { readTraefikLabels } from "./traefik-labels.ts";
 
 /** The facts about a container that depend on its history or on other containers. */
@@ -74,10 +74,11 @@ export function declareContainer(
   const app = declareApp(labels.get("app") ?? "", labels, isFromEarlierRelease);
   if (!app.ok) return app;
   const isRelayed = address.value !== null && context.relay?.isRelayed(address.value.host) === true;
-  const { labelByRule, warnings: ofTraefik } = readTraefikLabels(
+  const { labelByRule: traefikLabels, warnings: ofTraefik } = readTraefikLabels(
     container.Config.Labels ?? {},
     labels,
   );
+  const labelByRule = { ...traefikLabels, ...findOrphanedLabel(app.value) };
   const traefik = Object.keys(labelByRule).length > 0 && {
     traefikRules: { labelByRule, isFromEarlierRelease },
   };

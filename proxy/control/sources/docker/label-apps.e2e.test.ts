@@ -48,7 +48,7 @@ test.each([
 
 test.each([
   ["another value", OFFICE, { ip_allow: "198.51.100.0/24" }],
-  ["no exemption", { ...AUTH, auth_public_paths: "/" }, AUTH],
+  ["no exemption", { ...AUTH, auth_public_paths: "/api" }, AUTH],
 ])(
   "a container whose rule has %s is published only when the old one stops",
   async (_name, before, after) => {
@@ -67,9 +67,18 @@ test.each([
 test("one container's exemption does not weaken another's authentication", async () => {
   run("old", AUTH);
   await source.becomes("started", "old");
-  run("web", { ...AUTH, auth_public_paths: "/" });
+  run("web", { ...AUTH, auth_public_paths: "/api" });
   await source.hasProblem("in auth_public_paths");
   expect(await names()).toEqual(["forward_auth"]);
+});
+
+test("a container with only an option of authentication is published once the app has some", async () => {
+  run("web", { auth_public_paths: "/up" });
+  await source.hasProblem("its label patina.settings.auth_public_paths does not apply");
+  expect(await source.host.ids()).toEqual([]);
+  source.host.edgeDefaults = ["forward_auth"];
+  run("next", { auth_public_paths: "/up" });
+  await source.becomes("started", "next");
 });
 
 test("a container that differs in another setting is published, with a problem", async () => {

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { AUTH_RULES } from "../../../filters/auth-mistakes.ts";
 import { APP_SETTINGS, selectSettings, valuesByPath } from "../../../filters/settings.ts";
 
 /** Settings that an operator switches during a deploy. Labels neither set nor remove them. */
@@ -78,5 +79,4 @@ export function leftoverSettings(all: readonly RuledSettings[], actual: RuledSet
   return [...actual.rules, ...protections].filter((path) => !wanted.has(path));
 }
 
-const AUTH_RULES = ["basic_auth", "forward_auth"];
 const AUTH_EXEMPTIONS = ["auth_paths", "auth_public_paths", "auth_skip_networks"];

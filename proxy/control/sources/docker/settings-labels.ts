@@ -13,11 +13,14 @@ import {
   readSettingPath,
 } from "#model/settings/settings-patch.ts";
 import { isObject } from "#model/settings/setting-values.ts";
+import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import { listOrphanedOptions } from "../../../filters/auth-mistakes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare, readDeclaration } from "../declaration.ts";
 import type { Declared, Labels } from "../labels.ts";
 import type { Declaration } from "../source-update.ts";
 import { OPERATOR_SETTINGS } from "./label-settings.ts";
+import { ANY_AUTH } from "./traefik-rules.ts";
 
 /** `name` is a label's name without `patina.`. */
 export function isSettingLabel(name: string): boolean {
@@ -59,6 +62,13 @@ export function declareApp(
     (line) => `patina.${line}`,
   );
   return success({ declarations: [app.value.declaration], warnings });
+}
+
+/** Returns an entry for `labelByRule` if the labels of `declareApp` have options for authentication, but none. */
+export function findOrphanedLabel({ declarations: [app] }: Declared): Record<string, string> {
+  const column = (app?.document as AppDocument | undefined)?.settings ?? "";
+  const [name] = listOrphanedOptions(APP_SETTINGS.decodeColumn(column).stored ?? {});
+  return name === undefined ? {} : { [ANY_AUTH]: `patina.${PREFIX}${name}` };
 }
 
 /**

@@ -1,9 +1,10 @@
 /**
  * Withholds a new container whose Traefik labels require authentication or an allow list that its app lacks.
- * The app's other containers keep serving.
+ * So does a label such as `patina.settings.auth_paths`. The app's other containers keep serving.
  */
 import { errorText } from "#base/errors.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import { AUTH_RULES } from "../../../filters/auth-mistakes.ts";
 import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
 import type { Admission } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
@@ -11,10 +12,13 @@ import type { Declaration } from "../source-update.ts";
 /** Returns the names of the settings that an app has. */
 export type SettingsLookup = (appId: string) => Promise<readonly string[]> | readonly string[];
 
+/** The key in `labelByRule` that either kind of authentication satisfies. */
+export const ANY_AUTH = AUTH_RULES.join(" or ");
+
 /** Removes the machines of such containers from an admission, and reserves their hostnames. Never rejects. */
 export async function requireTraefikRules(
   admission: Admission,
-  { origins }: Publisher,
+  publisher: Publisher,
   settingsOf: SettingsLookup,
 ): Promise<Admission> {
   const admitted = new Map(admission.admitted);
@@ -22,18 +26,23 @@ export async function requireTraefikRules(
   const problems = [...admission.problems];
   const warnings = [...(admission.warnings ?? [])];
   let { isWaiting } = admission;
+  let hasDefaultAuth: boolean | undefined;
   for (const [unit, all] of admission.admitted) {
     const machine = all.find(({ kind }) => kind === "machines");
     if (machine?.traefikRules === undefined) continue;
     const { id, appId } = machine.document as MachineDocument;
     const { labelByRule, isFromEarlierRelease } = machine.traefikRules;
     const key = objectKey("machines", id);
-    const mayServe = isFromEarlierRelease || origins.get(key)?.claim?.unit === unit;
+    const mayServe = isFromEarlierRelease || publisher.origins.get(key)?.claim?.unit === unit;
     let reasons: string[];
     try {
       const names = await settingsOf(appId);
+      const hasAuth =
+        ANY_AUTH in labelByRule &&
+        (AUTH_RULES.some((name) => names.includes(name)) ||
+          (hasDefaultAuth ??= await publisher.hasDefaultAuth()));
       reasons = Object.entries(labelByRule)
-        .filter(([rule]) => !names.includes(rule))
+        .filter(([rule]) => !names.includes(rule) && !(rule === ANY_AUTH && hasAuth))
         .map(
           ([rule, label]) =>
             `its label ${label} does not apply; set ${rule} for the app, or remove the label`,

@@ -3,6 +3,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { declareWorkload } from "../labels.ts";
 import { loadDocumentFile } from "./document-directory.ts";
@@ -10,6 +11,10 @@ import { FileSource } from "./file-source.ts";
 
 const SITE = { hostnames: "shop.test", app: "shop" };
 const GLOB = { routes: [{ match: { path: "/admin/*" }, respond: { status: 403 } }] };
+const OPTION = { auth_public_paths: ["/up"] };
+const FOREIGN = { routes: [{ hostnames: "shpo.test", respond: { status: 403 } }] };
+const IN_USE = expect.stringContaining("in use despite this mistake");
+const NOT_APPLIED = expect.stringContaining("changes are not applied");
 const OFFICE = { ip_allow: ["10.0.0.0/8"] };
 
 let host: PublishingFixture;
@@ -38,11 +43,14 @@ test("an edit that empties a rule changes nothing, even after a restart", async 
   expect(host.writes).toBe(writes);
 });
 
-test.each([{ ip_allow: null }, GLOB])("a new site with %j stays closed", async (settings) => {
-  write({ ...SITE, backends: 3000, ...settings });
-  await start();
-  expect([await host.ids("hostnames"), await host.ids()]).toEqual([[], []]);
-});
+test.each([{ ip_allow: null }, GLOB, OPTION, { ...FOREIGN, app: undefined }])(
+  "a new site with %j stays closed",
+  async (settings) => {
+    write({ ...SITE, backends: 3000, ...settings });
+    await start();
+    expect([await host.ids("hostnames"), await host.ids()]).toEqual([[], []]);
+  },
+);
 
 test.each([{ ip_allow: null }, GLOB])(
   "a site with %j that was applied before still gets its containers, and is reported until it is corrected",
@@ -69,6 +77,58 @@ test.each([{ hostnames: ["shop.test", "admin.test"] }, { backends: 3000 }, GLOB]
     expect(host.writes).toBe(writes);
   },
 );
+
+test.each([{ ip_allow: null }, { ...FOREIGN, app: undefined }])(
+  "the problem of an applied site with %j shows whether an edit is applied",
+  async (settings) => {
+    const site = { ...SITE, backends: "192.0.2.1:80", ...settings };
+    await applyUnchecked(site);
+    const scan = await start();
+    expect(host.currentProblems).toEqual([IN_USE]);
+    const { writes } = host;
+    write({ ...site, basic_auth: [] });
+    await scan();
+    expect([host.currentProblems, host.writes]).toEqual([[NOT_APPLIED], writes]);
+    write(site);
+    await scan();
+    expect(host.currentProblems).toEqual([IN_USE]);
+  },
+);
+
+test("an edit that leaves only the options of authentication waits until the edges have a default", async () => {
+  write({ ...SITE, ...OPTION, basic_auth: [] });
+  await start();
+  const { writes } = host;
+  write({ ...SITE, ...OPTION });
+  await start();
+  expect([host.currentProblems, host.writes]).toEqual([[NOT_APPLIED], writes]);
+  host.edgeDefaults = ["basic_auth"];
+  await start();
+  expect([host.currentProblems, await rulesOf("shop")]).toEqual([[], []]);
+});
+
+test("an edit that moves a site's rule to an app with a similar ID is not applied", async () => {
+  const site = { hostnames: "c.test", backends: "192.0.2.1:80" };
+  write({ ...site, ...OFFICE });
+  const scan = await start();
+  write(site, [{ id: "c", settings: OFFICE }]);
+  await scan();
+  expect(host.currentProblems).toEqual([expect.stringContaining('did you mean "c.test"')]);
+  expect([await rulesOf("c.test"), await host.ids("hostnames")]).toEqual([
+    ["ip_allow"],
+    ["c.test"],
+  ]);
+});
+
+test("rules that only await their hostnames or machines are applied", async () => {
+  write({ ...SITE, ...FOREIGN }, [{ id: "wiki", settings: OFFICE }]);
+  await start();
+  expect([host.currentProblems, await rulesOf("wiki")]).toEqual([[], ["ip_allow"]]);
+});
+
+async function rulesOf(app: string): Promise<readonly string[]> {
+  return guardedRulesOf((await host.base.backend.get("apps", app))?.settings);
+}
 
 /** Restarts the host, and returns a function that applies later changes. */
 async function start(): Promise<() => Promise<void>> {
@@ -112,8 +172,8 @@ async function runContainer(): Promise<void> {
   await host.reconciler("docker").update({ units: ["c"], changed, problems: [], warnings: [] });
 }
 
-function write(site: object): string {
+function write(site: object, apps: readonly object[] = []): string {
   const path = join(directory, "site.json");
-  fs.writeFileSync(path, JSON.stringify({ sites: [site] }));
+  fs.writeFileSync(path, JSON.stringify({ sites: [site], apps }));
   return path;
 }

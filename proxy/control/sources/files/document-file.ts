@@ -7,6 +7,7 @@ import { didYouMean } from "#base/text/did-you-mean.ts";
 import { fieldPathOf, formatLocation } from "#base/text/key-positions.ts";
 import { isAboutVariable } from "#model/settings/placeholders.ts";
 import { flag, isObject } from "#model/settings/setting-values.ts";
+import { nullSettingsProblems } from "../../apps/objects/documents/documents.ts";
 import { readDeclaration } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
@@ -32,6 +33,8 @@ export interface FileObject {
   readonly warnings: readonly string[];
   /** The app of the entry in `sites` that defines this object. */
   readonly site?: string | undefined;
+  /** True if that site names its app, so that other sources may add hostnames and machines. */
+  readonly isSiteShared?: boolean;
 }
 
 /** The content of a file. Each error and warning starts with `file:line:column`. */
@@ -56,6 +59,7 @@ interface Listed {
   readonly path: Path;
   readonly value: unknown;
   readonly site?: string;
+  readonly isSiteShared?: boolean;
   readonly sitePathOf?: SiteObject["sitePathOf"];
   /** Warnings that follow from the rest of the site. Each starts with the path of its field. */
   readonly warnings?: readonly string[];
@@ -189,7 +193,8 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
     return;
   }
   const { declaration, unusableRules } = read.value;
-  for (const line of unusableRules.flatMap(place)) reading.ruleErrors.push(line);
+  const ruleErrors = [...unusableRules, ...nullSettingsProblems(kind, body)];
+  for (const line of ruleErrors.flatMap(place)) reading.ruleErrors.push(line);
   const label = `${NOUNS[kind]} ${declaration.document.id}`;
   if (seen.has(label) && (site === undefined || kind !== "machines"))
     errors.push(...describe([...path, "id"], `${label} is defined twice`));
@@ -198,7 +203,13 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
   const ofObject = read.value.warnings.filter((line) => !(isExpanded && isAboutVariable(line)));
   const warnings = [...ofObject, ...(listed.warnings ?? [])].flatMap(place);
   for (const line of warnings) reading.warnings.push(line);
-  reading.objects.push({ declaration, body, warnings, site });
+  reading.objects.push({
+    declaration,
+    body,
+    warnings,
+    site,
+    ...(listed.isSiteShared === true && { isSiteShared: true }),
+  });
 }
 
 export function unreadableFile(error: string): DocumentFile {
@@ -262,7 +273,14 @@ function listSite(
   const site = String(objects[0]?.value["id"]);
   const warnings = hasUnusedTls(fields, objects) ? [UNUSED_TLS] : [];
   if ("check" in fields && !("backends" in fields)) warnings.push(UNUSED_CHECK);
-  return objects.map((object, at) => ({ ...object, path, site, ...(at === 0 && { warnings }) }));
+  const isSiteShared = typeof fields["app"] === "string";
+  return objects.map((object, at) => ({
+    ...object,
+    path,
+    site,
+    isSiteShared,
+    ...(at === 0 && { warnings }),
+  }));
 }
 
 /** Reads the CA files that settings refer to, relative to the directory of the file that contains them. */

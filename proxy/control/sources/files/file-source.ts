@@ -17,6 +17,7 @@ import {
   possibleAppsIn,
   skippedFileWarning,
 } from "./document-directory.ts";
+import { findConditionalErrors } from "./conditional-errors.ts";
 import type { FileObject } from "./document-file.ts";
 import type { Environment } from "./environment-values.ts";
 import { type SiteDefaults, withSiteDefaults } from "../sites/site-defaults.ts";
@@ -239,13 +240,8 @@ export class FileSource {
     const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
     const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
     const problems = isBlank && this.#known.has(name) ? [blank] : firstLines(path, errors);
-    const listDeclarations = (): Declaration[] =>
-      objects.map((one) => ({
-        ...withSiteDefaults(one, this.#defaults).declaration,
-        site: one.site,
-      }));
     const rejected = file.hasOnlyRuleErrors === true && {
-      rejected: { unit: name, declarations: listDeclarations() },
+      rejected: { unit: name, declarations: this.#declare(path, objects), problems },
     };
     const unread =
       state === "invalid"
@@ -270,8 +266,21 @@ export class FileSource {
     });
     if (state !== "valid") return;
     this.#known.add(name);
-    update.changed.set(name, listDeclarations());
+    update.changed.set(name, this.#declare(path, objects));
     update.warnings.push(...current);
+  }
+
+  #declare(path: string, objects: readonly FileObject[]): Declaration[] {
+    const errorsByApp = Map.groupBy(
+      findConditionalErrors(objects).map((one) => ({ ...one, text: `${path}: ${one.text}` })),
+      ({ app }) => app,
+    );
+    return objects.map((one) => {
+      const { declaration } = withSiteDefaults(one, this.#defaults);
+      const conditionalErrors =
+        declaration.kind === "apps" ? errorsByApp.get(declaration.document.id) : undefined;
+      return { ...declaration, site: one.site, ...(conditionalErrors && { conditionalErrors }) };
+    });
   }
 
   /** Holds new apps, because a missing or empty directory may be a volume that is not mounted yet. */
@@ -284,7 +293,12 @@ export class FileSource {
 
   #ifNew(update: SourceUpdate): SourceUpdate | null {
     const apps = update.problems.map((line) => update.appByMessage?.get(line));
+    // An edit that leaves a file's errors as they are can still decide whether the file stays in use.
+    const rejected = [...this.#loaded.values()].flatMap(({ unread, fingerprint }) =>
+      unread[0]?.rejected === undefined ? [] : fingerprint,
+    );
     const summary = JSON.stringify([
+      rejected,
       update.units,
       update.problems,
       update.unread?.length,

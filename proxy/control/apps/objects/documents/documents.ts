@@ -72,15 +72,19 @@ export function readDocument<Kind extends ObjectKind>(
   );
   // A misspelled field often explains why another is missing, so it is listed with the errors.
   const rejected = unknown.filter(
-    ({ hint, isPrinted, isAccessRule }) =>
+    ({ path, hint, isPrinted, isAccessRule }) =>
       isStrict ||
       isAccessRule ||
-      (kind === "apps" && !isPrinted) ||
+      (kind === "apps" && (!isPrinted || path === "id")) ||
       (!parsed.success && hint !== ""),
   );
   if (!parsed.success || rejected.length > 0) {
     return failure([
-      ...rejected.map(({ path, hint }) => `${path}: unknown field${hint}`),
+      ...rejected.map(({ path, hint }) =>
+        path === "id" && kind === "apps"
+          ? "id: differs from the ID in the URL; correct one of the two, or omit the field"
+          : `${path}: unknown field${hint}`,
+      ),
       ...(parsed.error?.issues.map(describeIssue) ?? []),
     ]);
   }
@@ -103,6 +107,13 @@ export function readDocument<Kind extends ObjectKind>(
     );
   }
   return success({ document, warnings });
+}
+
+/** Rejects `settings: null`, which YAML produces if all of an app's settings are commented out. */
+export function nullSettingsProblems(kind: ObjectKind, body: unknown): string[] {
+  return kind === "apps" && isObject(body) && body["settings"] === null
+    ? ["settings: the key has no value; add the settings, or write {} to remove all of them"]
+    : [];
 }
 
 /** Validates the form of the body of `PATCH /v1/apps/{id}`. Pass the result to `checkPatch`. */

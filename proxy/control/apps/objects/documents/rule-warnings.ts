@@ -73,7 +73,7 @@ async function checkHostnames(
 }
 
 /** Returns the names in rules that match none of an app's hostnames. Either side can be a wildcard. */
-function unmatched(named: readonly string[], own: readonly string[]): string[] {
+export function unmatched(named: readonly string[], own: readonly string[]): string[] {
   const [exact, wildcards] = [new Set(own), new Set(own.flatMap(patternsCovering))];
   return named.filter(
     (name) => !wildcards.has(name) && !matchersOf(name).some((one) => exact.has(one)),

@@ -36,7 +36,7 @@ test("an incomplete edge denies no object's existence, and stays unready across 
   expect(await statuses()).toEqual([503, 503, 503, 503, 503, 503, 503, 200]);
   expect((await get(edge.metricsPort, "/readyz")).status).toBe(503);
   expect(await patina("status")).toMatch(
-    /INCOMPLETE .* gossip.bootstrap: 127\.[\d.]+:\d+\n.* run: patina sync accept-loss/,
+    /INCOMPLETE .* bootstrap peers: 127\.[\d.]+:\d+\n.* run: patina sync accept-loss/,
   );
   const query = () => edge.api("POST", "/v1/queries", "SELECT hostname FROM hostnames");
   expect(await query()).toMatchObject({ status: 200, headers: { "patina-incomplete": "true" } });

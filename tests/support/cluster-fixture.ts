@@ -10,7 +10,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { stringify } from "smol-toml";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
@@ -210,7 +210,8 @@ export class TestHost {
   }
 
   get databaseFile(): string {
-    return join(this.folder, "patina.db");
+    const configured = this.options.config?.["db"]?.["path"] as string | undefined;
+    return resolve(this.folder, configured ?? "patina.db");
   }
 
   /** All log lines so far, across restarts. */

@@ -240,7 +240,7 @@ async function call(
   host: TestHost,
   { method, path, body, token }: { method: string; path: string; body: object; token: string },
 ): Promise<{ status: number; body: ResponseBody }> {
-  const headers = host === worker ? { authorization: `Bearer ${token}` } : {};
+  const headers = host === worker ? { authorization: `Bearer ${token}` } : host.authorization;
   const response = await send(host.ports.api, path, {
     method,
     headers,

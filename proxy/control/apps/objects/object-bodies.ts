@@ -20,8 +20,11 @@ type ObjectBodyTask =
   | { readonly kind: "patch" }
   | { readonly kind: "blockList"; readonly isReplacement: boolean };
 
-interface ValueByKind {
-  readonly document: ReadDocument<ObjectKind>;
+export interface ValueByKind {
+  readonly document: ReadDocument<ObjectKind> & {
+    /** The errors that apply only if the write would remove an access rule. */
+    readonly errorsIfProtected?: readonly string[];
+  };
   readonly patch: UncheckedPatch;
   readonly blockList: BlockListChange;
 }
@@ -68,10 +71,9 @@ export async function parseBody(
   const { objectKind, id, isStrict = false } = task;
   const read = readDocument(objectKind, id, json, { isStrict, acceptsPrinted: true });
   if (!read.ok) return { ok: false, error: truncateList(read.error) };
-  const problems = nullSettingsProblems(objectKind, json);
-  if (problems.length > 0) return { ok: false, error: problems };
+  const errorsIfProtected = nullSettingsProblems(objectKind, json);
   const { document, warnings } = read.value;
-  return { ok: true, value: { document, warnings: truncateList(warnings) } };
+  return { ok: true, value: { document, warnings: truncateList(warnings), errorsIfProtected } };
 }
 
 /** Truncates a list of errors or warnings, whose length is otherwise controlled by the client. */

@@ -32,10 +32,11 @@ import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../../replica/api/routes/wait-route.ts";
 import { failure, success, type Result } from "#base/result.ts";
+import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
-import { type ObjectBody, readObjectBody } from "./object-bodies.ts";
+import { type ObjectBody, readObjectBody, type ValueByKind } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 import { isLong, runSettingsTask, SETTINGS_PACER } from "./settings-runner.ts";
 import {
@@ -151,10 +152,12 @@ function describeBadName(written: string) {
 
 async function withSettings(
   request: ObjectRequest,
-  { document, warnings }: ReadDocument<ObjectKind>,
+  { document, warnings, errorsIfProtected = [] }: ValueByKind["document"],
 ): Promise<Result<ReadDocument<ObjectKind>, readonly string[]>> {
   const app = document as AppDocument;
   const { write, payer } = await describeWrite(request, app.id);
+  if (errorsIfProtected.length > 0 && guardedRulesOf(write.before).length > 0)
+    return failure(errorsIfProtected);
   const texts = [write.before, app.settings];
   const checked = await runSettingsTask(
     "validateApp",

@@ -28,7 +28,7 @@ const AppSettings = z.strictObject(
 );
 const ServiceDocument = DOCUMENTS.machines.shape.services.unwrap().element;
 const CheckDocument = DOCUMENTS.machines.shape.checks.unwrap().element;
-const AppDocument = DOCUMENTS.apps.extend({ settings: AppSettings.optional() });
+const AppDocument = DOCUMENTS.apps.extend({ settings: AppSettings.nullable().default(null) });
 
 const stored = { id: z.string(), updated_at: z.int() };
 const owned = { ...stored, node: z.string().describe("The host that owns the object.") };

@@ -146,6 +146,15 @@ test.each([
   expect(await host.ids("hostnames")).not.toContain("new.test");
 });
 
+test.each([null, { ip_deny: null }])(
+  "PUT accepts the settings %j for an app without access rules",
+  async (settings) => {
+    expect(await host.api.json("PUT", "/v1/apps/public", { settings })).toMatchObject({
+      status: 200,
+    });
+  },
+);
+
 test.each([
   ["apply", "/v1/hostnames/blogs.test", { app: "blogs" }, "blog"],
   ["publish", "/v1/apps/wiki", { settings: OFFICE }, "wiki"],

@@ -5,6 +5,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import { REMOTE_SOURCE_IP } from "#model/rows/source-address.ts";
 import type { CertificatePems } from "../../replica/driver/certificates/certificates.ts";
 import { POSTGRES_BIN } from "../support/peer-catalog.ts";
 import { until } from "../support/request-fixture.ts";
@@ -29,6 +30,12 @@ export async function interruptQuery(target: string): Promise<string> {
 export class DatabaseServers {
   readonly #directory = fs.mkdtempSync(join(tmpdir(), "patina-databases-"));
   readonly #children: ChildProcess[] = [];
+  readonly #admitsVisitors: boolean;
+
+  /** With `admitsVisitors`, the servers also accept logins from the address that an edge connects from. */
+  constructor({ admitsVisitors = false } = {}) {
+    this.#admitsVisitors = admitsVisitors;
+  }
 
   /** Starts PostgreSQL with the login rules of a plain `initdb`, and with TLS if it gets a certificate. */
   async startPostgres(port: number, tls?: CertificatePems): Promise<void> {
@@ -40,6 +47,8 @@ export class DatabaseServers {
     give(this.#directory);
     const initdb = ["-D", data, "-U", "postgres", "-A", "trust", "--no-sync"];
     execFileSync(join(POSTGRES_BIN, "initdb"), initdb, options);
+    if (this.#admitsVisitors)
+      fs.appendFileSync(join(data, "pg_hba.conf"), `host all all ${REMOTE_SOURCE_IP}/32 trust\n`);
     const files: Record<string, string> = tls
       ? { "server.crt": tls.certificatePem, "server.key": tls.keyPem }
       : {};
@@ -57,6 +66,7 @@ export class DatabaseServers {
 
   async startRedis(port: number): Promise<void> {
     const args = ["--bind", "127.0.0.1", "--port", String(port), "--save", ""];
+    if (this.#admitsVisitors) args.push("--protected-mode", "no");
     this.#children.push(spawn("redis-server", args, { cwd: this.#directory, stdio: "ignore" }));
     await answers("redis-cli", port, "ping");
   }

@@ -50,7 +50,7 @@ describe("TCP services", needs("postgresql", "redis"), () => {
       }),
     );
     stack.defer(() => cluster.close());
-    servers = new DatabaseServers();
+    servers = new DatabaseServers({ admitsVisitors: true });
     stack.defer(() => servers.close());
     await cluster.start(...REGIONS);
   });

@@ -68,8 +68,7 @@ export function listDenials(normalized: AppSettings): AppSettings[] {
 function* findEmptyValues(written: AppSettings, isGuarding: boolean): Generator<UnusableRule> {
   for (const [typed, value] of Object.entries(written)) {
     const name = APP_SETTINGS.nameOf(typed) ?? "";
-    // A deny list without entries denies no client, so it works as it is written.
-    if (value === null && APP_SETTINGS.isAccessRule(name) && name !== "ip_deny")
+    if (value === null && APP_SETTINGS.isAccessRule(name))
       yield { keys: [typed], message: name === "ip_allow" ? EMPTY_ALLOW_LIST : EMPTY_RULE };
     if (name !== "routes") continue;
     for (const [at, rule] of objectsIn(value).entries())

@@ -47,6 +47,10 @@ const Node = withDefaultsApplied(DOCUMENTS.nodes, stored);
 const App = withDefaultsApplied(AppDocument, {
   ...owned,
   settings: AppSettings,
+  empty_rules: z
+    .array(z.string())
+    .optional()
+    .describe("The access rules that an earlier release has stored without a value."),
   unreadable_settings: z
     .array(z.string())
     .optional()

@@ -20,6 +20,7 @@ afterAll(() => host[Symbol.asyncDispose]());
 
 test.each<[string, string, object, string]>([
   ["PUT", APP, { settings: { ip_allow: null } }, "write [] to deny all clients"],
+  ["PUT", APP, { settings: { ip_deny: null } }, "the access rule has no value"],
   ["PUT", APP, { settings: GLOB }, 'path_prefix: "/admin"'],
   ["PUT", APP, { settings: null }, "write {} to remove"],
   ["PUT", APP, { id: "other", settings: {} }, "id: differs from the ID in the URL"],
@@ -146,14 +147,26 @@ test.each([
   expect(await host.ids("hostnames")).not.toContain("new.test");
 });
 
-test.each([null, { ip_deny: null }])(
-  "PUT accepts the settings %j for an app without access rules",
-  async (settings) => {
-    expect(await host.api.json("PUT", "/v1/apps/public", { settings })).toMatchObject({
-      status: 200,
-    });
-  },
-);
+test("PUT accepts null settings for an app without access rules", async () => {
+  expect(await host.api.json("PUT", "/v1/apps/public", { settings: null })).toMatchObject({
+    status: 200,
+  });
+});
+
+test("GET names a rule that an earlier release has stored without a value, until the app is published again", async () => {
+  const path = "/v1/apps/stored";
+  const settings = '{"ip_allow":null,"via":true}';
+  await host.publisher.backend.put("apps", {
+    id: "stored",
+    name: "",
+    defaultService: null,
+    settings,
+  });
+  const { body } = await host.api.json("GET", path);
+  expect(body).toMatchObject({ empty_rules: ["ip_allow"] });
+  expect(await host.api.json("PUT", path, body)).toMatchObject({ status: 200 });
+  expect((await host.api.json("GET", path)).body).not.toHaveProperty("empty_rules");
+});
 
 test.each([
   ["apply", "/v1/hostnames/blogs.test", { app: "blogs" }, "blog"],

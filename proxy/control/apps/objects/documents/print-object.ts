@@ -2,6 +2,7 @@
  * Serializes the API's objects. It is separate from `documents.ts`, so that a host that only serves reads
  * never has to load and build the validation schemas.
  */
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { printDuration } from "#base/text/duration.ts";
 import type {
@@ -24,6 +25,15 @@ function printSettings(schema: SettingsSchema, column: string): object {
   const { settings, problems, brokenRules } = schema.readColumn(column);
   const unreadable = new Set([...problems.map(({ name }) => name), ...brokenRules].filter(Boolean));
   return { settings, ...(unreadable.size > 0 && { unreadable_settings: [...unreadable] }) };
+}
+
+/** Names the access rules that 0.8 or earlier has stored without a value. They count as unset. */
+function printEmptyRules(schema: SettingsSchema, column: string): object {
+  const stored = column.includes(":null") ? parseObject(column) : null;
+  const names = Object.keys(stored ?? {}).filter(
+    (name) => stored?.[name] === null && schema.isAccessRule(name),
+  );
+  return names.length === 0 ? {} : { empty_rules: names };
 }
 
 /** Converts a stored check to its API form. This is the inverse of `toCheck`. */
@@ -65,6 +75,7 @@ const TO_JSON: {
     name: app.name,
     default_service: app.defaultService ?? null,
     ...printSettings(schema, app.settings ?? ""),
+    ...printEmptyRules(schema, app.settings ?? ""),
     node: app.nodeId,
     updated_at: app.updatedAtMs,
   }),

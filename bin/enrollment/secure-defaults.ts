@@ -2,7 +2,6 @@
  * Provides HTTPS, an API token and a directory of sites for each new host. A cluster that 0.8 or earlier created
  * without these has no `SecureDefaults`, and its new hosts keep its modes.
  */
-import { randomBytes } from "node:crypto";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
@@ -13,6 +12,7 @@ import type {
   JoinResponse,
   SecureDefaults,
 } from "../../proxy/control/hosts/enrollment/protocol.ts";
+import { newAdminToken } from "../config/admin-token.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";
 
@@ -42,7 +42,7 @@ export function secureKeysOf(source: NewHost): Record<string, unknown> {
   const setsAcme = overridesFromFlags(source.set ?? []).some(({ key }) => key.startsWith("acme."));
   return {
     ...(setsAcme && { acme: { ...secure.acme } }),
-    "api.authz.bearer-token": randomBytes(24).toString("hex"),
+    "api.authz.bearer-token": newAdminToken(),
     "sources.files.path": SITES_DIRECTORY,
     ...(host.role === "edge" && httpsKeysOf(secure, source)),
   };

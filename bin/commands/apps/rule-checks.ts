@@ -9,7 +9,7 @@ import {
 import type { DeclaredKind } from "../../../proxy/control/sources/source-update.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { usageError } from "../../errors.ts";
-import { type ApiOptions, callApi, requireSuccess } from "../client/api-client.ts";
+import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";
 
 /** Throws `USAGE`. `path` is the name of the input. */
@@ -26,13 +26,8 @@ export async function assertRulesWork(
     listHostnames: (app) => listIds("hostnames", app),
     hasMachines: async (app) => (await listIds("machines", app)).length > 0,
     async isRestricted(id) {
-      const response = await callApi(api, { method: "GET", path: objectPath("apps", id) });
-      if (response.status === 404) {
-        await response.text();
-        return false;
-      }
-      const { settings } = JSON.parse(await requireSuccess(response)) as { settings: object };
-      return isRestricted({ id, settings: columnOf(settings) });
+      const app = await getIfExists<{ settings: object }>(api, objectPath("apps", id));
+      return app !== null && isRestricted({ id, settings: columnOf(app.settings) });
     },
   });
   if (errors.length > 0) throw usageError(errors.map(({ text }) => `${path}: ${text}`).join("\n"));

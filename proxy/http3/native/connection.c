@@ -4,23 +4,21 @@
 #include <errno.h>
 #include <stdio.h>
 
-enum {
-  /*
-   * Credit for the connection is returned on receipt, so its window limits only the bytes that wait for a
-   * lost packet. ngtcp2 enlarges it for fast uploads.
-   */
-  WINDOW_BYTES = 1 << 20,
-  WINDOW_BYTES_MAX = 8 << 20,
-  /* A backstop for all that the libraries allocate for one connection, including that window. */
-  LIBRARY_BYTES_MAX = 20 << 20,
-  LIBRARY_BYTES_PER_STREAM = 32 << 10,
-  /* HTTP/3 needs three. Clients may open a few more of reserved types. */
-  UNIDIRECTIONAL_STREAMS_MAX = 16,
-  /* Number of sends after which other connections and sockets get their turn. */
-  SENDS_PER_FLUSH = 8,
-  /* Time for which the ACK of a request waits, so that it can share the packet of a fast response. */
-  ACK_WAIT_MS = 2,
-};
+/*
+ * Credit for the connection is returned on receipt, so its window limits only the bytes that wait for a
+ * lost packet. ngtcp2 enlarges it for fast uploads.
+ */
+constexpr int WINDOW_BYTES = 1 << 20;
+constexpr int WINDOW_BYTES_MAX = 8 << 20;
+/* A backstop for all that the libraries allocate for one connection, including that window. */
+constexpr int LIBRARY_BYTES_MAX = 20 << 20;
+constexpr int LIBRARY_BYTES_PER_STREAM = 32 << 10;
+/* HTTP/3 needs three. Clients may open a few more of reserved types. */
+constexpr int UNIDIRECTIONAL_STREAMS_MAX = 16;
+/* Number of sends after which other connections and sockets get their turn. */
+constexpr int SENDS_PER_FLUSH = 8;
+/* Time for which the ACK of a request waits, so that it can share the packet of a fast response. */
+constexpr int ACK_WAIT_MS = 2;
 
 static int issue_cid(ngtcp2_conn *quic, ngtcp2_cid *cid, ngtcp2_stateless_reset_token *token, size_t length,
                      void *self) {
@@ -61,7 +59,7 @@ static void add_validated(Connection *c, const ngtcp2_addr *remote) {
  */
 static int begin_validation(ngtcp2_conn *quic, uint32_t flags, const ngtcp2_path *path, const ngtcp2_path *fallback,
                             void *self) {
-  if (fallback != NULL) remove_validated(self, find_validated(self, &path->remote));
+  if (fallback != nullptr) remove_validated(self, find_validated(self, &path->remote));
   return 0;
 }
 
@@ -99,9 +97,9 @@ static ngtcp2_transport_params parameters_of(const Settings *settings) {
 bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_hd *initial,
                      const ngtcp2_cid *original) {
   Endpoint *endpoint = c->endpoint;
-  if ((c->handshake = handshake_new()) == NULL) return false;
+  if ((c->handshake = handshake_new()) == nullptr) return false;
   c->start_due = UINT64_MAX;
-  c->is_unvalidated = original == NULL;
+  c->is_unvalidated = original == nullptr;
   endpoint->handshake_count += 1;
   endpoint->unvalidated_count += c->is_unvalidated;
   c->quic_memory = (ngtcp2_mem){&c->library_bytes, count_malloc, count_free, count_calloc, count_realloc};
@@ -119,8 +117,8 @@ bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_h
   settings.handshake_timeout = endpoint->settings.handshake_ms * NGTCP2_MILLISECONDS;
   settings.max_window = WINDOW_BYTES_MAX;
   ngtcp2_transport_params parameters = parameters_of(&endpoint->settings);
-  parameters.original_dcid = original == NULL ? initial->dcid : *original;
-  if (original != NULL) {
+  parameters.original_dcid = original == nullptr ? initial->dcid : *original;
+  if (original != nullptr) {
     // The token lifts ngtcp2's limit of three times the received bytes.
     settings.token = initial->token;
     settings.tokenlen = initial->tokenlen;
@@ -161,10 +159,10 @@ static bool is_proved(Connection *c, const ngtcp2_addr *remote) {
  */
 int connection_read(Connection *c, const Datagram *datagram) {
   ngtcp2_tstamp now = uv_hrtime();
-  bool was_established = c->http != NULL;
+  bool was_established = c->http != nullptr;
   c->expects_response = false;
   c->is_delaying |= !is_reported(c, &datagram->path.path.remote);
-  int error = ngtcp2_conn_read_pkt(c->quic, &datagram->path.path, NULL, datagram->bytes, datagram->length, now);
+  int error = ngtcp2_conn_read_pkt(c->quic, &datagram->path.path, nullptr, datagram->bytes, datagram->length, now);
   size_t bytes_max = LIBRARY_BYTES_MAX + (size_t)c->endpoint->settings.streams_max * LIBRARY_BYTES_PER_STREAM;
   if (error == 0 && c->library_bytes + c->delayed.bytes.capacity > bytes_max) {
     c->http_error = NGHTTP3_ERR_H3_EXCESSIVE_LOAD;
@@ -188,7 +186,7 @@ int connection_read(Connection *c, const Datagram *datagram) {
 /* Closes a connection whose path cannot carry QUIC's minimum packet size, so that the client can use TCP. */
 static void abandon_path(Connection *c) {
   ngtcp2_ccerr error;
-  ngtcp2_ccerr_set_transport_error(&error, NGTCP2_NO_VIABLE_PATH, NULL, 0);
+  ngtcp2_ccerr_set_transport_error(&error, NGTCP2_NO_VIABLE_PATH, nullptr, 0);
   connection_close(c, &error, CLOSED_NORMALLY);
 }
 
@@ -205,7 +203,7 @@ void connection_write(Connection *c) {
     ngtcp2_path_storage path;
     size_t segment_bytes;
     ngtcp2_path_storage_zero(&path);
-    ngtcp2_ssize length = ngtcp2_conn_write_aggregate_pkt(c->quic, &path.path, NULL, endpoint->output,
+    ngtcp2_ssize length = ngtcp2_conn_write_aggregate_pkt(c->quic, &path.path, nullptr, endpoint->output,
                                                           SEND_BYTES_MAX, &segment_bytes, http_write_packet, now);
     if (length < 0) return connection_fail(c, (int)length);
     if (length == 0) {
@@ -232,12 +230,12 @@ void connection_fail(Connection *c, int quic_error) {
     case NGTCP2_ERR_DROP_CONN:
     case NGTCP2_ERR_RETRY:
     case NGTCP2_ERR_IDLE_CLOSE:
-    case NGTCP2_ERR_HANDSHAKE_TIMEOUT: return connection_close(c, NULL, CLOSED_NORMALLY);
-    case NGTCP2_ERR_CRYPTO: ngtcp2_ccerr_set_tls_alert(&error, ngtcp2_conn_get_tls_alert2(c->quic), NULL, 0); break;
-    default: ngtcp2_ccerr_set_liberr(&error, quic_error, NULL, 0);
+    case NGTCP2_ERR_HANDSHAKE_TIMEOUT: return connection_close(c, nullptr, CLOSED_NORMALLY);
+    case NGTCP2_ERR_CRYPTO: ngtcp2_ccerr_set_tls_alert(&error, ngtcp2_conn_get_tls_alert2(c->quic), nullptr, 0); break;
+    default: ngtcp2_ccerr_set_liberr(&error, quic_error, nullptr, 0);
   }
   if (c->http_error != 0) {
-    ngtcp2_ccerr_set_application_error(&error, nghttp3_err_infer_quic_app_error_code(c->http_error), NULL, 0);
+    ngtcp2_ccerr_set_application_error(&error, nghttp3_err_infer_quic_app_error_code(c->http_error), nullptr, 0);
   }
   connection_close(c, &error, c->http_error == NGHTTP3_ERR_H3_EXCESSIVE_LOAD ? CLOSED_FOR_LOAD : CLOSED_FOR_SYNTAX);
 }
@@ -247,18 +245,18 @@ void connection_fail(Connection *c, int quic_error) {
  * frame is lost, the client's packets get stateless resets after a second.
  */
 void connection_close(Connection *c, const ngtcp2_ccerr *error, int cause) {
-  if (error != NULL) {
+  if (error != nullptr) {
     ngtcp2_path_storage path;
     ngtcp2_path_storage_zero(&path);
-    ngtcp2_ssize length = ngtcp2_conn_write_connection_close(c->quic, &path.path, NULL, c->endpoint->output,
+    ngtcp2_ssize length = ngtcp2_conn_write_connection_close(c->quic, &path.path, nullptr, c->endpoint->output,
                                                              NGTCP2_MAX_UDP_PAYLOAD_SIZE, error, uv_hrtime());
     if (length > 0) udp_send(c->endpoint, &path.path, (size_t)length, (size_t)length);
   }
   handshake_free(c);
   ngtcp2_conn_del(c->quic);
-  c->quic = NULL;
+  c->quic = nullptr;
   http_free(c);
   buffer_free(&c->delayed.bytes);
   endpoint_detach(c);
-  emit(c, CLOSED, 0, cause, NULL, 0);
+  emit(c, CLOSED, 0, cause, nullptr, 0);
 }

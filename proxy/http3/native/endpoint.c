@@ -16,10 +16,10 @@ static int compare_cids(const void *left, const void *right) {
 
 bool route_add(Connection *c, const ngtcp2_cid *cid) {
   Route *route = malloc(sizeof *route);
-  if (route == NULL) return false;
+  if (route == nullptr) return false;
   *route = (Route){*cid, c, c->routes};
   Route **found = tsearch(route, &c->endpoint->routes, compare_cids);
-  bool is_added = found != NULL && *found == route;
+  bool is_added = found != nullptr && *found == route;
   if (is_added) c->routes = route;
   else free(route);
   return is_added;
@@ -27,9 +27,9 @@ bool route_add(Connection *c, const ngtcp2_cid *cid) {
 
 void route_remove(Connection *c, const ngtcp2_cid *cid) {
   Route **link = &c->routes;
-  while (*link != NULL && compare_cids(*link, cid) != 0) link = &(*link)->next;
+  while (*link != nullptr && compare_cids(*link, cid) != 0) link = &(*link)->next;
   Route *route = *link;
-  if (route == NULL) return;
+  if (route == nullptr) return;
   *link = route->next;
   tdelete(route, &c->endpoint->routes, compare_cids);
   free(route);
@@ -53,7 +53,7 @@ void schedule(Connection *c, ngtcp2_tstamp due) {
 
 /* Removes a connection's IDs and its timer. */
 void endpoint_detach(Connection *c) {
-  while (c->routes != NULL) {
+  while (c->routes != nullptr) {
     delay_stateless_reset(c->endpoint, &c->routes->cid);
     route_remove(c, &c->routes->cid);
   }
@@ -66,7 +66,7 @@ void endpoint_detach(Connection *c) {
 /* Frees a closed connection and makes its number available. */
 void endpoint_release(Connection *c) {
   Endpoint *endpoint = c->endpoint;
-  endpoint->connections[c->id] = NULL;
+  endpoint->connections[c->id] = nullptr;
   endpoint->free_ids[endpoint->free_count++] = c->id;
   free(c);
 }
@@ -75,8 +75,8 @@ static Connection *allocate(Endpoint *e) {
   bool has_room = make_room(&e->connections, &e->connections_capacity, sizeof *e->connections, e->id_count) &&
                   make_room(&e->heap, &e->heap_capacity, sizeof *e->heap, e->id_count) &&
                   make_room(&e->free_ids, &e->free_capacity, sizeof *e->free_ids, e->id_count);
-  Connection *c = has_room ? calloc(1, sizeof *c) : NULL;
-  if (c == NULL) return NULL;
+  Connection *c = has_room ? calloc(1, sizeof *c) : nullptr;
+  if (c == nullptr) return nullptr;
   c->endpoint = e;
   c->id = e->free_count > 0 ? e->free_ids[--e->free_count] : (int32_t)e->id_count++;
   c->due = UINT64_MAX;
@@ -98,14 +98,14 @@ static void accept_connection(Endpoint *endpoint, const Datagram *datagram) {
     return send_retry(endpoint, datagram, &initial);
   }
   Connection *c = allocate(endpoint);
-  if (c == NULL) return;
+  if (c == nullptr) return;
   size_t events_length = endpoint->events.bytes.length, last_at = endpoint->events.last_at;
-  if (connection_open(c, datagram, &initial, is_validated ? &original : NULL)) {
+  if (connection_open(c, datagram, &initial, is_validated ? &original : nullptr)) {
     int error = connection_read(c, datagram);
     if (error == 0) return;
     // ngtcp2 buffers a ClientHello that arrives out of order only for a validated address.
     if (error == NGTCP2_ERR_RETRY) send_retry(endpoint, datagram, &initial);
-  } else connection_close(c, NULL, CLOSED_NORMALLY);
+  } else connection_close(c, nullptr, CLOSED_NORMALLY);
   // JavaScript gets no events for a connection whose first packet is unusable.
   endpoint->events.bytes.length = events_length;
   endpoint->events.last_at = last_at;
@@ -126,7 +126,7 @@ static void dispatch(Endpoint *endpoint, const Datagram *datagram) {
   if (ids.dcidlen > NGTCP2_MAX_CIDLEN) return;
   ngtcp2_cid_init(&cid, ids.dcid, ids.dcidlen);
   Route **found = tfind(&cid, &endpoint->routes, compare_cids);
-  if (found != NULL) connection_read((*found)->connection, datagram);
+  if (found != nullptr) connection_read((*found)->connection, datagram);
   else if (is_long) accept_connection(endpoint, datagram);
   else send_stateless_reset(endpoint, datagram, &cid);
 }
@@ -149,7 +149,7 @@ ngtcp2_tstamp endpoint_flush(Endpoint *endpoint) {
 /* Closes and frees all connections. Their clients are notified, so that they reconnect immediately. */
 void endpoint_close(Endpoint *endpoint) {
   ngtcp2_ccerr error;
-  ngtcp2_ccerr_set_application_error(&error, NGHTTP3_H3_NO_ERROR, NULL, 0);
+  ngtcp2_ccerr_set_application_error(&error, NGHTTP3_H3_NO_ERROR, nullptr, 0);
   while (endpoint->heap_count > 0) connection_close(endpoint->heap[0], &error, CLOSED_NORMALLY);
   for (size_t id = 0; id < endpoint->id_count; id++) free(endpoint->connections[id]);
   free(endpoint->connections);

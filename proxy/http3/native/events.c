@@ -2,7 +2,7 @@
 #include "quic.h"
 
 /* A queue that has grown beyond this size is freed once it is empty. */
-enum { RETAINED_BYTES_MAX = 1 << 18 };
+constexpr int RETAINED_BYTES_MAX = 1 << 18;
 
 static size_t padded(size_t length) { return (length + 3) & ~(size_t)3; }
 
@@ -30,8 +30,8 @@ void emit_data(Connection *c, int64_t stream_id, const uint8_t *bytes, size_t le
   for (; length > CHUNK_BYTES_MAX; bytes += CHUNK_BYTES_MAX, length -= CHUNK_BYTES_MAX) {
     emit(c, DATA, stream_id, 0, bytes, CHUNK_BYTES_MAX);
   }
-  Event *last = events->read_at < events->bytes.length ? (Event *)(events->bytes.at + events->last_at) : NULL;
-  bool can_join = last != NULL && last->kind == DATA && last->connection == c->id &&
+  Event *last = events->read_at < events->bytes.length ? (Event *)(events->bytes.at + events->last_at) : nullptr;
+  bool can_join = last != nullptr && last->kind == DATA && last->connection == c->id &&
                   last->stream == stream_id / 4 && last->length + length <= CHUNK_BYTES_MAX;
   if (!can_join) return emit(c, DATA, stream_id, is_last, bytes, length);
   events->bytes.length = events->last_at + sizeof *last + last->length;

@@ -16,10 +16,10 @@ struct Handshake {
 Handshake *handshake_new(void) { return calloc(1, sizeof(Handshake)); }
 
 void handshake_free(Connection *c) {
-  if (c->handshake == NULL) return;
+  if (c->handshake == nullptr) return;
   bridge_free(&c->handshake->tls);
   free(c->handshake);
-  c->handshake = NULL;
+  c->handshake = nullptr;
   c->endpoint->handshake_count -= 1;
   if (c->is_unvalidated) c->endpoint->unvalidated_count -= 1;
   c->is_unvalidated = false;
@@ -30,9 +30,9 @@ static bool has_protocol(SSL *ssl, Bytes protocol) { return protocol.length > 0;
 /* Creates OpenSSL's state. Returns NULL on failure, or unless the connection is waiting for this call. */
 SSL *handshake_begin(Connection *c, SSL_CTX *context, Bytes scope) {
   Handshake *handshake = c->handshake;
-  if (handshake == NULL || !handshake->has_hello || handshake->tls.ssl != NULL) return NULL;
+  if (handshake == nullptr || !handshake->has_hello || handshake->tls.ssl != nullptr) return nullptr;
   handshake->tls.accepts_protocol = has_protocol;
-  if (!bridge_begin(&handshake->tls, c->quic, context)) return NULL;
+  if (!bridge_begin(&handshake->tls, c->quic, context)) return nullptr;
   SSL *ssl = handshake->tls.ssl;
   // The context's ALPN callback reads the protocols from the application data.
   SSL_set_app_data(ssl, ALPN_HTTP3);
@@ -55,10 +55,10 @@ static int collect_hello(Connection *c) {
 static int receive_bytes(ngtcp2_conn *quic, ngtcp2_encryption_level level, uint64_t offset, const uint8_t *bytes,
                          size_t length, void *self) {
   Connection *c = self;
-  TlsBridge *tls = c->handshake == NULL ? NULL : &c->handshake->tls;
+  TlsBridge *tls = c->handshake == nullptr ? nullptr : &c->handshake->tls;
   int error = bridge_append(tls, quic, level, (Bytes){(unsigned char *)bytes, length});
   if (error != 0) return error;
-  return tls->ssl == NULL ? collect_hello(c) : bridge_continue(tls);
+  return tls->ssl == nullptr ? collect_hello(c) : bridge_continue(tls);
 }
 
 static int complete(ngtcp2_conn *quic, void *self) {
@@ -66,10 +66,10 @@ static int complete(ngtcp2_conn *quic, void *self) {
   SSL *ssl = c->handshake->tls.ssl;
   X509 *certificate = SSL_get0_peer_certificate(ssl);
   Buffer client = {0};
-  if (certificate != NULL) {
+  if (certificate != nullptr) {
     long verified = SSL_get_verify_result(ssl);
     const char *problem = verified == X509_V_OK ? "" : name_of_refusal(verified);
-    unsigned char *der = NULL;
+    unsigned char *der = nullptr;
     int length = i2d_X509(certificate, &der);
     if (length <= 0) return NGTCP2_ERR_CALLBACK_FAILURE;
     buffer_append(&client, problem, strlen(problem) + 1);

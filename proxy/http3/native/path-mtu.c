@@ -8,12 +8,10 @@
 #include "quic.h"
 #include <ngtcp2_conn.h>
 
-enum {
-  /* Acknowledgements of small packets reset the count of timeouts, so lost packets are counted as well. */
-  LOST_PACKETS_MIN = 3,
-  PROBE_TIMEOUTS_MIN = 2,
-  RESTART_INTERVAL_MS = 1000,
-};
+/* Acknowledgements of small packets reset the count of timeouts, so lost packets are counted as well. */
+constexpr int LOST_PACKETS_MIN = 3;
+constexpr int PROBE_TIMEOUTS_MIN = 2;
+constexpr int RESTART_INTERVAL_MS = 1000;
 
 /* Returns 0 or an error of ngtcp2. */
 int path_mtu_check(Connection *c, ngtcp2_tstamp now) {
@@ -31,6 +29,6 @@ int path_mtu_check(Connection *c, ngtcp2_tstamp now) {
   path->max_udp_payload_size = quic->cstat.max_tx_udp_payload_size = NGTCP2_MAX_UDP_PAYLOAD_SIZE;
   ngtcp2_conn_stop_pmtud(quic);
   // While ngtcp2 validates a new path, it asserts that no discovery is running, and it starts one afterwards.
-  bool is_migrating = quic->pv != NULL && (quic->pv->flags & NGTCP2_PV_FLAG_FALLBACK_PRESENT);
+  bool is_migrating = quic->pv != nullptr && (quic->pv->flags & NGTCP2_PV_FLAG_FALLBACK_PRESENT);
   return is_migrating ? 0 : ngtcp2_conn_start_pmtud(quic);
 }

@@ -17,6 +17,6 @@ void ping_check(Connection *c) {
   ngtcp2_rtb *sent = &c->quic->pktns.rtb;
   if (sent->largest_acked_tx_pkt_num > c->ping_after) {
     c->is_pinging = false;
-    emit(c, PING_ACKNOWLEDGED, 0, 0, NULL, 0);
+    emit(c, PING_ACKNOWLEDGED, 0, 0, nullptr, 0);
   } else if (sent->num_pto_eliciting == 0) sent->probe_pkt_left = 1;
 }

@@ -6,7 +6,7 @@
 #include "quic.h"
 #include <nghttp3_conn.h>
 
-static _Thread_local size_t field_bytes_max;
+static thread_local size_t field_bytes_max;
 
 #undef NGHTTP3_QPACK_MAX_NAMELEN
 #undef NGHTTP3_QPACK_MAX_VALUELEN

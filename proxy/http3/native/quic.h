@@ -22,20 +22,18 @@ enum { IS_LAST = 1, IS_TOO_LARGE = 2, IS_MALFORMED = 4, IS_FROM_CHROMIUM = 8, CA
 /* See `COUNTER` in `../binding.ts`. */
 enum { RETRIES, STATELESS_RESETS, VERSION_NEGOTIATIONS, SEND_FAILURES, COUNTERS };
 
-enum {
-  CID_BYTES = 16,
-  SECRET_BYTES = 32,
-  /* Largest DATA event, chunk of a response body and ClientHello. */
-  CHUNK_BYTES_MAX = 16384,
-  CERTIFICATE_BYTES_MAX = 40000,
-  DATAGRAM_BYTES_MAX = 1500,
-  DATAGRAMS_PER_READ = 64,
-  /* One send with segmentation offload (GSO) must fit into a UDP datagram. */
-  SEND_BYTES_MAX = 65000,
-  RECENT_CIDS = 4096,
-  /* ngtcp2 returns without a validation to its fallback path and to four earlier ones. */
-  VALIDATED_PATHS_MAX = 6,
-};
+constexpr int CID_BYTES = 16;
+constexpr int SECRET_BYTES = 32;
+/* Largest DATA event, chunk of a response body and ClientHello. */
+constexpr int CHUNK_BYTES_MAX = 16384;
+constexpr int CERTIFICATE_BYTES_MAX = 40000;
+constexpr int DATAGRAM_BYTES_MAX = 1500;
+constexpr int DATAGRAMS_PER_READ = 64;
+/* One send with segmentation offload (GSO) must fit into a UDP datagram. */
+constexpr int SEND_BYTES_MAX = 65000;
+constexpr int RECENT_CIDS = 4096;
+/* ngtcp2 returns without a validation to its fallback path and to four earlier ones. */
+constexpr int VALIDATED_PATHS_MAX = 6;
 
 typedef struct Endpoint Endpoint;
 typedef struct Handshake Handshake;

@@ -6,13 +6,11 @@
 #include <openssl/hmac.h>
 #include <time.h>
 
-enum {
-  MAC_BYTES = 16,
-  /* A client uses its Retry token immediately. The lifetime allows for retransmissions. */
-  TOKEN_SECONDS = 10,
-  /* RFC 9000 section 10.3 recommends resets that are one byte shorter than packets of up to 43 bytes. */
-  RESET_BYTES_MAX = 43,
-};
+constexpr int MAC_BYTES = 16;
+/* A client uses its Retry token immediately. The lifetime allows for retransmissions. */
+constexpr int TOKEN_SECONDS = 10;
+/* RFC 9000 section 10.3 recommends resets that are one byte shorter than packets of up to 43 bytes. */
+constexpr int RESET_BYTES_MAX = 43;
 
 /* See `CONNECTION_ID_MARKER` in `../binding.ts`. */
 static const uint8_t MARKER[] = {0x70, 0x74, 0x6e, 0x61};
@@ -20,7 +18,9 @@ static const uint8_t MARKER[] = {0x70, 0x74, 0x6e, 0x61};
 /* Computes a MAC with the endpoint's secret. The first byte of `input` separates the uses of that secret. */
 static bool sign(const Endpoint *endpoint, const void *input, size_t length, uint8_t *mac) {
   uint8_t full[EVP_MAX_MD_SIZE];
-  if (HMAC(EVP_sha256(), endpoint->settings.secret, SECRET_BYTES, input, length, full, NULL) == NULL) return false;
+  if (HMAC(EVP_sha256(), endpoint->settings.secret, SECRET_BYTES, input, length, full, nullptr) == nullptr) {
+    return false;
+  }
   memcpy(mac, full, MAC_BYTES);
   return true;
 }
@@ -111,7 +111,7 @@ static bool sign_token(const Endpoint *endpoint, const Datagram *datagram, const
 void send_retry(Endpoint *endpoint, const Datagram *datagram, const ngtcp2_pkt_hd *initial) {
   ngtcp2_cid cid;
   Token token = {.original_bytes = (uint8_t)initial->dcid.datalen};
-  uint32_t now = (uint32_t)time(NULL);
+  uint32_t now = (uint32_t)time(nullptr);
   new_cid(endpoint, &cid);
   memcpy(token.issued_at, &now, sizeof now);
   memcpy(token.original, initial->dcid.data, initial->dcid.datalen);
@@ -128,7 +128,7 @@ bool read_retry_token(const Endpoint *endpoint, const Datagram *datagram, const 
   if (initial->tokenlen != sizeof token || initial->dcid.datalen != CID_BYTES) return false;
   memcpy(&token, initial->token, sizeof token);
   memcpy(&issued_at, token.issued_at, sizeof issued_at);
-  bool is_valid = (uint32_t)time(NULL) - issued_at <= TOKEN_SECONDS && token.original_bytes <= NGTCP2_MAX_CIDLEN &&
+  bool is_valid = (uint32_t)time(nullptr) - issued_at <= TOKEN_SECONDS && token.original_bytes <= NGTCP2_MAX_CIDLEN &&
                   sign_token(endpoint, datagram, &initial->dcid, &token) &&
                   CRYPTO_memcmp(token.mac, initial->token + offsetof(Token, mac), MAC_BYTES) == 0;
   if (is_valid) ngtcp2_cid_init(original, token.original, token.original_bytes);

@@ -3,21 +3,19 @@
 #include <nghttp3_conn.h>
 #include <stddef.h>
 
-enum {
-  /* The memory that a chunk costs here and in the libraries in addition to its bytes. */
-  CHUNK_ADDED_BYTES = 128,
-  /* A blocked stream becomes writable when it has this much free space. */
-  WRITABLE_BYTES_MIN = 2 * CHUNK_BYTES_MAX,
-  /* QPACK expands one byte to as many as 80, so a connection's incomplete sections have a common limit. */
-  INCOMPLETE_HEADS_MAX = 4,
-  INCOMPLETE_BYTES_ADDED = 1 << 18,
-  /* Keeps the numbers of streams within the 32 bits of an event. */
-  STREAM_ID_MAX = 1 << 30,
-  /* Time for which a request that may have a body waits for it, in case the client waits for a response first. */
-  BODY_WAIT_MS = 500,
-  /* Number of requests that `release_queued_requests` moves to another connection. */
-  QUEUED_REQUESTS_MAX = 1024,
-};
+/* The memory that a chunk costs here and in the libraries in addition to its bytes. */
+constexpr int CHUNK_ADDED_BYTES = 128;
+/* A blocked stream becomes writable when it has this much free space. */
+constexpr int WRITABLE_BYTES_MIN = 2 * CHUNK_BYTES_MAX;
+/* QPACK expands one byte to as many as 80, so a connection's incomplete sections have a common limit. */
+constexpr int INCOMPLETE_HEADS_MAX = 4;
+constexpr int INCOMPLETE_BYTES_ADDED = 1 << 18;
+/* Keeps the numbers of streams within the 32 bits of an event. */
+constexpr int STREAM_ID_MAX = 1 << 30;
+/* Time for which a request that may have a body waits for it, in case the client waits for a response first. */
+constexpr int BODY_WAIT_MS = 500;
+/* Number of requests that `release_queued_requests` moves to another connection. */
+constexpr int QUEUED_REQUESTS_MAX = 1024;
 
 /* Part of a response body. The libraries refer to its bytes until they are acknowledged or the stream closes. */
 typedef struct Chunk {
@@ -94,7 +92,7 @@ static void start_request(Connection *c, Stream *stream, bool is_last) {
 
 static int begin_head(nghttp3_conn *http, int64_t id, void *self, void *unset) {
   Stream *stream = ngtcp2_conn_get_stream_user_data2(((Connection *)self)->quic, id);
-  if (stream == NULL) return NGHTTP3_ERR_CALLBACK_FAILURE;
+  if (stream == nullptr) return NGHTTP3_ERR_CALLBACK_FAILURE;
   // All responses share the connection equally. With the client's priorities, one download would starve the rest.
   static const nghttp3_pri ROUND_ROBIN = {.urgency = NGHTTP3_DEFAULT_URGENCY, .inc = 1};
   int error = nghttp3_conn_set_server_stream_priority(http, id, &ROUND_ROBIN);
@@ -106,7 +104,7 @@ static bool is_text(nghttp3_vec bytes, const char *text) {
 }
 
 static bool has_text(nghttp3_vec bytes, const char *text) {
-  return memmem(bytes.base, bytes.len, text, strlen(text)) != NULL;
+  return memmem(bytes.base, bytes.len, text, strlen(text)) != nullptr;
 }
 
 /* Records what a header reveals about the client and the request's upload. */
@@ -146,8 +144,10 @@ static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_
   nghttp3_vec name = nghttp3_rcbuf_get_buf(name_buffer), value = nghttp3_rcbuf_get_buf(value_buffer);
   size_t bytes_max = (size_t)c->endpoint->settings.head_bytes_max;
   uint32_t lengths[] = {(uint32_t)name.len, (uint32_t)value.len};
-  stream->field_bytes += name.len + value.len + 4;
-  if (stream->field_bytes > bytes_max || stream->fields.length > bytes_max) {
+  size_t line_bytes;
+  bool overflows = ckd_add(&line_bytes, name.len, value.len) || ckd_add(&line_bytes, line_bytes, 4) ||
+                   ckd_add(&stream->field_bytes, stream->field_bytes, line_bytes);
+  if (overflows || stream->field_bytes > bytes_max || stream->fields.length > bytes_max) {
     stream->field_flags |= IS_TOO_LARGE;
     return NGHTTP3_ERR_CALLBACK_FAILURE;
   }
@@ -161,7 +161,7 @@ static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_
   buffer_append(&stream->fields, ": ", 2);
   buffer_append(&stream->fields, value.base, value.len);
   buffer_append(&stream->fields, "\r\n", 2);
-  c->field_bytes += sizeof lengths + name.len + value.len + 4;
+  c->field_bytes += sizeof lengths + line_bytes;
   bool is_excessive = c->field_bytes > INCOMPLETE_HEADS_MAX * bytes_max + INCOMPLETE_BYTES_ADDED;
   return is_excessive ? fail(c, NGHTTP3_ERR_H3_EXCESSIVE_LOAD) : 0;
 }
@@ -185,7 +185,7 @@ static int end_head(nghttp3_conn *http, int64_t id, int is_last, void *self, voi
 /* Starts the requests that have waited long enough for their bodies. */
 void http_start_overdue(Connection *c, ngtcp2_tstamp now) {
   c->start_due = UINT64_MAX;
-  for (Stream *stream = c->streams; stream != NULL; stream = stream->next) {
+  for (Stream *stream = c->streams; stream != nullptr; stream = stream->next) {
     if (stream->start_due == 0 || stream->is_started || stream->is_ignored) continue;
     if (stream->start_due <= now) start_request(c, stream, false);
     else if (stream->start_due < c->start_due) c->start_due = stream->start_due;
@@ -203,7 +203,7 @@ static bool reject_request(Connection *c, Stream *stream, int error) {
   } else if (!(stream->field_flags & IS_TOO_LARGE)) return false;
   stream->is_ignored = true;
   stream->is_too_large = stream->field_flags & IS_TOO_LARGE;
-  if (stream->is_started) emit(c, MALFORMED, stream->id, 0, NULL, 0);
+  if (stream->is_started) emit(c, MALFORMED, stream->id, 0, nullptr, 0);
   else start_request(c, stream, false);
   return true;
 }
@@ -233,10 +233,10 @@ static int end_upload(Connection *c, Stream *stream) {
 
 static int end_request(nghttp3_conn *http, int64_t id, void *self, void *stream_data) {
   Stream *stream = stream_data;
-  if (stream == NULL || stream->has_received_all) return 0;
+  if (stream == nullptr || stream->has_received_all) return 0;
   if (!stream->is_started) start_request(self, stream, true);
   else if (stream->has_received_trailers) emit_fields(self, stream, TRAILERS, true);
-  else emit_data(self, id, NULL, 0, true);
+  else emit_data(self, id, nullptr, 0, true);
   return end_upload(self, stream);
 }
 
@@ -245,7 +245,7 @@ static int end_request(nghttp3_conn *http, int64_t id, void *self, void *stream_
 size_t stream_retained_bytes(const Stream *stream) { return stream->retained_bytes; }
 
 static void unblock(Connection *c, Stream *stream, bool is_starved) {
-  if (stream->is_blocked) emit(c, WRITABLE, stream->id, is_starved, NULL, 0);
+  if (stream->is_blocked) emit(c, WRITABLE, stream->id, is_starved, nullptr, 0);
   stream->is_blocked = false;
 }
 
@@ -253,18 +253,18 @@ static nghttp3_ssize lend_body(nghttp3_conn *http, int64_t id, nghttp3_vec *vect
                                void *self, void *stream_data) {
   Stream *stream = stream_data;
   Chunk *chunk = stream->unsent;
-  if (chunk != NULL) {
+  if (chunk != nullptr) {
     vectors[0] = (nghttp3_vec){chunk->bytes, chunk->length};
     stream->unsent = chunk->next;
   }
-  if (stream->unsent == NULL && stream->has_ended && !is_end_delayed(stream)) {
+  if (stream->unsent == nullptr && stream->has_ended && !is_end_delayed(stream)) {
     *flags |= NGHTTP3_DATA_FLAG_EOF | (stream->has_trailers ? NGHTTP3_DATA_FLAG_NO_END_STREAM : 0);
-  } else if (chunk == NULL) {
+  } else if (chunk == nullptr) {
     ((Connection *)self)->has_body_run_dry = true;
     unblock(self, stream, true);
     return NGHTTP3_ERR_WOULDBLOCK;
   }
-  return chunk != NULL;
+  return chunk != nullptr;
 }
 
 static void free_first_chunk(Stream *stream) {
@@ -296,12 +296,12 @@ int stream_send(Connection *c, Stream *stream, Bytes *bytes, bool is_last, size_
   while (bytes->length > 0 && stream->retained_bytes < limit) {
     size_t length = bytes->length < CHUNK_BYTES_MAX ? bytes->length : CHUNK_BYTES_MAX;
     Chunk *chunk = malloc(sizeof *chunk + length);
-    if (chunk == NULL) return NGHTTP3_ERR_NOMEM;
-    *chunk = (Chunk){NULL, length};
+    if (chunk == nullptr) return NGHTTP3_ERR_NOMEM;
+    *chunk = (Chunk){nullptr, length};
     memcpy(chunk->bytes, bytes->at, length);
-    *(stream->first == NULL ? &stream->first : &stream->last->next) = chunk;
+    *(stream->first == nullptr ? &stream->first : &stream->last->next) = chunk;
     stream->last = chunk;
-    if (stream->unsent == NULL) stream->unsent = chunk;
+    if (stream->unsent == nullptr) stream->unsent = chunk;
     stream->retained_bytes += length + CHUNK_ADDED_BYTES;
     *bytes = (Bytes){bytes->at + length, bytes->length - length};
     has_progress = true;
@@ -323,7 +323,7 @@ int stream_send_fields(Connection *c, Stream *stream, const nghttp3_nv *fields, 
   stream->has_trailers = is_trailers;
   if (!is_trailers) {
     bool is_last = section == ONLY_HEAD && !is_end_delayed(stream);
-    return nghttp3_conn_submit_response(c->http, stream->id, fields, count, is_last ? NULL : &BODY);
+    return nghttp3_conn_submit_response(c->http, stream->id, fields, count, is_last ? nullptr : &BODY);
   }
   int error = nghttp3_conn_submit_trailers(c->http, stream->id, fields, count);
   return error != 0 ? error : nghttp3_conn_resume_stream(c->http, stream->id);
@@ -364,7 +364,7 @@ ngtcp2_ssize http_write_packet(ngtcp2_conn *quic, ngtcp2_path *path, ngtcp2_pkt_
     int is_last = 0;
     nghttp3_ssize count = 0;
     c->has_body_run_dry = false;
-    if (c->http != NULL && ngtcp2_conn_get_max_data_left2(quic) > 0) {
+    if (c->http != nullptr && ngtcp2_conn_get_max_data_left2(quic) > 0) {
       count = nghttp3_conn_writev_stream(c->http, &id, &is_last, lent, 8);
     }
     if (count < 0) return fail(c, (int)count);
@@ -398,12 +398,12 @@ static void replace_streams(Connection *c) {
 
 static int open_stream(ngtcp2_conn *quic, int64_t id, void *self) {
   Connection *c = self;
-  if (c->http == NULL) return NGTCP2_ERR_CALLBACK_FAILURE;
+  if (c->http == nullptr) return NGTCP2_ERR_CALLBACK_FAILURE;
   if (!ngtcp2_is_bidi_stream(id)) return 0;
-  Stream *stream = id < STREAM_ID_MAX ? malloc(sizeof *stream) : NULL;
-  if (stream == NULL) return fail(c, NGHTTP3_ERR_H3_EXCESSIVE_LOAD);
+  Stream *stream = id < STREAM_ID_MAX ? malloc(sizeof *stream) : nullptr;
+  if (stream == nullptr) return fail(c, NGHTTP3_ERR_H3_EXCESSIVE_LOAD);
   *stream = (Stream){.id = id, .next = c->streams, .link = &c->streams};
-  if (c->streams != NULL) c->streams->link = &stream->next;
+  if (c->streams != nullptr) c->streams->link = &stream->next;
   c->streams = stream;
   stream->is_ignored = stream->is_surplus = c->surplus_id > 0 && id >= c->surplus_id;
   if ((size_t)id / 4 >= c->opened_streams) c->opened_streams = (size_t)id / 4 + 1;
@@ -415,8 +415,8 @@ static int open_stream(ngtcp2_conn *quic, int64_t id, void *self) {
 
 static void free_stream(Stream *stream) {
   *stream->link = stream->next;
-  if (stream->next != NULL) stream->next->link = stream->link;
-  while (stream->first != NULL) free_first_chunk(stream);
+  if (stream->next != nullptr) stream->next->link = stream->link;
+  while (stream->first != nullptr) free_first_chunk(stream);
   buffer_free(&stream->fields);
   free(stream);
 }
@@ -426,10 +426,10 @@ static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t 
   Stream *stream = stream_data;
   int error = nghttp3_conn_close_stream(c->http, id, code);
   if (error != 0 && error != NGHTTP3_ERR_STREAM_NOT_FOUND) return fail(c, error);
-  if (stream == NULL) return 0;
+  if (stream == nullptr) return 0;
   if (stream->is_started) {
     count_requests(c, -1);
-    emit(c, FINISHED, id, 0, NULL, 0);
+    emit(c, FINISHED, id, 0, nullptr, 0);
   }
   c->field_bytes -= stream->fields.length;
   free_stream(stream);
@@ -440,14 +440,14 @@ static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t 
 
 static int cancel(ngtcp2_conn *quic, int64_t id, uint64_t code, void *self, void *stream_data) {
   Stream *stream = stream_data;
-  if (stream == NULL || stream->is_reset) return 0;
-  if (!stream->is_surplus) emit(self, CANCELLED, id, 0, NULL, 0);
+  if (stream == nullptr || stream->is_reset) return 0;
+  if (!stream->is_surplus) emit(self, CANCELLED, id, 0, nullptr, 0);
   return fail(self, stream_reset(self, stream, NGHTTP3_H3_REQUEST_CANCELLED));
 }
 
 static int end_ignored(Connection *c, Stream *stream) {
   if (stream->is_reset || stream->has_received_all) return 0;
-  emit(c, DISCARDED, stream->id, 0, NULL, 0);
+  emit(c, DISCARDED, stream->id, 0, nullptr, 0);
   return fail(c, end_upload(c, stream));
 }
 
@@ -458,17 +458,17 @@ static int receive_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_
   Stream *stream = stream_data;
   bool is_last = flags & NGTCP2_STREAM_DATA_FLAG_FIN;
   ngtcp2_conn_extend_max_offset(quic, length);
-  if (stream != NULL && stream->is_ignored) {
+  if (stream != nullptr && stream->is_ignored) {
     if (is_last) return end_ignored(c, stream);
-    if (stream->is_from_chromium && length > 0) emit(c, DISCARDED, id, (int32_t)length, NULL, 0);
+    if (stream->is_from_chromium && length > 0) emit(c, DISCARDED, id, (int32_t)length, nullptr, 0);
     return 0;
   }
   // nghttp3 would close the connection for a stream that ends before its first byte.
-  if (stream != NULL && is_last && offset + length == 0) return cancel(quic, id, 0, c, stream);
+  if (stream != nullptr && is_last && offset + length == 0) return cancel(quic, id, 0, c, stream);
   nghttp3_ssize framing_bytes = qpack_read_stream(c, id, bytes, length, is_last);
   if (framing_bytes >= 0) return ngtcp2_conn_extend_max_stream_offset(quic, id, (uint64_t)framing_bytes);
   if (c->http_error != 0) return NGTCP2_ERR_CALLBACK_FAILURE;
-  if (stream == NULL || !reject_request(c, stream, (int)framing_bytes)) return fail(c, (int)framing_bytes);
+  if (stream == nullptr || !reject_request(c, stream, (int)framing_bytes)) return fail(c, (int)framing_bytes);
   return is_last ? end_ignored(c, stream) : 0;
 }
 
@@ -476,7 +476,7 @@ static int receive_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_
 static int reject_surplus(Connection *c) {
   int error = 0;
   c->is_goaway_acknowledged = true;
-  for (Stream *stream = c->streams; stream != NULL && error == 0; stream = stream->next) {
+  for (Stream *stream = c->streams; stream != nullptr && error == 0; stream = stream->next) {
     if (stream->is_surplus) error = stream_reset(c, stream, NGHTTP3_H3_REQUEST_REJECTED);
   }
   return error;
@@ -496,7 +496,7 @@ static int widen_window(ngtcp2_conn *quic, int64_t id, uint64_t offset_max, void
 /* A client that abandons its upload still reads a complete or early response (RFC 9114 section 4.1). */
 static int abandon_request(ngtcp2_conn *quic, int64_t id, uint64_t size, uint64_t code, void *self, void *stream_data) {
   Stream *stream = stream_data;
-  if (stream == NULL || !(stream->has_ended || stream->is_ignored)) return cancel(quic, id, code, self, stream);
+  if (stream == nullptr || !(stream->has_ended || stream->is_ignored)) return cancel(quic, id, code, self, stream);
   return end_ignored(self, stream);
 }
 
@@ -534,7 +534,7 @@ int http_begin(Connection *c) {
   settings.qpack_max_dtable_capacity = settings.qpack_encoder_max_dtable_capacity = 0;
   int64_t ids[3];
   for (int at = 0; at < 3; at++) {
-    if (ngtcp2_conn_open_uni_stream(c->quic, &ids[at], NULL) != 0) return NGHTTP3_ERR_H3_GENERAL_PROTOCOL_ERROR;
+    if (ngtcp2_conn_open_uni_stream(c->quic, &ids[at], nullptr) != 0) return NGHTTP3_ERR_H3_GENERAL_PROTOCOL_ERROR;
   }
   nghttp3_conn *http;
   int error = nghttp3_conn_server_new(&http, &CALLBACKS, &settings, &c->http_memory, c);
@@ -561,7 +561,7 @@ static void release_queued_requests(Connection *c) {
 
 /* Replaces stage 1 of `http_go_away`. Ignores all further streams, including those that wait for credit. */
 void http_hold_requests(Connection *c) {
-  if (c->http == NULL || c->goaways_sent > 0 || c->opened_streams == 0) return;
+  if (c->http == nullptr || c->goaways_sent > 0 || c->opened_streams == 0) return;
   size_t credit = (size_t)c->endpoint->settings.streams_max + c->replaced_streams;
   c->goaways_sent = 1;
   c->surplus_id = 4 * (int64_t)c->opened_streams;
@@ -580,7 +580,7 @@ static int send_final_goaway(Connection *c) {
  * that may have queued requests gets credit instead of stage 1, because Firefox ignores credit next to a GOAWAY.
  */
 int http_go_away(Connection *c, int stage) {
-  if (c->http == NULL || stage <= c->goaways_sent) return 0;
+  if (c->http == nullptr || stage <= c->goaways_sent) return 0;
   c->goaways_sent = stage;
   if (stage == 2) return send_final_goaway(c);
   bool is_blocked = used_credit(c) == (size_t)c->endpoint->settings.streams_max;
@@ -591,6 +591,6 @@ int http_go_away(Connection *c, int stage) {
 
 void http_free(Connection *c) {
   nghttp3_conn_del(c->http);
-  c->http = NULL;
-  while (c->streams != NULL) free_stream(c->streams);
+  c->http = nullptr;
+  while (c->streams != nullptr) free_stream(c->streams);
 }

@@ -43,7 +43,7 @@ Bytes host_of(const ngtcp2_sockaddr *address) {
 }
 
 static void read_local_address(struct msghdr *message, ngtcp2_sockaddr_union *local) {
-  for (struct cmsghdr *one = CMSG_FIRSTHDR(message); one != NULL; one = CMSG_NXTHDR(message, one)) {
+  for (struct cmsghdr *one = CMSG_FIRSTHDR(message); one != nullptr; one = CMSG_NXTHDR(message, one)) {
     if (local->sa.sa_family == AF_INET && one->cmsg_level == IPPROTO_IP && one->cmsg_type == IP_PKTINFO) {
       local->in.sin_addr = ((struct in_pktinfo *)CMSG_DATA(one))->ipi_addr;
     } else if (one->cmsg_level == IPPROTO_IPV6 && one->cmsg_type == IPV6_PKTINFO) {
@@ -69,7 +69,7 @@ int udp_receive(Endpoint *endpoint) {
         .msg_controllen = sizeof controls[at],
     };
   }
-  int count = recvmmsg(endpoint->fd, messages, DATAGRAMS_PER_READ, MSG_DONTWAIT, NULL);
+  int count = recvmmsg(endpoint->fd, messages, DATAGRAMS_PER_READ, MSG_DONTWAIT, nullptr);
   for (int at = 0; at < count; at++) {
     struct msghdr *message = &messages[at].msg_hdr;
     ngtcp2_path_storage *path = &endpoint->received[at].path;

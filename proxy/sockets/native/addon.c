@@ -2,11 +2,11 @@
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 15
+constexpr int BINDING_VERSION = 15;
 
 NAPI_MODULE_INIT() {
   (void)exports;
-  if (!check_openssl_version(env)) return NULL;
+  if (!check_openssl_version(env)) return nullptr;
   static const Function functions[] = {
       {"openPoller", open_poller},
       {"duplicateFd", duplicate_fd},
@@ -27,7 +27,7 @@ NAPI_MODULE_INIT() {
       {"receiveSocket", receive_socket},
       {0},
   };
-  napi_value addon = object_of(env, functions, NULL), version;
+  napi_value addon = object_of(env, functions, nullptr), version;
   napi_create_int32(env, BINDING_VERSION, &version);
   napi_set_named_property(env, addon, "version", version);
   return addon;

@@ -14,17 +14,17 @@
 #include <errno.h>
 #include <fcntl.h>
 
-#define READ_BYTES 262144
+constexpr int READ_BYTES = 262144;
 /* The plaintext of this much ciphertext and one earlier partial record fits in READ_BYTES. */
-#define TLS_READ_BYTES 131072
+constexpr int TLS_READ_BYTES = 131072;
 /* See `../socket-memory.ts`. */
-#define SMALL_READ_BYTES 16384
+constexpr int SMALL_READ_BYTES = 16384;
 /* Maximum number of consecutive reads from one socket before the other sockets are served. */
-#define READS_MAX 2
+constexpr int READS_MAX = 2;
 /* After a read of this size, the next one uses `splice`, which costs more than a copy for small reads. */
-#define BULK_BYTES 32768
+constexpr int BULK_BYTES = 32768;
 /* The outcome of a socket whose peer has sent close_notify. See `BRIDGE_STATE` in `../binding.ts`. */
-#define TLS_ENDED 1
+constexpr int TLS_ENDED = 1;
 
 /* The layout of `BRIDGE_STATE` in `../binding.ts`. */
 typedef struct {
@@ -59,8 +59,8 @@ typedef enum { DRAINED, READ_MORE, HALT } Progress;
 
 static Side *side_of(Poller *poller, int fd) {
   Bridges *bridges = poller->bridges;
-  if (bridges == NULL || (size_t)fd >= bridges->slot_count) return NULL;
-  return bridges->slots[fd].side.is_bridged ? &bridges->slots[fd].side : NULL;
+  if (bridges == nullptr || (size_t)fd >= bridges->slot_count) return nullptr;
+  return bridges->slots[fd].side.is_bridged ? &bridges->slots[fd].side : nullptr;
 }
 
 static void count_bytes(Bridges *bridges, int fd, size_t count) {
@@ -80,14 +80,14 @@ static Progress fail(Side *side, int error) {
 /* Copies bytes out of a scratch buffer. The pair halts, so a side never has two such copies. */
 static Progress keep_unsent(Side *side, Bytes bytes) {
   unsigned char *copy = malloc(bytes.length);
-  if (copy == NULL) return fail(side, ENOMEM);
+  if (copy == nullptr) return fail(side, ENOMEM);
   side->unsent = (Bytes){memcpy(copy, bytes.at, bytes.length), bytes.length};
   return HALT;
 }
 
 /* Returns false if the pair must halt. */
 static bool send_to(Side *side, int fd, Bytes bytes) {
-  if (side->tls != NULL) {
+  if (side->tls != nullptr) {
     TlsResult result = tls_encrypt(side->tls, fd, bytes);
     if (result.flags != 0) {
       fail(side, EPROTO);
@@ -104,7 +104,7 @@ static bool send_to(Side *side, int fd, Bytes bytes) {
 
 static Progress copy_once(Poller *poller, int fd, Side *from, Side *to) {
   Bridges *bridges = poller->bridges;
-  size_t capacity = from->tls == NULL ? READ_BYTES : TLS_READ_BYTES;
+  size_t capacity = from->tls == nullptr ? READ_BYTES : TLS_READ_BYTES;
   if (*poller->is_cautious) capacity = SMALL_READ_BYTES;
   ssize_t count = recv(fd, bridges->received, capacity, 0);
   if (count < 0) return errno == EAGAIN ? DRAINED : fail(from, errno);
@@ -113,7 +113,7 @@ static Progress copy_once(Poller *poller, int fd, Side *from, Side *to) {
   from->is_bulk = count >= BULK_BYTES;
   Progress progress = (size_t)count == capacity ? READ_MORE : DRAINED;
   Bytes plain = {bridges->received, (size_t)count};
-  if (from->tls != NULL) {
+  if (from->tls != nullptr) {
     TlsResult result = tls_decrypt(from->tls, fd, plain, (Bytes){bridges->decrypted, READ_BYTES});
     if (result.output.length > 0) progress = keep_unsent(from, result.output);
     if (result.flags & FAILED) return fail(from, EPROTO);
@@ -131,7 +131,7 @@ static Progress copy_once(Poller *poller, int fd, Side *from, Side *to) {
 
 static Progress splice_once(Poller *poller, int fd, Side *from, Side *to) {
   Bridges *bridges = poller->bridges;
-  ssize_t count = splice(fd, NULL, poller->pipe[1], NULL, READ_BYTES, SPLICE_F_NONBLOCK);
+  ssize_t count = splice(fd, nullptr, poller->pipe[1], nullptr, READ_BYTES, SPLICE_F_NONBLOCK);
   if (count < 0 && errno != EAGAIN) return fail(from, errno);
   // `splice` also returns nothing at TCP urgent data, so only `recv` can confirm that the socket is
   // drained.
@@ -145,11 +145,11 @@ static Progress splice_once(Poller *poller, int fd, Side *from, Side *to) {
 
 bool bridge_event(Poller *poller, int fd, uint32_t events) {
   Side *from = side_of(poller, fd);
-  if (from == NULL || from->is_halted) return false;
+  if (from == nullptr || from->is_halted) return false;
   Side *to = side_of(poller, from->other);
   bool has_hung_up = events & (EPOLLERR | EPOLLHUP | EPOLLRDHUP);
   Progress progress = has_hung_up ? HALT : events & EPOLLIN ? READ_MORE : DRAINED;
-  bool is_opaque = from->tls == NULL && to->tls == NULL && !from->has_frames;
+  bool is_opaque = from->tls == nullptr && to->tls == nullptr && !from->has_frames;
   for (int reads = 0; progress == READ_MORE && reads < READS_MAX; reads++) {
     bool should_splice = is_opaque && from->is_bulk && !*poller->is_cautious && has_pipe(poller);
     progress = should_splice ? splice_once(poller, fd, from, to) : copy_once(poller, fd, from, to);
@@ -164,26 +164,26 @@ bool bridge_event(Poller *poller, int fd, uint32_t events) {
 /* Removes one side from its pair. The other side halts, so it never uses this descriptor again. */
 static void remove_side(Poller *poller, int fd, Side *side) {
   Side *other = side_of(poller, side->other);
-  if (other != NULL && other->other == fd) other->is_halted = true;
+  if (other != nullptr && other->other == fd) other->is_halted = true;
   free(side->unsent.at);
   *side = (Side){0};
 }
 
 void drop_bridge(Poller *poller, int fd) {
   Side *side = side_of(poller, fd);
-  if (side != NULL) remove_side(poller, fd, side);
+  if (side != nullptr) remove_side(poller, fd, side);
 }
 
 void free_bridges(Poller *poller) {
-  if (poller->bridges != NULL) free(poller->bridges->slots);
+  if (poller->bridges != nullptr) free(poller->bridges->slots);
   free(poller->bridges);
-  poller->bridges = NULL;
+  poller->bridges = nullptr;
 }
 
 static bool reserve_slot(Poller *poller, int fd) {
-  if (poller->bridges == NULL) {
+  if (poller->bridges == nullptr) {
     poller->bridges = calloc(1, sizeof(Bridges));
-    if (poller->bridges == NULL) return false;
+    if (poller->bridges == nullptr) return false;
     poller->bridges->first_listed = -1;
   }
   return make_room(&poller->bridges->slots, &poller->bridges->slot_count, sizeof(Slot), (size_t)fd);
@@ -202,10 +202,10 @@ napi_value start_bridge(napi_env env, napi_callback_info info) {
   Tls *client_tls = tls_at(&call, 1), *machine_tls = tls_at(&call, 3);
   State *state = state_at(&call, 4);
   bool has_frames = int_at(&call, 5) == 1, has_unread = int_at(&call, 6) == 1;
-  if (!call.is_ok) return NULL;
-  bool is_free = client != machine && side_of(poller, client) == NULL && side_of(poller, machine) == NULL;
+  if (!call.is_ok) return nullptr;
+  bool is_free = client != machine && side_of(poller, client) == nullptr && side_of(poller, machine) == nullptr;
   require(&call, is_free, "expected two sockets without a bridge");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   if (!reserve_slot(poller, client > machine ? client : machine)) return int_result(&call, -ENOMEM);
   if (has_unread && !(poll_again(poller, client) && poll_again(poller, machine))) {
     return int_result(&call, -errno);
@@ -221,13 +221,13 @@ napi_value stop_bridge(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = own_at(&call, 0);
   State *state = state_at(&call, 1);
-  Side *side = call.is_ok ? side_of(call.self, fd) : NULL;
-  require(&call, side != NULL, "expected a bridged socket");
-  if (!call.is_ok) return NULL;
-  napi_value unsent = NULL;
+  Side *side = call.is_ok ? side_of(call.self, fd) : nullptr;
+  require(&call, side != nullptr, "expected a bridged socket");
+  if (!call.is_ok) return nullptr;
+  napi_value unsent = nullptr;
   *state = side->state;
   if (side->unsent.length > 0 &&
-      napi_create_buffer_copy(env, side->unsent.length, side->unsent.at, NULL, &unsent) != napi_ok) {
+      napi_create_buffer_copy(env, side->unsent.length, side->unsent.at, nullptr, &unsent) != napi_ok) {
     state->outcome = -ENOMEM;
   }
   remove_side(call.self, fd, side);
@@ -237,9 +237,9 @@ napi_value stop_bridge(napi_env env, napi_callback_info info) {
 napi_value next_bridged(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   State *state = state_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Bridges *bridges = ((Poller *)call.self)->bridges;
-  while (bridges != NULL && bridges->first_listed >= 0) {
+  while (bridges != nullptr && bridges->first_listed >= 0) {
     int fd = bridges->first_listed;
     Slot *slot = &bridges->slots[fd];
     bridges->first_listed = slot->next_listed;

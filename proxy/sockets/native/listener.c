@@ -9,11 +9,11 @@ napi_value reserve_port(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = int_at(&call, 0), allows_reuse = !int_at(&call, 1), is_listening = 1;
   socklen_t length = sizeof is_listening;
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &is_listening, &length);
   // SO_REUSEADDR lets another server listen on the port until this socket does.
   if (!is_listening) setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &allows_reuse, sizeof allows_reuse);
-  return NULL;
+  return nullptr;
 }
 
 napi_value drop_handshakes(napi_env env, napi_callback_info info) {
@@ -27,7 +27,7 @@ napi_value drop_handshakes(napi_env env, napi_callback_info info) {
   struct sock_fprog program = {sizeof drop_syn / sizeof *drop_syn, drop_syn};
   Call call = call_of(env, info, 1);
   int fd = int_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   return int_result(&call, setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, &program, sizeof program) == 0);
 }
 
@@ -36,5 +36,5 @@ napi_value shut_down_listener(napi_env env, napi_callback_info info) {
   int fd = int_at(&call, 0);
   // The call fails only if another thread has already shut down a shared socket.
   if (call.is_ok) shutdown(fd, SHUT_RD);
-  return NULL;
+  return nullptr;
 }

@@ -28,7 +28,7 @@ static napi_value fail_and_close(Call *call, int fd) {
 napi_value open_mailbox(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   struct sockaddr_un address = path_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
   if (fd < 0) return int_result(&call, -errno);
   if (bind(fd, (struct sockaddr *)&address, sizeof address) != 0) return fail_and_close(&call, fd);
@@ -40,7 +40,7 @@ napi_value send_socket(napi_env env, napi_callback_info info) {
   struct sockaddr_un address = path_at(&call, 0);
   int passed = int_at(&call, 1);
   Bytes note = bytes_of(&call, call.args[2]);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Control control = {.bytes = {0}};
   control.header = (struct cmsghdr){.cmsg_len = CMSG_LEN(sizeof passed), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
   memcpy(CMSG_DATA(&control.header), &passed, sizeof passed);
@@ -58,7 +58,7 @@ napi_value receive_socket(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int mailbox = int_at(&call, 0), passed;
   Bytes note = bytes_of(&call, call.args[1]);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Control control = {.bytes = {0}};
   struct iovec part = {note.at, note.length};
   // The length excludes the padding, in which the kernel would put a second descriptor.
@@ -66,7 +66,7 @@ napi_value receive_socket(napi_env env, napi_callback_info info) {
                            .msg_controllen = CMSG_LEN(sizeof passed)};
   if (recvmsg(mailbox, &message, MSG_CMSG_CLOEXEC) < 0) return int_result(&call, -errno);
   struct cmsghdr *header = CMSG_FIRSTHDR(&message);
-  if (header == NULL || header->cmsg_type != SCM_RIGHTS) return int_result(&call, -EBADMSG);
+  if (header == nullptr || header->cmsg_type != SCM_RIGHTS) return int_result(&call, -EBADMSG);
   memcpy(&passed, CMSG_DATA(header), sizeof passed);
   return int_result(&call, passed);
 }

@@ -13,19 +13,17 @@ void notify_pressure(void *isolate, int level) __asm__(
 /* Values of `v8::MemoryPressureLevel`. */
 enum { NO_PRESSURE, MODERATE_PRESSURE };
 
-napi_value shrink_heap(napi_env env, napi_callback_info info) {
-  (void)env, (void)info;
+napi_value shrink_heap(napi_env, napi_callback_info) {
   // V8 starts a collection only when the pressure level rises.
   notify_pressure(current_isolate(), NO_PRESSURE);
   notify_pressure(current_isolate(), MODERATE_PRESSURE);
   notify_pressure(current_isolate(), NO_PRESSURE);
-  return NULL;
+  return nullptr;
 }
 
-napi_value trim_allocator(napi_env env, napi_callback_info info) {
-  (void)env, (void)info;
+napi_value trim_allocator(napi_env, napi_callback_info) {
 #ifdef __GLIBC__
   malloc_trim(0);
 #endif
-  return NULL;
+  return nullptr;
 }

@@ -14,13 +14,13 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#define EVENTS_MAX 1024
+constexpr int EVENTS_MAX = 1024;
 /* Size of the accept queue, as in `../../listeners/http-listener.ts`. */
-#define BACKLOG 4096
+constexpr int BACKLOG = 4096;
 /* Capacity of the splice pipe, equal to the largest read. */
-#define PIPE_BYTES 262144
+constexpr int PIPE_BYTES = 262144;
 /* Edge-triggered, so that a socket does not have to be modified when it pauses or resumes. */
-#define SOCKET_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
+constexpr uint32_t SOCKET_EVENTS = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET;
 
 static bool is_own(Poller *poller, int fd) {
   return fd >= 0 && (size_t)fd < poller->serial_count && poller->serials[fd] != 0;
@@ -63,8 +63,7 @@ static void release(Poller *poller, int fd) {
   if (--poller->open_count == 0) uv_unref((uv_handle_t *)&poller->poll);
 }
 
-static void on_ready(uv_poll_t *poll, int status, int flags) {
-  (void)status, (void)flags;
+static void on_ready(uv_poll_t *poll, int, int) {
   Poller *poller = poll->data;
   struct epoll_event ready[EVENTS_MAX];
   int ready_count = epoll_wait(poller->epoll, ready, poller->events_max, 0), count = 0;
@@ -73,7 +72,7 @@ static void on_ready(uv_poll_t *poll, int status, int flags) {
     // Skip closed sockets. A forked child holds copies of all descriptors until `exec`, which keeps
     // them registered.
     if (poller->serials[fd] != ready[at].data.u64 >> 32) continue;
-    if (poller->bridges != NULL && bridge_event(poller, fd, ready[at].events)) continue;
+    if (poller->bridges != nullptr && bridge_event(poller, fd, ready[at].events)) continue;
     poller->events[count * 2] = fd;
     poller->events[count * 2 + 1] = (int32_t)ready[at].events;
     count++;
@@ -85,7 +84,7 @@ static void on_ready(uv_poll_t *poll, int status, int flags) {
   napi_open_handle_scope(env, &scope);
   napi_get_reference_value(env, poller->on_events, &function);
   napi_create_int32(env, count, &argument);
-  if (napi_make_callback(env, poller->context, function, function, 1, &argument, NULL) != napi_ok) {
+  if (napi_make_callback(env, poller->context, function, function, 1, &argument, nullptr) != napi_ok) {
     // No exception is pending if the call failed because the thread is being terminated.
     bool has_thrown = false;
     napi_is_exception_pending(env, &has_thrown);
@@ -99,7 +98,7 @@ static void on_ready(uv_poll_t *poll, int status, int flags) {
 static napi_value listen_on(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = int_at(&call, 0), acks_at_once = !int_at(&call, 1), on = 1;
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Poller *poller = call.self;
   // The supervisor of a new edge has only bound the socket.
   if (listen(fd, BACKLOG) != 0) return int_result(&call, -errno);
@@ -114,7 +113,7 @@ static napi_value listen_on(napi_env env, napi_callback_info info) {
 napi_value duplicate_fd(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = int_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   int copy = fcntl(fd, F_DUPFD_CLOEXEC, 0);
   return int_result(&call, copy < 0 ? -errno : copy);
 }
@@ -122,18 +121,18 @@ napi_value duplicate_fd(napi_env env, napi_callback_info info) {
 static napi_value stop_listening(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = own_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Poller *poller = call.self;
   // The supervisor keeps the socket open, so `close` alone would leave it registered with epoll.
-  epoll_ctl(poller->epoll, EPOLL_CTL_DEL, fd, NULL);
+  epoll_ctl(poller->epoll, EPOLL_CTL_DEL, fd, nullptr);
   release(poller, fd);
-  return NULL;
+  return nullptr;
 }
 
 static napi_value accept_one(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int listening = own_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Poller *poller = call.self;
   socklen_t length = sizeof(Address);
   int accepted = accept4(listening, &poller->accepted.any, &length, SOCK_NONBLOCK | SOCK_CLOEXEC);
@@ -141,7 +140,7 @@ static napi_value accept_one(napi_env env, napi_callback_info info) {
   if (result == -EMFILE || result == -ENFILE) {
     // Accept and close the connection. If it stayed in the backlog, epoll would report it forever.
     if (poller->spare >= 0) close(poller->spare);
-    int refused = accept4(listening, NULL, NULL, SOCK_CLOEXEC);
+    int refused = accept4(listening, nullptr, nullptr, SOCK_CLOEXEC);
     if (refused >= 0) close(refused);
     else if (errno == EAGAIN) result = -EAGAIN;
     poller->spare = open("/", O_RDONLY | O_CLOEXEC);
@@ -161,14 +160,14 @@ static int bind_source(int fd, const char *source) {
 static napi_value connect_to(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   char host[INET6_ADDRSTRLEN + 1] = "", source[INET6_ADDRSTRLEN + 1] = "";
-  napi_status status = napi_get_value_string_latin1(env, call.args[0], host, sizeof host, NULL);
+  napi_status status = napi_get_value_string_latin1(env, call.args[0], host, sizeof host, nullptr);
   if (status == napi_ok)
-    status = napi_get_value_string_latin1(env, call.args[2], source, sizeof source, NULL);
+    status = napi_get_value_string_latin1(env, call.args[2], source, sizeof source, nullptr);
   require(&call, status == napi_ok, "expected an address");
   int port = int_at(&call, 1), on = 1;
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Address to;
-  bool is_v6 = strchr(host, ':') != NULL;
+  bool is_v6 = strchr(host, ':') != nullptr;
   int invalid = is_v6 ? uv_ip6_addr(host, port, &to.v6) : uv_ip4_addr(host, port, &to.v4);
   if (invalid != 0) return int_result(&call, invalid);
   int fd = socket(to.any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -186,7 +185,7 @@ static napi_value connect_to(napi_env env, napi_callback_info info) {
 static napi_value error_of(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = own_at(&call, 0), error = 0;
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   socklen_t length = sizeof error;
   bool is_known = getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &length) == 0;
   return int_result(&call, is_known ? -error : -errno);
@@ -194,18 +193,18 @@ static napi_value error_of(napi_env env, napi_callback_info info) {
 
 /* Unlike glibc's `recv` and `send`, these skip two atomic operations for thread cancellation. */
 static ssize_t receive_from(int fd, Bytes into) {
-  return syscall(SYS_recvfrom, fd, into.at, into.length, 0, NULL, NULL);
+  return syscall(SYS_recvfrom, fd, into.at, into.length, 0, nullptr, nullptr);
 }
 
 static ssize_t send_to(int fd, Bytes bytes, int flags) {
-  return syscall(SYS_sendto, fd, bytes.at, bytes.length, MSG_NOSIGNAL | flags, NULL, 0);
+  return syscall(SYS_sendto, fd, bytes.at, bytes.length, MSG_NOSIGNAL | flags, nullptr, 0);
 }
 
 static napi_value receive(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
   Bytes into = first_bytes_at(&call, 1);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   ssize_t count = receive_from(fd, into);
   return int_result(&call, count < 0 ? -errno : count);
 }
@@ -227,7 +226,7 @@ bool has_pipe(Poller *poller) {
 
 ssize_t empty_pipe(Poller *poller, int target, size_t count, unsigned char *rest) {
   // An error is ignored here, because the next write to the target reports it.
-  ssize_t given = splice(poller->pipe[0], NULL, target, NULL, count, SPLICE_F_NONBLOCK);
+  ssize_t given = splice(poller->pipe[0], nullptr, target, nullptr, count, SPLICE_F_NONBLOCK);
   ssize_t left = (ssize_t)count - (given < 0 ? 0 : given);
   if (left == 0 || read(poller->pipe[0], rest, (size_t)left) == left) return left;
   // Discard the splice pipe, so that leftover bytes cannot reach another connection.
@@ -240,11 +239,11 @@ static napi_value splice_bytes(napi_env env, napi_callback_info info) {
   int source = own_at(&call, 0), target = own_at(&call, 1);
   Bytes into = first_bytes_at(&call, 2), passed = bytes_of(&call, call.args[4]);
   require(&call, passed.length == sizeof(int32_t), "expected a buffer of one int32");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Poller *poller = call.self;
   *(int32_t *)passed.at = 0;
   ssize_t taken = 0;
-  if (has_pipe(poller)) taken = splice(source, NULL, poller->pipe[1], NULL, into.length, SPLICE_F_NONBLOCK);
+  if (has_pipe(poller)) taken = splice(source, nullptr, poller->pipe[1], nullptr, into.length, SPLICE_F_NONBLOCK);
   // `splice` also returns nothing at TCP urgent data, so only `recv` can confirm that the socket is
   // drained.
   if (taken <= 0) {
@@ -260,7 +259,7 @@ static napi_value send_bytes(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
   Bytes bytes = first_bytes_at(&call, 1);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   ssize_t count = send_to(fd, bytes, 0);
   return int_result(&call, count < 0 ? -errno : count);
 }
@@ -284,14 +283,14 @@ static napi_value send_all(napi_env env, napi_callback_info info) {
     one->result = sent < 0 ? -errno : (int32_t)sent;
     bytes = (Bytes){bytes.at + one->length, bytes.length - (size_t)one->length};
   }
-  return NULL;
+  return nullptr;
 }
 
 static napi_value send_pair(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
   Bytes first = bytes_of(&call, call.args[1]), second = bytes_of(&call, call.args[2]);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   struct iovec parts[] = {{first.at, first.length}, {second.at, second.length}};
   ssize_t count = sendmsg(fd, &(struct msghdr){.msg_iov = parts, .msg_iovlen = 2}, MSG_NOSIGNAL);
   return int_result(&call, count < 0 ? -errno : count);
@@ -301,7 +300,7 @@ static napi_value send_last(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
   Bytes bytes = first_bytes_at(&call, 1);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   ssize_t count = send_to(fd, bytes, MSG_MORE);
   if (count < 0) return int_result(&call, -errno);
   // Flush with `shutdown`. `close` would drop the bytes that MSG_MORE held back if there is unread
@@ -314,24 +313,24 @@ static napi_value acknowledge(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = own_at(&call, 0), on = 1;
   if (call.is_ok) setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &on, sizeof on);
-  return NULL;
+  return nullptr;
 }
 
 static napi_value shut_down(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = own_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   return int_result(&call, shutdown(fd, SHUT_WR) == 0 ? 0 : -errno);
 }
 
 static napi_value close_socket(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = own_at(&call, 0), is_reset = int_at(&call, 1);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   struct linger at_once = {1, 0};
   if (is_reset) setsockopt(fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
   release(call.self, fd);
-  return NULL;
+  return nullptr;
 }
 
 /*
@@ -349,7 +348,7 @@ static void write_ipv4(char *text, const unsigned char *bytes) {
 
 static napi_value host_of(napi_env env, const Address *address) {
   char text[INET6_ADDRSTRLEN] = "";
-  napi_value result = NULL;
+  napi_value result = nullptr;
   if (address->any.sa_family != AF_INET) uv_ip_name(&address->any, text, sizeof text);
   else write_ipv4(text, (const unsigned char *)&address->v4.sin_addr);
   napi_create_string_latin1(env, text, NAPI_AUTO_LENGTH, &result);
@@ -358,16 +357,16 @@ static napi_value host_of(napi_env env, const Address *address) {
 
 static napi_value accepted_host(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 0);
-  return call.is_ok ? host_of(env, &((Poller *)call.self)->accepted) : NULL;
+  return call.is_ok ? host_of(env, &((Poller *)call.self)->accepted) : nullptr;
 }
 
 static napi_value place_of(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = own_at(&call, 0), is_local = int_at(&call, 1);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Address address;
   socklen_t length = sizeof address;
-  if ((is_local ? getsockname : getpeername)(fd, &address.any, &length) != 0) return NULL;
+  if ((is_local ? getsockname : getpeername)(fd, &address.any, &length) != 0) return nullptr;
   napi_value place;
   napi_create_object(env, &place);
   napi_set_named_property(env, place, "host", host_of(env, &address));
@@ -384,8 +383,7 @@ static void on_closed(uv_handle_t *poll) {
   free(poller);
 }
 
-static void on_thread_end(napi_async_cleanup_hook_handle hook, void *self) {
-  (void)hook;
+static void on_thread_end(napi_async_cleanup_hook_handle, void *self) {
   Poller *poller = self;
   for (size_t fd = 0; fd < poller->serial_count; fd++) {
     if (poller->serials[fd] != 0) release(poller, (int)fd);
@@ -414,17 +412,17 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
   require(&call, is_cautious.length == sizeof(int32_t), "expected one flag");
   size_t events_max = events.length / (2 * sizeof(int32_t));
   require(&call, events_max > 0 && events_max <= EVENTS_MAX, "expected space for 1 to 1024 events");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   uv_loop_t *loop;
   napi_get_uv_event_loop(env, &loop);
   Poller *poller = calloc(1, sizeof *poller);
-  int epoll = poller == NULL ? -1 : epoll_create1(EPOLL_CLOEXEC);
+  int epoll = poller == nullptr ? -1 : epoll_create1(EPOLL_CLOEXEC);
   int error = epoll < 0 ? -errno : uv_poll_init(loop, &poller->poll, epoll);
   if (error != 0) {
     if (epoll >= 0) close(epoll);
     free(poller);
     napi_throw_error(env, uv_err_name(error), uv_strerror(error));
-    return NULL;
+    return nullptr;
   }
   poller->env = env;
   poller->epoll = epoll;

@@ -18,7 +18,7 @@ napi_value set_time_slice(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int thread = int_at(&call, 0), slice_us = int_at(&call, 1);
   require(&call, slice_us >= 0, "expected a duration");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Attributes attributes = {0};
   if (syscall(SYS_sched_getattr, thread, &attributes, sizeof attributes, 0) != 0) {
     return int_result(&call, -errno);

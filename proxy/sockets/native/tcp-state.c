@@ -13,12 +13,12 @@
  * The largest probe count that Linux allows, so that the caller decides when a connection is dead,
  * not the kernel.
  */
-#define KEEPALIVE_PROBES 127
+constexpr int KEEPALIVE_PROBES = 127;
 
 napi_value unacknowledged_ms(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = int_at(&call, 0);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   struct tcp_info state;
   socklen_t length = sizeof state;
   if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &state, &length) != 0) return int_result(&call, -1);
@@ -36,14 +36,14 @@ napi_value set_keepalive(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = int_at(&call, 0), idle_seconds = int_at(&call, 1);
   int is_on = idle_seconds > 0, interval_seconds = (idle_seconds + 4) / 5, probes = KEEPALIVE_PROBES;
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   if (is_on) {
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &idle_seconds, sizeof idle_seconds);
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_seconds, sizeof interval_seconds);
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &probes, sizeof probes);
   }
   setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &is_on, sizeof is_on);
-  return NULL;
+  return nullptr;
 }
 
 napi_value discard_on_close(napi_env env, napi_callback_info info) {
@@ -51,19 +51,19 @@ napi_value discard_on_close(napi_env env, napi_callback_info info) {
   int fd = int_at(&call, 0);
   struct linger immediately = {.l_onoff = 1, .l_linger = 0};
   if (call.is_ok) setsockopt(fd, SOL_SOCKET, SO_LINGER, &immediately, sizeof immediately);
-  return NULL;
+  return nullptr;
 }
 
 napi_value limit_unsent(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int fd = int_at(&call, 0), bytes = int_at(&call, 1);
   if (call.is_ok) setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
-  return NULL;
+  return nullptr;
 }
 
 napi_value unsent_bytes(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = int_at(&call, 0), bytes = 0;
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   return int_result(&call, ioctl(fd, SIOCOUTQNSD, &bytes) == 0 ? bytes : 0);
 }

@@ -28,7 +28,7 @@ static int use_ticket_key(SSL *ssl, unsigned char *name, unsigned char *iv, EVP_
   if (is_new) memcpy(name, key->name, 16);
   OSSL_PARAM digest[] = {OSSL_PARAM_utf8_string(OSSL_MAC_PARAM_DIGEST, "SHA256", 6), OSSL_PARAM_END};
   bool is_ok = (!is_new || RAND_bytes(iv, 16) == 1) &&
-               EVP_CipherInit_ex(cipher, EVP_aes_128_cbc(), NULL, key->aes, iv, is_new) == 1 &&
+               EVP_CipherInit_ex(cipher, EVP_aes_128_cbc(), nullptr, key->aes, iv, is_new) == 1 &&
                EVP_MAC_init(mac, key->hmac, 16, digest) == 1;
   // TLS 1.3 clients use each ticket only once (RFC 8446 appendix C.4), so they always need a new one.
   bool needs_renewal = !is_new && (at > 0 || SSL_version(ssl) == TLS1_3_VERSION);
@@ -39,18 +39,18 @@ napi_value set_ticket_keys(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   SSL_CTX *context = context_at(&call, 0);
   Bytes keys = bytes_of(&call, call.args[1]);
-  TicketKeys *all = call.is_ok ? SSL_CTX_get_app_data(context) : NULL;
-  require(&call, all != NULL && keys.length <= sizeof all->keys, "expected up to 16 ticket keys");
-  if (!call.is_ok) return NULL;
+  TicketKeys *all = call.is_ok ? SSL_CTX_get_app_data(context) : nullptr;
+  require(&call, all != nullptr && keys.length <= sizeof all->keys, "expected up to 16 ticket keys");
+  if (!call.is_ok) return nullptr;
   all->count = keys.length / sizeof(TicketKey);
   if (keys.length > 0) memcpy(all->keys, keys.at, keys.length);
-  return NULL;
+  return nullptr;
 }
 
 /* A connection's application data, if it has any, replaces the context's list of protocols. */
 static int choose_protocol(SSL *ssl, const unsigned char **chosen, unsigned char *chosen_length,
                            const unsigned char *offered, unsigned int length, void *ours) {
-  if (SSL_get_app_data(ssl) != NULL) ours = SSL_get_app_data(ssl);
+  if (SSL_get_app_data(ssl) != nullptr) ours = SSL_get_app_data(ssl);
   unsigned int ours_length = (unsigned int)strlen(ours);
   int result = SSL_select_next_proto((unsigned char **)chosen, chosen_length, ours, ours_length,
                                      offered, length);
@@ -66,11 +66,11 @@ static bool is_at_end(void) { return ERR_GET_REASON(ERR_peek_last_error()) == PE
  */
 static bool add_certificate(SSL_CTX *context, Bytes pem) {
   BIO *bio = BIO_new_mem_buf(pem.at, (int)pem.length);
-  EVP_PKEY *key = bio == NULL ? NULL : PEM_read_bio_PrivateKey(bio, NULL, NULL, "");
-  X509 *one = key == NULL ? NULL : PEM_read_bio_X509(bio, NULL, NULL, "");
-  bool is_ok = one != NULL && SSL_CTX_use_cert_and_key(context, one, key, NULL, 1) == 1;
+  EVP_PKEY *key = bio == nullptr ? nullptr : PEM_read_bio_PrivateKey(bio, nullptr, nullptr, "");
+  X509 *one = key == nullptr ? nullptr : PEM_read_bio_X509(bio, nullptr, nullptr, "");
+  bool is_ok = one != nullptr && SSL_CTX_use_cert_and_key(context, one, key, nullptr, 1) == 1;
   X509_free(one);
-  while (is_ok && (one = PEM_read_bio_X509(bio, NULL, NULL, "")) != NULL) {
+  while (is_ok && (one = PEM_read_bio_X509(bio, nullptr, nullptr, "")) != nullptr) {
     is_ok = SSL_CTX_add1_chain_cert(context, one) == 1;
     X509_free(one);
   }
@@ -81,10 +81,10 @@ static bool add_certificate(SSL_CTX *context, Bytes pem) {
 
 /* Makes handshakes fail unless the peer's certificate chains to one of the CAs in `pem`. */
 static bool require_peers_from(SSL_CTX *context, Bytes pem) {
-  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
   BIO *bio = BIO_new_mem_buf(pem.at, (int)pem.length);
-  bool is_ok = bio != NULL;
-  for (X509 *one; is_ok && (one = PEM_read_bio_X509_AUX(bio, NULL, NULL, "")) != NULL;) {
+  bool is_ok = bio != nullptr;
+  for (X509 *one; is_ok && (one = PEM_read_bio_X509_AUX(bio, nullptr, nullptr, "")) != nullptr;) {
     is_ok = X509_STORE_add_cert(SSL_CTX_get_cert_store(context), one) == 1 &&
             SSL_CTX_add_client_CA(context, one) == 1;
     X509_free(one);
@@ -94,7 +94,7 @@ static bool require_peers_from(SSL_CTX *context, Bytes pem) {
 }
 
 static napi_value option(Call *call, const char *name) {
-  napi_value value = NULL;
+  napi_value value = nullptr;
   napi_status status = napi_get_named_property(call->env, call->args[0], name, &value);
   require(call, status == napi_ok, "expected options");
   return value;
@@ -149,11 +149,11 @@ static bool configure_either(Call *call, SSL_CTX *context) {
 
 /* Returns true for a key that is slow to verify with, such as an RSA key with a long exponent. */
 static bool is_slow_key(const EVP_PKEY *key) {
-  if (key == NULL) return false;
+  if (key == nullptr) return false;
   if (EVP_PKEY_is_a(key, "DSA")) return true;
   if (EVP_PKEY_is_a(key, "EC")) return EVP_PKEY_get_bits(key) > 521;
   if (!EVP_PKEY_is_a(key, "RSA") && !EVP_PKEY_is_a(key, "RSA-PSS")) return false;
-  BIGNUM *exponent = NULL;
+  BIGNUM *exponent = nullptr;
   bool is_slow = EVP_PKEY_get_bn_param(key, OSSL_PKEY_PARAM_RSA_E, &exponent) != 1 ||
                  BN_num_bits(exponent) > 32 || EVP_PKEY_get_bits(key) > 8192;
   BN_free(exponent);
@@ -164,8 +164,7 @@ static bool is_slow_key(const EVP_PKEY *key) {
  * Lets the handshake continue after a failed verification. OpenSSL stores the error in the connection.
  * A slow key aborts the handshake, because OpenSSL would still verify the client's signature with it.
  */
-static int verify_and_continue(X509_STORE_CTX *store, void *unused) {
-  (void)unused;
+static int verify_and_continue(X509_STORE_CTX *store, void *) {
   STACK_OF(X509) *chain = X509_STORE_CTX_get0_untrusted(store);
   for (int at = 0; at < sk_X509_num(chain); at += 1) {
     if (!is_slow_key(X509_get0_pubkey(sk_X509_value(chain, at)))) continue;
@@ -181,8 +180,8 @@ static int verify_and_continue(X509_STORE_CTX *store, void *unused) {
 
 /* See `TlsSettings.acceptsAnyClient` and `TlsTrust.acceptsAnyServer` in `../types.ts`. */
 static void accept_any_peer(SSL_CTX *context) {
-  SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
-  SSL_CTX_set_cert_verify_callback(context, verify_and_continue, NULL);
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
+  SSL_CTX_set_cert_verify_callback(context, verify_and_continue, nullptr);
   X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
   // These bound the work that one handshake can cause. OpenSSL's defaults are 100 and 100 KiB.
   SSL_CTX_set_verify_depth(context, 4);
@@ -206,7 +205,7 @@ static bool configure_server(Call *call, SSL_CTX *context) {
     SSL_CTX_set_alpn_select_cb(context, choose_protocol, (void *)protocols);
   }
   TicketKeys *keys = calloc(1, sizeof *keys);
-  return keys != NULL && SSL_CTX_set_app_data(context, keys) == 1 && call->is_ok &&
+  return keys != nullptr && SSL_CTX_set_app_data(context, keys) == 1 && call->is_ok &&
          SSL_CTX_set_session_id_context(context, (const unsigned char *)"patina", 6) == 1 &&
          SSL_CTX_set_tlsext_ticket_key_evp_cb(context, use_ticket_key) == 1 &&
          (!flag_option(call, "verifiesClients") || verify_clients(call, context));
@@ -221,23 +220,22 @@ static bool configure_client(Call *call, SSL_CTX *context) {
   return true;
 }
 
-static void free_context(napi_env env, void *context, void *hint) {
-  (void)env, (void)hint;
-  if (context != NULL) free(SSL_CTX_get_app_data(context));
+static void free_context(napi_env, void *context, void *) {
+  if (context != nullptr) free(SSL_CTX_get_app_data(context));
   SSL_CTX_free(context);
 }
 
 static napi_value create(Call call, const SSL_METHOD *method, bool (*configure)(Call *, SSL_CTX *)) {
   ERR_clear_error();
   SSL_CTX *context = SSL_CTX_new(method);
-  napi_value result = NULL;
-  if (context != NULL && configure_either(&call, context) && configure(&call, context) && call.is_ok) {
-    napi_create_external(call.env, context, free_context, NULL, &result);
+  napi_value result = nullptr;
+  if (context != nullptr && configure_either(&call, context) && configure(&call, context) && call.is_ok) {
+    napi_create_external(call.env, context, free_context, nullptr, &result);
     napi_type_tag_object(call.env, result, &CONTEXT_TAG);
   } else {
     const char *reason = ERR_reason_error_string(ERR_peek_last_error());
-    if (call.is_ok) napi_throw_error(call.env, NULL, reason == NULL ? "invalid TLS options" : reason);
-    free_context(call.env, context, NULL);
+    if (call.is_ok) napi_throw_error(call.env, nullptr, reason == nullptr ? "invalid TLS options" : reason);
+    free_context(call.env, context, nullptr);
   }
   ERR_clear_error();
   return result;

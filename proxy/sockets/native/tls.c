@@ -48,8 +48,7 @@ static int write_output(BIO *bio, const char *bytes, int length) {
   return length;
 }
 
-static long control(BIO *bio, int command, long number, void *pointer) {
-  (void)bio, (void)number, (void)pointer;
+static long control(BIO *, int command, long, void *) {
   return command == BIO_CTRL_FLUSH;
 }
 
@@ -63,16 +62,16 @@ static SSL *open_connection(Call *call) {
   require(call, id >= 0, "expected a connection ID");
   SSL_CTX *context = context_at(call, 1);
   if (!call->is_ok || !make_room(&tls->connections, &tls->connection_count, sizeof(SSL *), id)) {
-    return NULL;
+    return nullptr;
   }
-  require(call, tls->connections[id] == NULL, "the connection ID is in use");
-  if (!call->is_ok) return NULL;
+  require(call, tls->connections[id] == nullptr, "the connection ID is in use");
+  if (!call->is_ok) return nullptr;
   SSL *ssl = SSL_new(context);
-  BIO *bio = ssl == NULL ? NULL : BIO_new(tls->method);
-  if (bio == NULL) {
+  BIO *bio = ssl == nullptr ? nullptr : BIO_new(tls->method);
+  if (bio == nullptr) {
     SSL_free(ssl);
     ERR_clear_error();
-    return NULL;
+    return nullptr;
   }
   BIO_set_data(bio, tls);
   BIO_set_init(bio, 1);
@@ -86,7 +85,7 @@ static napi_value open_as_server(napi_env env, napi_callback_info info) {
   require(&call, scope.length <= SSL_MAX_SID_CTX_LENGTH, "the resumption scope is too long");
   bool is_challenge = int_at(&call, 3) == 1;
   SSL *ssl = open_connection(&call);
-  if (ssl == NULL) return call.is_ok ? int_result(&call, 0) : NULL;
+  if (ssl == nullptr) return call.is_ok ? int_result(&call, 0) : nullptr;
   SSL_set_accept_state(ssl);
   if (is_challenge) SSL_set_app_data(ssl, ALPN_ACME);
   set_resumption_scope(ssl, scope);
@@ -96,17 +95,17 @@ static napi_value open_as_server(napi_env env, napi_callback_info info) {
 static napi_value open_as_client(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 4);
   char name[TLSEXT_MAXLEN_host_name + 2] = "";
-  napi_status status = napi_get_value_string_utf8(env, call.args[2], name, sizeof name, NULL);
+  napi_status status = napi_get_value_string_utf8(env, call.args[2], name, sizeof name, nullptr);
   require(&call, status == napi_ok, "expected a name");
   const char *protocol = int_at(&call, 3) == 1 ? ALPN_HTTP2 : ALPN_HTTP1;
   SSL *ssl = open_connection(&call);
-  if (ssl == NULL) return call.is_ok ? int_result(&call, 0) : NULL;
+  if (ssl == nullptr) return call.is_ok ? int_result(&call, 0) : nullptr;
   SSL_set_connect_state(ssl);
   bool is_ok = (name[0] == '\0' || SSL_set_tlsext_host_name(ssl, name) == 1) &&
                SSL_set_alpn_protos(ssl, (const unsigned char *)protocol, strlen(protocol)) == 0;
   if (!is_ok) {
     SSL_free(ssl);
-    ((Tls *)call.self)->connections[int_at(&call, 0)] = NULL;
+    ((Tls *)call.self)->connections[int_at(&call, 0)] = nullptr;
     ERR_clear_error();
   }
   return int_result(&call, is_ok);
@@ -115,16 +114,16 @@ static napi_value open_as_client(napi_env env, napi_callback_info info) {
 /* Resets the call state and returns a connection, or NULL if it is not open. */
 static SSL *select_connection(Tls *tls, int id) {
   tls->state[OUTPUT_LENGTH] = tls->state[FLAGS] = 0;
-  return id >= 0 && (size_t)id < tls->connection_count ? tls->connections[id] : NULL;
+  return id >= 0 && (size_t)id < tls->connection_count ? tls->connections[id] : nullptr;
 }
 
 /* Selects the connection whose ID is the first argument. Throws if it is not open. */
 static SSL **begin(Call *call) {
   Tls *tls = call->self;
   int id = int_at(call, 0);
-  bool is_open = call->is_ok && select_connection(tls, id) != NULL;
+  bool is_open = call->is_ok && select_connection(tls, id) != nullptr;
   require(call, is_open, "expected an open connection");
-  return is_open ? &tls->connections[id] : NULL;
+  return is_open ? &tls->connections[id] : nullptr;
 }
 
 /*
@@ -155,7 +154,7 @@ static TlsResult finish(Tls *tls, int32_t flags, size_t plain_length) {
 
 TlsResult tls_decrypt(Tls *tls, int id, Bytes input, Bytes into) {
   SSL *ssl = select_connection(tls, id);
-  if (ssl == NULL) return finish(tls, FAILED, 0);
+  if (ssl == nullptr) return finish(tls, FAILED, 0);
   if (ERR_peek_error() != 0) ERR_clear_error();
   tls->input = input;
   int32_t flags = 0;
@@ -177,7 +176,7 @@ TlsResult tls_decrypt(Tls *tls, int id, Bytes input, Bytes into) {
 TlsResult tls_encrypt(Tls *tls, int id, Bytes plain) {
   SSL *ssl = select_connection(tls, id);
   size_t written;
-  if (ssl != NULL && SSL_write_ex(ssl, plain.at, plain.length, &written) == 1) return finish(tls, 0, 0);
+  if (ssl != nullptr && SSL_write_ex(ssl, plain.at, plain.length, &written) == 1) return finish(tls, 0, 0);
   ERR_clear_error();
   return finish(tls, FAILED, 0);
 }
@@ -186,7 +185,7 @@ static napi_value decrypt(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 4);
   begin(&call);
   Bytes input = first_bytes_at(&call, 1), into = bytes_of(&call, call.args[3]);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   return int_result(&call, tls_decrypt(call.self, int_at(&call, 0), input, into).plain_length);
 }
 
@@ -195,9 +194,9 @@ static napi_value encrypt(napi_env env, napi_callback_info info) {
   SSL **connection = begin(&call);
   Bytes bytes = bytes_of(&call, call.args[1]);
   bool is_last = int_at(&call, 2) == 1;
-  if (!call.is_ok || tls_encrypt(call.self, int_at(&call, 0), bytes).flags != 0) return NULL;
+  if (!call.is_ok || tls_encrypt(call.self, int_at(&call, 0), bytes).flags != 0) return nullptr;
   if (is_last && SSL_shutdown(*connection) < 0) ERR_clear_error();
-  return NULL;
+  return nullptr;
 }
 
 /* Encrypts two buffers into the same records as if they were one. Only the first record is copied. */
@@ -207,7 +206,7 @@ static napi_value encrypt_pair(napi_env env, napi_callback_info info) {
   Bytes first = bytes_of(&call, call.args[1]), second = bytes_of(&call, call.args[2]);
   unsigned char record[SSL3_RT_MAX_PLAIN_LENGTH];
   require(&call, first.length <= sizeof record, "the first buffer must fit into one record");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   size_t room = sizeof record - first.length, written;
   size_t joined = second.length < room ? second.length : room;
   if (first.length > 0) memcpy(record, first.at, first.length);
@@ -218,27 +217,27 @@ static napi_value encrypt_pair(napi_env env, napi_callback_info info) {
   }
   if (!is_ok) ERR_clear_error();
   finish(call.self, is_ok ? 0 : FAILED, 0);
-  return NULL;
+  return nullptr;
 }
 
 static napi_value use_credential(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   SSL **connection = begin(&call);
   Credential *one = credential_at(&call, 1);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   // If OpenSSL rejects it, the handshake fails because the connection has no certificate.
   if (SSL_use_cert_and_key(*connection, one->leaf, one->key, one->chain, 1) != 1) ERR_clear_error();
-  return NULL;
+  return nullptr;
 }
 
 static napi_value peer_certificate(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   SSL **connection = begin(&call);
-  X509 *certificate = call.is_ok ? SSL_get0_peer_certificate(*connection) : NULL;
-  unsigned char *der = NULL;
-  int length = certificate == NULL ? -1 : i2d_X509(certificate, &der);
-  napi_value result = NULL;
-  if (length > 0) napi_create_buffer_copy(env, (size_t)length, der, NULL, &result);
+  X509 *certificate = call.is_ok ? SSL_get0_peer_certificate(*connection) : nullptr;
+  unsigned char *der = nullptr;
+  int length = certificate == nullptr ? -1 : i2d_X509(certificate, &der);
+  napi_value result = nullptr;
+  if (length > 0) napi_create_buffer_copy(env, (size_t)length, der, nullptr, &result);
   OPENSSL_free(der);
   return result;
 }
@@ -246,30 +245,30 @@ static napi_value peer_certificate(napi_env env, napi_callback_info info) {
 static napi_value failure_of(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   SSL **connection = begin(&call);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   long verify_result = SSL_get_verify_result(*connection);
   const char *text = verify_result == X509_V_OK ? ERR_reason_error_string(((Tls *)call.self)->error)
                                                 : name_of_refusal(verify_result);
-  napi_value result = NULL;
-  if (text != NULL) napi_create_string_latin1(env, text, NAPI_AUTO_LENGTH, &result);
+  napi_value result = nullptr;
+  if (text != nullptr) napi_create_string_latin1(env, text, NAPI_AUTO_LENGTH, &result);
   return result;
 }
 
 static napi_value end_connection(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   SSL **connection = begin(&call);
-  if (!call.is_ok || (SSL_get_shutdown(*connection) & SSL_SENT_SHUTDOWN)) return NULL;
+  if (!call.is_ok || (SSL_get_shutdown(*connection) & SSL_SENT_SHUTDOWN)) return nullptr;
   if (SSL_shutdown(*connection) < 0) ERR_clear_error();
-  return NULL;
+  return nullptr;
 }
 
 static napi_value close_connection(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   SSL **connection = begin(&call);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   SSL_free(*connection);
-  *connection = NULL;
-  return NULL;
+  *connection = nullptr;
+  return nullptr;
 }
 
 static void on_thread_end(void *self) {
@@ -303,13 +302,13 @@ napi_value open_tls(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   Bytes state = kept_bytes_at(&call, 0), output = kept_bytes_at(&call, 1);
   require(&call, state.length == STATE_FIELDS * sizeof(int32_t), "expected two state fields");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Tls *tls = calloc(1, sizeof *tls);
-  BIO_METHOD *method = tls == NULL ? NULL : BIO_meth_new(BIO_TYPE_SOURCE_SINK, "patina");
-  if (method == NULL) {
+  BIO_METHOD *method = tls == nullptr ? nullptr : BIO_meth_new(BIO_TYPE_SOURCE_SINK, "patina");
+  if (method == nullptr) {
     free(tls);
     napi_throw_error(env, "ENOMEM", "not enough memory");
-    return NULL;
+    return nullptr;
   }
   BIO_meth_set_read(method, read_input);
   BIO_meth_set_write(method, write_output);
@@ -317,7 +316,7 @@ napi_value open_tls(napi_env env, napi_callback_info info) {
   *tls = (Tls){.method = method, .output = output, .state = (int32_t *)state.at};
   napi_add_env_cleanup_hook(env, on_thread_end, tls);
   napi_value calls = object_of(env, functions, tls);
-  napi_wrap(env, calls, tls, NULL, NULL, NULL);
+  napi_wrap(env, calls, tls, nullptr, nullptr, nullptr);
   napi_type_tag_object(env, calls, &TLS_TAG);
   return calls;
 }
@@ -325,7 +324,7 @@ napi_value open_tls(napi_env env, napi_callback_info info) {
 Tls *tls_at(Call *call, int index) {
   napi_valuetype type = napi_undefined;
   bool is_tagged = false;
-  void *tls = NULL;
+  void *tls = nullptr;
   napi_typeof(call->env, call->args[index], &type);
   if (type == napi_object) napi_check_object_type_tag(call->env, call->args[index], &TLS_TAG, &is_tagged);
   require(call, is_tagged || type == napi_null, "expected TLS functions or null");

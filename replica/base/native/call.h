@@ -3,12 +3,12 @@
 #define _GNU_SOURCE
 #define NAPI_VERSION 8
 #include <node_api.h>
-#include <stdbool.h>
+#include <stdckdint.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define ARGUMENTS_MAX 8
+constexpr int ARGUMENTS_MAX = 8;
 
 /* One call from JavaScript. An invalid argument throws a TypeError and clears `is_ok`. */
 typedef struct {
@@ -30,14 +30,14 @@ typedef struct {
 
 static inline Call call_of(napi_env env, napi_callback_info info, size_t count) {
   Call call = {.env = env};
-  call.is_ok = napi_get_cb_info(env, info, &count, call.args, NULL, &call.self) == napi_ok;
+  call.is_ok = napi_get_cb_info(env, info, &count, call.args, nullptr, &call.self) == napi_ok;
   return call;
 }
 
 static inline void require(Call *call, bool holds, const char *what) {
   if (holds || !call->is_ok) return;
   call->is_ok = false;
-  napi_throw_type_error(call->env, NULL, what);
+  napi_throw_type_error(call->env, nullptr, what);
 }
 
 static inline int32_t int_at(Call *call, int index) {
@@ -48,7 +48,7 @@ static inline int32_t int_at(Call *call, int index) {
 }
 
 static inline Bytes bytes_of(Call *call, napi_value value) {
-  void *at = NULL;
+  void *at = nullptr;
   size_t length = 0;
   require(call, napi_get_buffer_info(call->env, value, &at, &length) == napi_ok, "expected bytes");
   return (Bytes){at, length};
@@ -70,13 +70,13 @@ static inline Bytes kept_bytes_at(Call *call, int index) {
   napi_value buffer;
   napi_ref kept;
   if (!call->is_ok) return bytes;
-  napi_get_typedarray_info(call->env, call->args[index], NULL, NULL, NULL, &buffer, NULL);
+  napi_get_typedarray_info(call->env, call->args[index], nullptr, nullptr, nullptr, &buffer, nullptr);
   require(call, napi_create_reference(call->env, buffer, 1, &kept) == napi_ok, "expected a view");
   return bytes;
 }
 
 static inline napi_value int_result(Call *call, int64_t value) {
-  napi_value result = NULL;
+  napi_value result = nullptr;
   napi_create_int32(call->env, (int32_t)value, &result);
   return result;
 }
@@ -85,7 +85,7 @@ static inline napi_value int_result(Call *call, int64_t value) {
 static inline napi_value object_of(napi_env env, const Function *functions, void *self) {
   napi_value object, function;
   napi_create_object(env, &object);
-  for (const Function *one = functions; one->name != NULL; one++) {
+  for (const Function *one = functions; one->name != nullptr; one++) {
     napi_create_function(env, one->name, NAPI_AUTO_LENGTH, one->function, self, &function);
     napi_set_named_property(env, object, one->name, function);
   }
@@ -98,9 +98,10 @@ static inline napi_value object_of(napi_env env, const Function *functions, void
  */
 static inline bool make_room(void *array, size_t *count, size_t size, size_t index) {
   if (index < *count) return true;
-  size_t more = index * 2 + 64;
-  char *grown = realloc(*(void **)array, more * size);
-  if (grown == NULL) return false;
+  size_t more, bytes;
+  if (ckd_mul(&more, index, 2) || ckd_add(&more, more, 64) || ckd_mul(&bytes, more, size)) return false;
+  char *grown = realloc(*(void **)array, bytes);
+  if (grown == nullptr) return false;
   memset(grown + *count * size, 0, (more - *count) * size);
   *(void **)array = grown;
   *count = more;
@@ -109,7 +110,7 @@ static inline bool make_room(void *array, size_t *count, size_t size, size_t ind
 
 static inline void *external_of(Call *call, napi_value value, const napi_type_tag *tag) {
   bool is_tagged = false;
-  void *pointer = NULL;
+  void *pointer = nullptr;
   napi_check_object_type_tag(call->env, value, tag, &is_tagged);
   require(call, is_tagged, "expected a native object of another type");
   if (call->is_ok) napi_get_value_external(call->env, value, &pointer);

@@ -8,10 +8,10 @@ static const napi_type_tag LINK_TAG = {0x7061746e61676f73, 0x6c696e6b00000001};
 /* See `STAT` in `../ngtcp2-binding.ts`. */
 enum { PACKETS_ACCEPTED, TIMEOUT_MS, PROBE_TIMEOUT_MS, MIN_RTT_MS, BIDI_LEFT, UNI_LEFT, DATAGRAMS_QUEUED, DATAGRAM_BYTES_MAX };
 /* An event queue that has grown beyond this size is freed once it has been read. */
-enum { RETAINED_BYTES_MAX = 4096 };
+constexpr int RETAINED_BYTES_MAX = 4096;
 
 static napi_value property(Call *call, const char *name) {
-  napi_value value = NULL;
+  napi_value value = nullptr;
   require(call, napi_get_named_property(call->env, call->args[0], name, &value) == napi_ok, "expected options");
   return value;
 }
@@ -38,30 +38,33 @@ static ngtcp2_cid id_at(Call *call, int index) {
 }
 
 static napi_value number_result(Call *call, double value) {
-  napi_value result = NULL;
+  napi_value result = nullptr;
   napi_create_double(call->env, value, &result);
   return result;
 }
 
 static napi_value bytes_result(Call *call, const void *bytes, size_t length) {
-  napi_value result = NULL;
-  napi_create_buffer_copy(call->env, length, bytes, NULL, &result);
+  napi_value result = nullptr;
+  napi_create_buffer_copy(call->env, length, bytes, nullptr, &result);
   return result;
 }
 
 static napi_value handle_result(Call *call, void *pointer, napi_finalize finalize, const napi_type_tag *tag) {
-  napi_value handle = NULL;
-  if (napi_create_external(call->env, pointer, finalize, NULL, &handle) != napi_ok) finalize(call->env, pointer, NULL);
-  else napi_type_tag_object(call->env, handle, tag);
+  napi_value handle = nullptr;
+  if (napi_create_external(call->env, pointer, finalize, nullptr, &handle) != napi_ok) {
+    finalize(call->env, pointer, nullptr);
+  } else {
+    napi_type_tag_object(call->env, handle, tag);
+  }
   return handle;
 }
 
 /* Throws the newest error in OpenSSL's queue, and empties the queue. */
 static napi_value throw_tls_error(Call *call) {
   const char *reason = ERR_reason_error_string(ERR_peek_last_error());
-  napi_throw_error(call->env, NULL, reason == NULL ? "out of memory" : reason);
+  napi_throw_error(call->env, nullptr, reason == nullptr ? "out of memory" : reason);
   ERR_clear_error();
-  return NULL;
+  return nullptr;
 }
 
 static void read_limits(Call *call, Role *role) {
@@ -105,15 +108,15 @@ static napi_value create_role(napi_env env, napi_callback_info info) {
 #undef BYTES
   require(&call, secret.length == RESET_SECRET_BYTES, "expected a secret of 32 bytes");
   require(&call, protocols.length > 0 && protocols.length <= PROTOCOLS_BYTES_MAX, "expected ALPN protocols");
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   memcpy(role.reset_secret, secret.at, secret.length);
   memcpy(role.protocols, protocols.at, role.protocols_bytes = protocols.length);
   role.context = gossip_context(role.is_server, checks_peer, authorities, chain, key);
-  if (role.context == NULL) return throw_tls_error(&call);
+  if (role.context == nullptr) return throw_tls_error(&call);
   // Reading a PEM file to its end leaves an error in the queue.
   ERR_clear_error();
   Role *copy = malloc(sizeof role);
-  if (copy == NULL) abort();
+  if (copy == nullptr) abort();
   *copy = role;
   return handle_result(&call, copy, free_role, &ROLE_TAG);
 }
@@ -128,48 +131,48 @@ static napi_value open_link(napi_env env, napi_callback_info info) {
   const Role *role = external_of(&call, call.args[0], &ROLE_TAG);
   ngtcp2_cid id = id_at(&call, 1), original = id_at(&call, 2), peer = id_at(&call, 3);
   bool offers_alpn = flag_of(&call, call.args[4]);
-  if (!call.is_ok) return NULL;
+  if (!call.is_ok) return nullptr;
   Link *link = calloc(1, sizeof *link);
-  if (link == NULL) abort();
+  if (link == nullptr) abort();
   link->role = *role;
   if (link_open(link, &id, &original, &peer, offers_alpn)) return handle_result(&call, link, free_link, &LINK_TAG);
-  free_link(env, link, NULL);
+  free_link(env, link, nullptr);
   return throw_tls_error(&call);
 }
 
 /* Returns the link in the first argument. Returns NULL if it has ended, or if an argument that was read is invalid. */
 static Link *live_link(Call *call) {
   Link *link = external_of(call, call->args[0], &LINK_TAG);
-  return call->is_ok && !link->has_ended ? link : NULL;
+  return call->is_ok && !link->has_ended ? link : nullptr;
 }
 
 static napi_value receive(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   Bytes packet = bytes_of(&call, call.args[1]);
   Link *link = live_link(&call);
-  if (link != NULL && packet.length > 0) link_receive(link, packet);
-  return NULL;
+  if (link != nullptr && packet.length > 0) link_receive(link, packet);
+  return nullptr;
 }
 
 static napi_value send_packet(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   Bytes into = bytes_of(&call, call.args[1]);
   Link *link = live_link(&call);
-  require(&call, link == NULL || into.length >= link->role.settings.max_tx_udp_payload_size, "the buffer is too small");
-  return int_result(&call, link == NULL || !call.is_ok ? 0 : (int64_t)link_send(link, into));
+  require(&call, link == nullptr || into.length >= link->role.settings.max_tx_udp_payload_size, "the buffer is too small");
+  return int_result(&call, link == nullptr || !call.is_ok ? 0 : (int64_t)link_send(link, into));
 }
 
 static napi_value expire(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   Link *link = live_link(&call);
-  if (link != NULL) link_expire(link);
-  return NULL;
+  if (link != nullptr) link_expire(link);
+  return nullptr;
 }
 
 static napi_value take_events(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   Link *link = external_of(&call, call.args[0], &LINK_TAG);
-  if (!call.is_ok || link->events.length == 0) return NULL;
+  if (!call.is_ok || link->events.length == 0) return nullptr;
   napi_value events = bytes_result(&call, link->events.at, link->events.length);
   link->events.length = 0;
   if (link->events.capacity > RETAINED_BYTES_MAX) buffer_free(&link->events);
@@ -201,20 +204,20 @@ static napi_value read_stat(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int32_t which = int_at(&call, 1);
   Link *link = external_of(&call, call.args[0], &LINK_TAG);
-  return number_result(&call, call.is_ok && link->quic != NULL ? stat_of(link, which) : 0);
+  return number_result(&call, call.is_ok && link->quic != nullptr ? stat_of(link, which) : 0);
 }
 
 static napi_value ping(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   Link *link = live_link(&call);
-  if (link != NULL) link->wants_ping = true;
-  return NULL;
+  if (link != nullptr) link->wants_ping = true;
+  return nullptr;
 }
 
 static napi_value update_keys(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   Link *link = live_link(&call);
-  bool is_open = link != NULL && ngtcp2_conn_get_handshake_completed2(link->quic);
+  bool is_open = link != nullptr && ngtcp2_conn_get_handshake_completed2(link->quic);
   return int_result(&call, is_open && ngtcp2_conn_initiate_key_update(link->quic, uv_hrtime()) == 0);
 }
 
@@ -224,7 +227,7 @@ static napi_value send_on_stream(napi_env env, napi_callback_info info) {
   Bytes bytes = bytes_of(&call, call.args[2]);
   bool is_last = flag_of(&call, call.args[3]);
   Link *link = live_link(&call);
-  return number_result(&call, link == NULL ? STREAM_BROKEN : (double)link_stream_send(link, id, bytes, is_last));
+  return number_result(&call, link == nullptr ? STREAM_BROKEN : (double)link_stream_send(link, id, bytes, is_last));
 }
 
 static napi_value stream_prioritize(napi_env env, napi_callback_info info) {
@@ -232,8 +235,8 @@ static napi_value stream_prioritize(napi_env env, napi_callback_info info) {
   int64_t id = (int64_t)number_of(&call, call.args[1]);
   bool is_urgent = flag_of(&call, call.args[2]);
   Link *link = live_link(&call);
-  if (link != NULL) link_stream_prioritize(link, id, is_urgent);
-  return NULL;
+  if (link != nullptr) link_stream_prioritize(link, id, is_urgent);
+  return nullptr;
 }
 
 static napi_value stream_abort(napi_env env, napi_callback_info info) {
@@ -242,8 +245,8 @@ static napi_value stream_abort(napi_env env, napi_callback_info info) {
   bool is_writing = flag_of(&call, call.args[2]);
   uint64_t code = number_of(&call, call.args[3]);
   Link *link = live_link(&call);
-  if (link != NULL) link_stream_abort(link, id, is_writing, code);
-  return NULL;
+  if (link != nullptr) link_stream_abort(link, id, is_writing, code);
+  return nullptr;
 }
 
 static napi_value stream_consume(napi_env env, napi_callback_info info) {
@@ -251,18 +254,18 @@ static napi_value stream_consume(napi_env env, napi_callback_info info) {
   int64_t id = (int64_t)number_of(&call, call.args[1]);
   uint64_t length = number_of(&call, call.args[2]);
   Link *link = live_link(&call);
-  if (link == NULL) return NULL;
+  if (link == nullptr) return nullptr;
   if (ngtcp2_conn_extend_max_stream_offset(link->quic, id, length) == NGTCP2_ERR_NOMEM) abort();
   ngtcp2_conn_extend_max_offset(link->quic, length);
-  return NULL;
+  return nullptr;
 }
 
 static napi_value datagram_send(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   Bytes bytes = bytes_of(&call, call.args[1]);
   Link *link = live_link(&call);
-  if (link != NULL) link_datagram_send(link, bytes);
-  return NULL;
+  if (link != nullptr) link_datagram_send(link, bytes);
+  return nullptr;
 }
 
 static napi_value write_close(napi_env env, napi_callback_info info) {
@@ -271,19 +274,19 @@ static napi_value write_close(napi_env env, napi_callback_info info) {
   uint64_t code = number_of(&call, call.args[2]);
   Bytes reason = bytes_of(&call, call.args[3]);
   Link *link = external_of(&call, call.args[0], &LINK_TAG);
-  if (!call.is_ok || link->quic == NULL) return NULL;
+  if (!call.is_ok || link->quic == nullptr) return nullptr;
   ngtcp2_ccerr error;
   (is_app ? ngtcp2_ccerr_set_application_error : ngtcp2_ccerr_set_transport_error)(&error, code, reason.at, reason.length);
   uint8_t packet[NGTCP2_MAX_UDP_PAYLOAD_SIZE];
   size_t length = link_write_close(link, &error, (Bytes){packet, sizeof packet});
-  return length == 0 ? NULL : bytes_result(&call, packet, length);
+  return length == 0 ? nullptr : bytes_result(&call, packet, length);
 }
 
 static napi_value release(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   Link *link = external_of(&call, call.args[0], &LINK_TAG);
   if (call.is_ok) link_release(link);
-  return NULL;
+  return nullptr;
 }
 
 napi_value gossip_binding(napi_env env) {
@@ -298,5 +301,5 @@ napi_value gossip_binding(napi_env env) {
       {"writeClose", write_close},     {"release", release},
       {0},
   };
-  return object_of(env, functions, NULL);
+  return object_of(env, functions, nullptr);
 }

@@ -4,7 +4,7 @@
 #include <openssl/hmac.h>
 
 /* A backstop for what ngtcp2 allocates for one connection, in addition to the flow control window. */
-enum { LIBRARY_BYTES_MAX = 32 << 20 };
+constexpr int LIBRARY_BYTES_MAX = 32 << 20;
 
 /* Connections never migrate, so every packet has the same placeholder path. */
 static const ngtcp2_sockaddr_in PLACEHOLDER = {.sin_family = NGTCP2_AF_INET};
@@ -23,7 +23,7 @@ void link_emit(Link *link, int kind, uint64_t value, const void *bytes, size_t l
 /* Computes the same token as `resetToken` in `../stateless.ts`. */
 static bool derive_reset_token(const Link *link, const ngtcp2_cid *id, uint8_t *token) {
   uint8_t digest[32];
-  if (HMAC(EVP_sha256(), link->role.reset_secret, RESET_SECRET_BYTES, id->data, id->datalen, digest, NULL) == NULL) {
+  if (HMAC(EVP_sha256(), link->role.reset_secret, RESET_SECRET_BYTES, id->data, id->datalen, digest, nullptr) == nullptr) {
     return false;
   }
   memcpy(token, digest, NGTCP2_STATELESS_RESET_TOKENLEN);
@@ -42,7 +42,7 @@ static int retire_id(ngtcp2_conn *quic, const ngtcp2_cid *id, void *self) {
 }
 
 static int note_reset(ngtcp2_conn *quic, const ngtcp2_pkt_stateless_reset2 *reset, void *self) {
-  link_emit(self, DROPPED, 0, NULL, 0);
+  link_emit(self, DROPPED, 0, nullptr, 0);
   ((Link *)self)->has_ended = true;
   return 0;
 }
@@ -80,8 +80,8 @@ bool link_open(Link *link, const ngtcp2_cid *id, const ngtcp2_cid *original, con
 static void end_with(Link *link, int error) {
   if (link->has_ended) return;
   link->has_ended = true;
-  if (error == NGTCP2_ERR_IDLE_CLOSE) return link_emit(link, TIMED_OUT, 0, NULL, 0);
-  if (error == NGTCP2_ERR_DROP_CONN || error == NGTCP2_ERR_RETRY) return link_emit(link, DROPPED, 0, NULL, 0);
+  if (error == NGTCP2_ERR_IDLE_CLOSE) return link_emit(link, TIMED_OUT, 0, nullptr, 0);
+  if (error == NGTCP2_ERR_DROP_CONN || error == NGTCP2_ERR_RETRY) return link_emit(link, DROPPED, 0, nullptr, 0);
   if (error == NGTCP2_ERR_DRAINING) {
     const ngtcp2_ccerr *peer = ngtcp2_conn_get_ccerr2(link->quic);
     int kind = peer->type == NGTCP2_CCERR_TYPE_APPLICATION ? PEER_APP_CLOSED : PEER_CLOSED;
@@ -90,7 +90,7 @@ static void end_with(Link *link, int error) {
   uint64_t code = ngtcp2_err_infer_quic_transport_error_code(error);
   const char *reason = ngtcp2_strerror(error);
   if (error == NGTCP2_ERR_CRYPTO) {
-    long verified = link->tls.ssl == NULL ? X509_V_OK : SSL_get_verify_result(link->tls.ssl);
+    long verified = link->tls.ssl == nullptr ? X509_V_OK : SSL_get_verify_result(link->tls.ssl);
     code = NGTCP2_CRYPTO_ERROR | ngtcp2_conn_get_tls_alert2(link->quic);
     reason = verified == X509_V_OK ? "" : X509_verify_cert_error_string(verified);
   }
@@ -98,7 +98,7 @@ static void end_with(Link *link, int error) {
 }
 
 void link_receive(Link *link, Bytes packet) {
-  int error = ngtcp2_conn_read_pkt(link->quic, &PATH, NULL, packet.at, packet.length, uv_hrtime());
+  int error = ngtcp2_conn_read_pkt(link->quic, &PATH, nullptr, packet.at, packet.length, uv_hrtime());
   bool is_too_large = link->library_bytes > link->role.parameters.initial_max_data + LIBRARY_BYTES_MAX;
   if (error != 0 || is_too_large) return end_with(link, error != 0 ? error : NGTCP2_ERR_NOMEM);
   // `../delayed-ack.ts` decides when to acknowledge. ngtcp2 would wait for only an eighth of the RTT, and has no
@@ -146,7 +146,8 @@ void link_expire(Link *link) {
 /* Writes CONNECTION_CLOSE and returns its length, or 0 if the connection cannot send it. */
 size_t link_write_close(Link *link, const ngtcp2_ccerr *error, Bytes into) {
   link->has_ended = true;
-  ngtcp2_ssize length = ngtcp2_conn_write_connection_close(link->quic, NULL, NULL, into.at, into.length, error, uv_hrtime());
+  ngtcp2_ssize length =
+      ngtcp2_conn_write_connection_close(link->quic, nullptr, nullptr, into.at, into.length, error, uv_hrtime());
   return length < 0 ? 0 : (size_t)length;
 }
 
@@ -154,7 +155,7 @@ size_t link_write_close(Link *link, const ngtcp2_ccerr *error, Bytes into) {
 void link_release(Link *link) {
   bridge_free(&link->tls);
   ngtcp2_conn_del(link->quic);
-  link->quic = NULL;
+  link->quic = nullptr;
   link->has_ended = true;
   link_free_queues(link);
   buffer_free(&link->events);

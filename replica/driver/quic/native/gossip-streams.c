@@ -18,20 +18,19 @@ struct Stream {
   bool is_read_done;   /* FIN has been reported, or JavaScript has stopped reading. */
 };
 
-enum {
-  /* Largest overhead of a packet with one datagram: first byte, packet number, frame type, length and tag. */
-  DATAGRAM_OVERHEAD_BYTES = 1 + 4 + 1 + 2 + 16,
-  /* Credit for unidirectional streams is returned in this many steps per limit, because each needs an ACK. */
-  CREDIT_STEPS = 8,
-};
+/* Largest overhead of a packet with one datagram: first byte, packet number, frame type, length and tag. */
+constexpr int DATAGRAM_OVERHEAD_BYTES = 1 + 4 + 1 + 2 + 16;
+/* Credit for unidirectional streams is returned in this many steps per limit, because each needs an ACK. */
+constexpr int CREDIT_STEPS = 8;
 
 /* Aborts if out of memory, like `buffer_append`. */
 static Chunk *chunks_append(Chunks *chunks, const uint8_t *bytes, size_t length) {
-  Chunk *chunk = malloc(sizeof *chunk + length);
-  if (chunk == NULL) abort();
-  *chunk = (Chunk){NULL, length};
+  size_t size;
+  Chunk *chunk = ckd_add(&size, sizeof *chunk, length) ? nullptr : malloc(size);
+  if (chunk == nullptr) abort();
+  *chunk = (Chunk){nullptr, length};
   if (length > 0) memcpy(chunk->bytes, bytes, length);
-  *(chunks->first == NULL ? &chunks->first : &chunks->last->next) = chunk;
+  *(chunks->first == nullptr ? &chunks->first : &chunks->last->next) = chunk;
   return chunks->last = chunk;
 }
 
@@ -44,26 +43,26 @@ static void chunks_shift(Chunks *chunks) {
 static void enqueue(Link *link, Stream *stream) {
   if (stream->is_sending) return;
   stream->is_sending = true;
-  if (stream->is_urgent || link->first_sending == NULL) {
+  if (stream->is_urgent || link->first_sending == nullptr) {
     stream->next_sending = link->first_sending;
     link->first_sending = stream;
   } else {
-    stream->next_sending = NULL;
+    stream->next_sending = nullptr;
     link->last_sending->next_sending = stream;
   }
-  if (stream->next_sending == NULL) link->last_sending = stream;
+  if (stream->next_sending == nullptr) link->last_sending = stream;
 }
 
 /* Removes a stream from the queue and forgets its unsent data. The chunks stay, because ngtcp2 may refer to them. */
 static void dequeue(Link *link, Stream *stream) {
   if (!stream->is_sending) return;
-  Stream **slot = &link->first_sending, *before = NULL;
+  Stream **slot = &link->first_sending, *before = nullptr;
   for (; *slot != stream; slot = &before->next_sending) before = *slot;
   *slot = stream->next_sending;
   if (link->last_sending == stream) link->last_sending = before;
   link->unsent_bytes -= stream->unsent_bytes;
   stream->unsent_bytes = stream->sent_bytes = 0;
-  stream->unsent = NULL;
+  stream->unsent = nullptr;
   stream->is_sending = false;
 }
 
@@ -74,18 +73,18 @@ static void stop_writing(Link *link, Stream *stream) {
 
 static Stream *stream_new(Link *link, int64_t id) {
   Stream *stream = malloc(sizeof *stream);
-  if (stream == NULL) abort();
+  if (stream == nullptr) abort();
   *stream = (Stream){.id = id, .next = link->streams};
-  if (link->streams != NULL) link->streams->previous = stream;
+  if (link->streams != nullptr) link->streams->previous = stream;
   ngtcp2_conn_set_stream_user_data(link->quic, id, stream);
   return link->streams = stream;
 }
 
 static void stream_free(Link *link, Stream *stream) {
   dequeue(link, stream);
-  *(stream->previous == NULL ? &link->streams : &stream->previous->next) = stream->next;
-  if (stream->next != NULL) stream->next->previous = stream->previous;
-  while (stream->chunks.first != NULL) chunks_shift(&stream->chunks);
+  *(stream->previous == nullptr ? &link->streams : &stream->previous->next) = stream->next;
+  if (stream->next != nullptr) stream->next->previous = stream->previous;
+  while (stream->chunks.first != nullptr) chunks_shift(&stream->chunks);
   free(stream);
 }
 
@@ -94,7 +93,7 @@ static Stream *stream_of(Link *link, int64_t id) {
   bool is_uni = (id & 2) != 0;
   int64_t *next = &link->next_ids[is_uni], opened;
   for (; ngtcp2_conn_is_local_stream2(link->quic, id) && *next <= id; *next += 4) {
-    if ((is_uni ? ngtcp2_conn_open_uni_stream : ngtcp2_conn_open_bidi_stream)(link->quic, &opened, NULL) != 0) break;
+    if ((is_uni ? ngtcp2_conn_open_uni_stream : ngtcp2_conn_open_bidi_stream)(link->quic, &opened, nullptr) != 0) break;
     stream_new(link, opened);
   }
   return ngtcp2_conn_get_stream_user_data2(link->quic, id);
@@ -109,13 +108,13 @@ static uint64_t limited(uint64_t wanted, uint64_t limit, uint64_t used) {
 int64_t link_stream_send(Link *link, int64_t id, Bytes bytes, bool is_last) {
   ngtcp2_conn *quic = link->quic;
   Stream *stream = stream_of(link, id);
-  if (stream == NULL || stream->is_write_done) return STREAM_BROKEN;
+  if (stream == nullptr || stream->is_write_done) return STREAM_BROKEN;
   uint64_t length = limited(bytes.length, ngtcp2_conn_get_max_stream_data_left2(quic, id), stream->unsent_bytes);
   length = limited(length, ngtcp2_conn_get_max_data_left2(quic), link->unsent_bytes);
   length = limited(length, ngtcp2_conn_get_cwnd_left2(quic), link->unsent_bytes);
   if (length > 0) {
     Chunk *chunk = chunks_append(&stream->chunks, bytes.at, length);
-    if (stream->unsent == NULL) stream->unsent = chunk;
+    if (stream->unsent == nullptr) stream->unsent = chunk;
     stream->unsent_bytes += length;
     link->unsent_bytes += length;
   }
@@ -126,12 +125,12 @@ int64_t link_stream_send(Link *link, int64_t id, Bytes bytes, bool is_last) {
 
 void link_stream_prioritize(Link *link, int64_t id, bool is_urgent) {
   Stream *stream = stream_of(link, id);
-  if (stream != NULL) stream->is_urgent = is_urgent;
+  if (stream != nullptr) stream->is_urgent = is_urgent;
 }
 
 void link_stream_abort(Link *link, int64_t id, bool is_writing, uint64_t code) {
   Stream *stream = stream_of(link, id);
-  if (stream == NULL) return;
+  if (stream == nullptr) return;
   if (is_writing) stop_writing(link, stream);
   else stream->is_read_done = true;
   // These calls fail only for a direction that the stream does not have, or without memory.
@@ -147,7 +146,7 @@ void link_datagram_send(Link *link, Bytes bytes) {
 /* Returns 0 if the peer accepts no datagrams. */
 size_t link_datagram_bytes_max(const Link *link) {
   const ngtcp2_transport_params *peer = ngtcp2_conn_get_remote_transport_params2(link->quic);
-  if (peer == NULL) return 0;
+  if (peer == nullptr) return 0;
   uint64_t packet = limited(link->role.settings.max_tx_udp_payload_size, peer->max_udp_payload_size, 0);
   uint64_t fitting = packet - DATAGRAM_OVERHEAD_BYTES - ngtcp2_conn_get_dcid2(link->quic)->datalen;
   return limited(fitting, peer->max_datagram_frame_size, 1 + 2);
@@ -159,7 +158,7 @@ static ngtcp2_ssize write_datagram(Link *link, Bytes into, ngtcp2_tstamp now) {
   // A datagram that does not fit into a packet would block the queue, so it is dropped.
   int is_done = data.len == 0 || data.len > link_datagram_bytes_max(link);
   if (!is_done) {
-    result = ngtcp2_conn_writev_datagram(link->quic, NULL, NULL, into.at, into.length, &is_done,
+    result = ngtcp2_conn_writev_datagram(link->quic, nullptr, nullptr, into.at, into.length, &is_done,
                                          NGTCP2_WRITE_DATAGRAM_FLAG_MORE, 0, &data, 1, now);
   }
   if (is_done) {
@@ -173,11 +172,11 @@ static ngtcp2_ssize write_stream(Link *link, Bytes into, ngtcp2_tstamp now) {
   Stream *stream = link->first_sending;
   Chunk *chunk = stream->unsent;
   ngtcp2_vec data = {0};
-  if (chunk != NULL) data = (ngtcp2_vec){chunk->bytes + stream->sent_bytes, chunk->length - stream->sent_bytes};
+  if (chunk != nullptr) data = (ngtcp2_vec){chunk->bytes + stream->sent_bytes, chunk->length - stream->sent_bytes};
   bool is_last = stream->is_write_done && data.len == stream->unsent_bytes;
   uint32_t flags = NGTCP2_WRITE_STREAM_FLAG_MORE | (is_last ? NGTCP2_WRITE_STREAM_FLAG_FIN : 0);
-  ngtcp2_ssize sent = -1, result = ngtcp2_conn_writev_stream(link->quic, NULL, NULL, into.at, into.length, &sent, flags,
-                                                             stream->id, &data, chunk != NULL, now);
+  ngtcp2_ssize sent = -1, result = ngtcp2_conn_writev_stream(link->quic, nullptr, nullptr, into.at, into.length, &sent, flags,
+                                                             stream->id, &data, chunk != nullptr, now);
   if (result < 0 && result != NGTCP2_ERR_WRITE_MORE) return result;
   if (sent < 0) return result;
   stream->sent_bytes += (size_t)sent;
@@ -196,17 +195,17 @@ static ngtcp2_ssize write_stream(Link *link, Bytes into, ngtcp2_tstamp now) {
 ngtcp2_ssize link_write_packet(Link *link, Bytes into, ngtcp2_tstamp now) {
   ngtcp2_ssize result;
   do {
-    result = link->datagrams.first != NULL  ? write_datagram(link, into, now)
-             : link->first_sending != NULL ? write_stream(link, into, now)
-                                           : ngtcp2_conn_write_pkt(link->quic, NULL, NULL, into.at, into.length, now);
+    result = link->datagrams.first != nullptr  ? write_datagram(link, into, now)
+             : link->first_sending != nullptr ? write_stream(link, into, now)
+                                           : ngtcp2_conn_write_pkt(link->quic, nullptr, nullptr, into.at, into.length, now);
   } while (result == NGTCP2_ERR_WRITE_MORE);
   return result;
 }
 
 void link_free_queues(Link *link) {
-  while (link->first_sending != NULL) dequeue(link, link->first_sending);
-  while (link->streams != NULL) stream_free(link, link->streams);
-  while (link->datagrams.first != NULL) chunks_shift(&link->datagrams);
+  while (link->first_sending != nullptr) dequeue(link, link->first_sending);
+  while (link->streams != nullptr) stream_free(link, link->streams);
+  while (link->datagrams.first != nullptr) chunks_shift(&link->datagrams);
   link->datagram_count = 0;
 }
 
@@ -229,7 +228,7 @@ static int on_data(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t offse
 
 static int on_reset(ngtcp2_conn *quic, int64_t id, uint64_t size, uint64_t code, void *self, void *data) {
   Stream *stream = data;
-  if (!stream->is_read_done) link_emit(self, STREAM_RESET, (uint64_t)id, NULL, 0);
+  if (!stream->is_read_done) link_emit(self, STREAM_RESET, (uint64_t)id, nullptr, 0);
   stream->is_read_done = true;
   return 0;
 }
@@ -242,7 +241,7 @@ static int on_stop_sending(ngtcp2_conn *quic, int64_t id, uint64_t code, void *s
 static int on_acknowledged(ngtcp2_conn *quic, int64_t id, uint64_t offset, uint64_t length, void *self, void *data) {
   Stream *stream = data;
   stream->acked_bytes += length;
-  while (stream->chunks.first != NULL && stream->acked_bytes >= stream->chunks.first->length) {
+  while (stream->chunks.first != nullptr && stream->acked_bytes >= stream->chunks.first->length) {
     stream->acked_bytes -= stream->chunks.first->length;
     chunks_shift(&stream->chunks);
   }

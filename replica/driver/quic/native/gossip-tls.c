@@ -24,8 +24,8 @@ static int no_password(char *into, int size, int is_writing, void *unused) { ret
 static bool each_certificate(SSL_CTX *context, Bytes pem, bool (*use)(SSL_CTX *, X509 *, bool is_first)) {
   BIO *input = BIO_new_mem_buf(pem.at, (int)pem.length);
   int count = 0;
-  bool is_ok = input != NULL;
-  for (X509 *one; is_ok && (one = PEM_read_bio_X509(input, NULL, no_password, NULL)) != NULL; X509_free(one)) {
+  bool is_ok = input != nullptr;
+  for (X509 *one; is_ok && (one = PEM_read_bio_X509(input, nullptr, no_password, nullptr)) != nullptr; X509_free(one)) {
     is_ok = use(context, one, count++ == 0);
   }
   BIO_free(input);
@@ -42,8 +42,8 @@ static bool present(SSL_CTX *context, X509 *certificate, bool is_first) {
 
 static bool use_key(SSL_CTX *context, Bytes pem) {
   BIO *input = BIO_new_mem_buf(pem.at, (int)pem.length);
-  EVP_PKEY *key = input == NULL ? NULL : PEM_read_bio_PrivateKey(input, NULL, no_password, NULL);
-  bool is_ok = key != NULL && SSL_CTX_use_PrivateKey(context, key) == 1;
+  EVP_PKEY *key = input == nullptr ? nullptr : PEM_read_bio_PrivateKey(input, nullptr, no_password, nullptr);
+  bool is_ok = key != nullptr && SSL_CTX_use_PrivateKey(context, key) == 1;
   EVP_PKEY_free(key);
   BIO_free(input);
   return is_ok;
@@ -62,7 +62,7 @@ static int select_protocol(SSL *ssl, const unsigned char **selected, unsigned ch
 /* Returns NULL on failure, with the cause in OpenSSL's error queue. `authorities` and `chain` may be empty. */
 SSL_CTX *gossip_context(bool is_server, bool checks_peer, Bytes authorities, Bytes chain, Bytes key) {
   SSL_CTX *context = SSL_CTX_new(TLS_method());
-  bool is_ok = context != NULL && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1 &&
+  bool is_ok = context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1 &&
                SSL_CTX_set_ciphersuites(context, CIPHER_SUITES) == 1 &&
                SSL_CTX_set1_groups_list(context, GROUPS) == 1 &&
                SSL_CTX_set1_sigalgs_list(context, SIGNATURE_ALGORITHMS) == 1 &&
@@ -70,7 +70,7 @@ SSL_CTX *gossip_context(bool is_server, bool checks_peer, Bytes authorities, Byt
                (chain.length == 0 || (each_certificate(context, chain, present) && use_key(context, key)));
   if (!is_ok) {
     SSL_CTX_free(context);
-    return NULL;
+    return nullptr;
   }
   // Sessions are never resumed, so every handshake verifies the peer's certificate.
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
@@ -81,15 +81,15 @@ SSL_CTX *gossip_context(bool is_server, bool checks_peer, Bytes authorities, Byt
   SSL_CTX_set_options(context, SSL_OP_NO_TX_CERTIFICATE_COMPRESSION | SSL_OP_NO_RX_CERTIFICATE_COMPRESSION);
   // As in Corrosion, a trusted CA need not be a root.
   X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
-  SSL_CTX_set_verify(context, checks_peer ? SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT : SSL_VERIFY_NONE, NULL);
-  if (is_server) SSL_CTX_set_alpn_select_cb(context, select_protocol, NULL);
+  SSL_CTX_set_verify(context, checks_peer ? SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT : SSL_VERIFY_NONE, nullptr);
+  if (is_server) SSL_CTX_set_alpn_select_cb(context, select_protocol, nullptr);
   return context;
 }
 
 static bool accepts_protocol(SSL *ssl, Bytes protocol) {
   if (protocol.length > 0 || !SSL_is_server(ssl) || ((Link *)SSL_get_app_data(ssl))->role.is_corrosion) return true;
   const char *name = SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name);
-  return name == NULL || strcmp(name, FALLBACK_NAME) != 0;
+  return name == nullptr || strcmp(name, FALLBACK_NAME) != 0;
 }
 
 bool gossip_tls_begin(Link *link, bool offers_alpn) {
@@ -105,12 +105,12 @@ bool gossip_tls_begin(Link *link, bool offers_alpn) {
 
 static int send_hello(ngtcp2_conn *quic, void *self) {
   if (!install_retry_key(quic)) return NGTCP2_ERR_CALLBACK_FAILURE;
-  int error = install_initial_keys(quic, ngtcp2_conn_get_dcid2(quic), NULL);
+  int error = install_initial_keys(quic, ngtcp2_conn_get_dcid2(quic), nullptr);
   return error != 0 ? error : bridge_continue(&((Link *)self)->tls);
 }
 
 static int follow_retry(ngtcp2_conn *quic, const ngtcp2_pkt_hd *retry, void *self) {
-  return install_initial_keys(quic, &retry->scid, NULL);
+  return install_initial_keys(quic, &retry->scid, nullptr);
 }
 
 static int receive_bytes(ngtcp2_conn *quic, ngtcp2_encryption_level level, uint64_t offset, const uint8_t *bytes,
@@ -118,7 +118,7 @@ static int receive_bytes(ngtcp2_conn *quic, ngtcp2_encryption_level level, uint6
   Link *link = self;
   // After the handshake, a server sends only session tickets.
   if (!link->role.is_server && level == NGTCP2_ENCRYPTION_LEVEL_1RTT) return 0;
-  TlsBridge *tls = link->tls.ssl == NULL ? NULL : &link->tls;
+  TlsBridge *tls = link->tls.ssl == nullptr ? nullptr : &link->tls;
   int error = bridge_append(tls, quic, level, (Bytes){(unsigned char *)bytes, length});
   return error != 0 ? error : bridge_continue(tls);
 }
@@ -126,8 +126,8 @@ static int receive_bytes(ngtcp2_conn *quic, ngtcp2_encryption_level level, uint6
 static int complete(ngtcp2_conn *quic, void *self) {
   Link *link = self;
   X509 *certificate = SSL_get0_peer_certificate(link->tls.ssl);
-  if (certificate != NULL) {
-    unsigned char *der = NULL;
+  if (certificate != nullptr) {
+    unsigned char *der = nullptr;
     int length = i2d_X509(certificate, &der);
     if (length <= 0) return NGTCP2_ERR_CALLBACK_FAILURE;
     link_emit(link, CERTIFICATE, 0, der, (size_t)length);

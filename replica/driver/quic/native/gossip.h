@@ -11,9 +11,10 @@ enum {
   STREAM_DATA, STREAM_END, STREAM_RESET, DATAGRAM, ID_ISSUED, ID_RETIRED, CERTIFICATE, ESTABLISHED,
   PEER_CLOSED, PEER_APP_CLOSED, FAILED, TIMED_OUT, DROPPED,
 };
-enum { RESET_SECRET_BYTES = 32, PROTOCOLS_BYTES_MAX = 64 };
+constexpr int RESET_SECRET_BYTES = 32;
+constexpr int PROTOCOLS_BYTES_MAX = 64;
 /* See `streamSend` in `../ngtcp2-binding.ts`. */
-enum { STREAM_BROKEN = -1 };
+constexpr int STREAM_BROKEN = -1;
 
 /* See `RoleOptions` in `../ngtcp2-binding.ts`. There is one instance for each role. */
 typedef struct {

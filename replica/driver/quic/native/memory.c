@@ -6,9 +6,10 @@
 void buffer_append(Buffer *buffer, const void *bytes, size_t length) {
   if (length == 0) return;
   if (length > buffer->capacity - buffer->length) {
-    buffer->capacity = (buffer->length + length) * 3 / 2 + 256;
+    size_t needed;
+    if (ckd_add(&needed, buffer->length, length) || ckd_add(&buffer->capacity, needed, needed / 2 + 256)) abort();
     buffer->at = realloc(buffer->at, buffer->capacity);
-    if (buffer->at == NULL) abort();
+    if (buffer->at == nullptr) abort();
   }
   memcpy(buffer->at + buffer->length, bytes, length);
   buffer->length += length;
@@ -35,6 +36,6 @@ void count_free(void *memory, void *total) {
 void *count_realloc(void *memory, size_t size, void *total) {
   size_t before = malloc_usable_size(memory);
   void *moved = realloc(memory, size);
-  if (moved != NULL || size == 0) *(size_t *)total -= before;
+  if (moved != nullptr || size == 0) *(size_t *)total -= before;
   return counted(total, moved);
 }

@@ -4,7 +4,8 @@
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 
-enum { TAG_BYTES = 16, IV_BYTES = 12 };
+constexpr int TAG_BYTES = 16;
+constexpr int IV_BYTES = 12;
 
 static const uint8_t INITIAL_SALT[] = {0x38, 0x76, 0x2c, 0xf7, 0xf5, 0x59, 0x34, 0xb3, 0x4d, 0x17,
                                        0x9a, 0xe6, 0xa4, 0xc8, 0x0c, 0xad, 0xcc, 0xbb, 0x7f, 0x0a};
@@ -43,7 +44,7 @@ static bool expand(uint8_t *into, size_t length, const EVP_MD *hash, const uint8
   size_t end = 9 + strlen(label);
   memcpy(info + 9, label, end - 9);
   info[end + 1] = 1; // An empty context precedes the block counter.
-  bool is_ok = HMAC(hash, secret, EVP_MD_get_size(hash), info, end + 2, block, NULL) != NULL;
+  bool is_ok = HMAC(hash, secret, EVP_MD_get_size(hash), info, end + 2, block, nullptr) != nullptr;
   if (is_ok) memcpy(into, block, length);
   OPENSSL_cleanse(block, sizeof block);
   return is_ok;
@@ -51,23 +52,23 @@ static bool expand(uint8_t *into, size_t length, const EVP_MD *hash, const uint8
 
 static EVP_CIPHER_CTX *cipher_with(const EVP_CIPHER *cipher, const uint8_t *key, bool is_encrypting) {
   EVP_CIPHER_CTX *context = EVP_CIPHER_CTX_new();
-  if (context != NULL && EVP_CipherInit_ex(context, cipher, NULL, key, NULL, is_encrypting) == 1) return context;
+  if (context != nullptr && EVP_CipherInit_ex(context, cipher, nullptr, key, nullptr, is_encrypting) == 1) return context;
   EVP_CIPHER_CTX_free(context);
-  return NULL;
+  return nullptr;
 }
 
 static EVP_CIPHER_CTX *derive_cipher(const EVP_CIPHER *cipher, const EVP_MD *hash, const uint8_t *secret,
                                      const char *label, bool is_encrypting) {
   uint8_t key[EVP_MAX_KEY_LENGTH];
   bool is_ok = expand(key, EVP_CIPHER_get_key_length(cipher), hash, secret, label);
-  EVP_CIPHER_CTX *context = is_ok ? cipher_with(cipher, key, is_encrypting) : NULL;
+  EVP_CIPHER_CTX *context = is_ok ? cipher_with(cipher, key, is_encrypting) : nullptr;
   OPENSSL_cleanse(key, sizeof key);
   return context;
 }
 
 static EVP_CIPHER_CTX *derive_aead(uint8_t *iv, const ngtcp2_crypto_ctx *suite, const uint8_t *secret,
                                    bool is_sending) {
-  if (!expand(iv, IV_BYTES, suite->md.native_handle, secret, "quic iv")) return NULL;
+  if (!expand(iv, IV_BYTES, suite->md.native_handle, secret, "quic iv")) return nullptr;
   return derive_cipher(suite->aead.native_handle, suite->md.native_handle, secret, "quic key", is_sending);
 }
 
@@ -76,7 +77,7 @@ bool keys_derive(Keys *keys, const ngtcp2_crypto_ctx *suite, const uint8_t *secr
   keys->aead.native_handle = derive_aead(keys->iv, suite, secret, is_sending);
   keys->header.native_handle =
       derive_cipher(suite->hp.native_handle, suite->md.native_handle, secret, "quic hp", true);
-  return keys->aead.native_handle != NULL && keys->header.native_handle != NULL;
+  return keys->aead.native_handle != nullptr && keys->header.native_handle != nullptr;
 }
 
 void keys_free(Keys *keys) {
@@ -93,7 +94,7 @@ int install_initial_keys(ngtcp2_conn *quic, const ngtcp2_cid *cid, void *unused)
   uint8_t common[32], client[32], server[32];
   Keys rx = {0}, tx = {0};
   const EVP_MD *hash = EVP_sha256();
-  bool is_ok = HMAC(hash, INITIAL_SALT, sizeof INITIAL_SALT, cid->data, cid->datalen, common, NULL) != NULL &&
+  bool is_ok = HMAC(hash, INITIAL_SALT, sizeof INITIAL_SALT, cid->data, cid->datalen, common, nullptr) != nullptr &&
                expand(client, sizeof client, hash, common, "client in") &&
                expand(server, sizeof server, hash, common, "server in") &&
                keys_derive(&rx, &initial, is_server ? client : server, false) &&
@@ -115,8 +116,8 @@ static int update_keys(ngtcp2_conn *quic, uint8_t *rx_secret, uint8_t *tx_secret
     return NGTCP2_ERR_CALLBACK_FAILURE;
   }
   EVP_CIPHER_CTX *reader = derive_aead(rx_iv, suite, rx_secret, false);
-  EVP_CIPHER_CTX *writer = reader == NULL ? NULL : derive_aead(tx_iv, suite, tx_secret, true);
-  if (writer == NULL) {
+  EVP_CIPHER_CTX *writer = reader == nullptr ? nullptr : derive_aead(tx_iv, suite, tx_secret, true);
+  if (writer == nullptr) {
     EVP_CIPHER_CTX_free(reader);
     return NGTCP2_ERR_CALLBACK_FAILURE;
   }
@@ -130,8 +131,8 @@ static int seal(uint8_t *into, const ngtcp2_crypto_aead *aead, const ngtcp2_cryp
                 const uint8_t *header, size_t header_bytes) {
   EVP_CIPHER_CTX *context = key->native_handle;
   int written;
-  bool is_ok = EVP_EncryptInit_ex(context, NULL, NULL, NULL, nonce) == 1 &&
-               EVP_EncryptUpdate(context, NULL, &written, header, (int)header_bytes) == 1 &&
+  bool is_ok = EVP_EncryptInit_ex(context, nullptr, nullptr, nullptr, nonce) == 1 &&
+               EVP_EncryptUpdate(context, nullptr, &written, header, (int)header_bytes) == 1 &&
                (length == 0 || EVP_EncryptUpdate(context, into, &written, plain, (int)length) == 1) &&
                EVP_EncryptFinal_ex(context, into + length, &written) == 1 &&
                EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_GET_TAG, TAG_BYTES, into + length) == 1;
@@ -145,8 +146,8 @@ static int unseal(uint8_t *into, const ngtcp2_crypto_aead *aead, const ngtcp2_cr
   length -= TAG_BYTES;
   EVP_CIPHER_CTX *context = key->native_handle;
   int written;
-  bool is_ok = EVP_DecryptInit_ex(context, NULL, NULL, NULL, nonce) == 1 &&
-               EVP_DecryptUpdate(context, NULL, &written, header, (int)header_bytes) == 1 &&
+  bool is_ok = EVP_DecryptInit_ex(context, nullptr, nullptr, nullptr, nonce) == 1 &&
+               EVP_DecryptUpdate(context, nullptr, &written, header, (int)header_bytes) == 1 &&
                (length == 0 || EVP_DecryptUpdate(context, into, &written, sealed, (int)length) == 1) &&
                EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_SET_TAG, TAG_BYTES, (void *)(sealed + length)) == 1 &&
                EVP_DecryptFinal_ex(context, into + length, &written) == 1;
@@ -162,7 +163,7 @@ static int mask_header(uint8_t *into, const ngtcp2_crypto_cipher *cipher, const 
   EVP_CIPHER_CTX *context = key->native_handle;
   int written;
   bool is_ok = cipher->native_handle == EVP_chacha20()
-                   ? EVP_EncryptInit_ex(context, NULL, NULL, NULL, sample) == 1 &&
+                   ? EVP_EncryptInit_ex(context, nullptr, nullptr, nullptr, sample) == 1 &&
                          EVP_EncryptUpdate(context, into, &written, ZEROS, sizeof ZEROS) == 1
                    : EVP_EncryptUpdate(context, into, &written, sample, NGTCP2_HP_SAMPLELEN) == 1;
   return is_ok ? 0 : NGTCP2_ERR_CALLBACK_FAILURE;
@@ -172,7 +173,7 @@ static int mask_header(uint8_t *into, const ngtcp2_crypto_cipher *cipher, const 
 ngtcp2_ssize write_retry(Bytes into, const ngtcp2_pkt_hd *initial, const ngtcp2_cid *scid, Bytes token) {
   ngtcp2_crypto_aead aead = {(void *)EVP_aes_128_gcm(), TAG_BYTES};
   ngtcp2_crypto_aead_ctx key = {cipher_with(aead.native_handle, (const uint8_t *)NGTCP2_RETRY_KEY_V1, true)};
-  if (key.native_handle == NULL) return -1;
+  if (key.native_handle == nullptr) return -1;
   ngtcp2_ssize length = ngtcp2_pkt_write_retry(into.at, into.length, initial->version, &initial->scid, scid,
                                                &initial->dcid, token.at, token.length, seal, &aead, &key);
   EVP_CIPHER_CTX_free(key.native_handle);
@@ -183,8 +184,8 @@ ngtcp2_ssize write_retry(Bytes into, const ngtcp2_pkt_hd *initial, const ngtcp2_
 bool install_retry_key(ngtcp2_conn *quic) {
   ngtcp2_crypto_aead aead = {(void *)EVP_aes_128_gcm(), TAG_BYTES};
   ngtcp2_crypto_aead_ctx key = {cipher_with(aead.native_handle, (const uint8_t *)NGTCP2_RETRY_KEY_V1, true)};
-  if (key.native_handle != NULL) ngtcp2_conn_set_retry_aead(quic, &aead, &key);
-  return key.native_handle != NULL;
+  if (key.native_handle != nullptr) ngtcp2_conn_set_retry_aead(quic, &aead, &key);
+  return key.native_handle != nullptr;
 }
 
 static void free_aead(ngtcp2_conn *quic, ngtcp2_crypto_aead_ctx *key, void *self) {

@@ -68,7 +68,7 @@ static int use_secret(SSL *ssl, uint32_t tls_level, int is_sending, const unsign
   if ((is_server || !is_handshake) && !check_extensions(bridge)) return 0;
   ngtcp2_crypto_ctx suite;
   const SSL_CIPHER *cipher = SSL_get_current_cipher(ssl);
-  if (cipher == NULL || !suite_of(SSL_CIPHER_get_id(cipher), &suite)) return fail_with(quic, SSL_AD_HANDSHAKE_FAILURE);
+  if (cipher == nullptr || !suite_of(SSL_CIPHER_get_id(cipher), &suite)) return fail_with(quic, SSL_AD_HANDSHAKE_FAILURE);
   if (length != (size_t)EVP_MD_get_size(suite.md.native_handle)) return 0;
   ngtcp2_conn_set_crypto_ctx(quic, &suite);
   Keys keys;
@@ -107,7 +107,7 @@ bool bridge_begin(TlsBridge *bridge, ngtcp2_conn *quic, SSL_CTX *context) {
       OSSL_DISPATCH_END,
   };
   bridge->quic = quic;
-  if ((bridge->ssl = SSL_new(context)) == NULL) return false;
+  if ((bridge->ssl = SSL_new(context)) == nullptr) return false;
   bool is_server = ngtcp2_conn_is_server2(quic);
   (is_server ? SSL_set_accept_state : SSL_set_connect_state)(bridge->ssl);
   return SSL_set_quic_tls_cbs(bridge->ssl, CALLBACKS, bridge) == 1 && (is_server || offer_parameters(bridge));
@@ -116,7 +116,7 @@ bool bridge_begin(TlsBridge *bridge, ngtcp2_conn *quic, SSL_CTX *context) {
 /* Stores the content of CRYPTO frames. `bridge` is NULL after the handshake. Returns 0 or an error of ngtcp2. */
 int bridge_append(TlsBridge *bridge, ngtcp2_conn *quic, ngtcp2_encryption_level level, Bytes bytes) {
   // A client sends no TLS message after the handshake, because QUIC has its own key updates.
-  if (bridge == NULL || level != bridge->read_level || level == NGTCP2_ENCRYPTION_LEVEL_1RTT ||
+  if (bridge == nullptr || level != bridge->read_level || level == NGTCP2_ENCRYPTION_LEVEL_1RTT ||
       bridge->lent_bytes > 0) {
     fail_with(quic, SSL_AD_UNEXPECTED_MESSAGE);
     return NGTCP2_ERR_CRYPTO;
@@ -140,6 +140,6 @@ int bridge_continue(TlsBridge *bridge) {
 
 void bridge_free(TlsBridge *bridge) {
   SSL_free(bridge->ssl);
-  bridge->ssl = NULL;
+  bridge->ssl = nullptr;
   buffer_free(&bridge->input);
 }

@@ -1,19 +1,19 @@
 // @ts-check
 import { availableParallelism, totalmem } from "node:os";
 import { configDefaults, defineConfig } from "vitest/config";
-import { compileCacheFolder } from "./bin/setup/paths.js";
+import { compileCacheFolder } from "./scripts/setup/paths.js";
 import { pathWithPeers } from "./tests/support/peer-catalog.ts";
 import { IS_FULL } from "./tests/support/rounds.ts";
 
-const SYSTEM = "{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.e2e.test.ts";
+const SYSTEM = "{cli,scripts,proxy,replica,watchdog,routing,tests,bench}/**/*.e2e.test.ts";
 /** The end-to-end tests of the main job, which `npm test` runs with the unit tests and simulations. */
-const MAIN = ["tests/main/*.e2e.test.ts", "replica/driver/quic/quic-loss.e2e.test.ts"];
+const MAIN = ["tests/hosts/main/*.e2e.test.ts", "replica/driver/quic/quic-loss.e2e.test.ts"];
 /**
  * End-to-end tests that run one component in the test process and clean up, so they can share a
  * process.
  */
 const PARTS = [
-  "{bin,proxy,replica,tests/fuzz,watchdog/driver}/**/!(aborts|quic-hostile).e2e.test.ts",
+  "{cli,scripts,proxy,replica,tests/fuzz,watchdog/driver}/**/!(aborts|quic-hostile).e2e.test.ts",
 ];
 /**
  * Tests that start many data planes. Each reserves about 70 MiB of address space until it is collected, and one
@@ -26,7 +26,7 @@ const PLANES = ["{proxy/{data-plane,filters,tcp},tests/fuzz/tenants}/**/*.e2e.te
  * umask.
  */
 const CLUSTERS = [
-  "tests/{cluster,commands,corrosion,http2,recovery,releases,restricted}/!(change-counts).e2e.test.ts",
+  "tests/{hosts/{cluster,commands,recovery,restricted},peers/{corrosion,http2},releases}/!(change-counts).e2e.test.ts",
 ];
 /** TLS and socket tests, which run a second time on Node's sockets instead of the addon. */
 const TLS = [
@@ -37,12 +37,12 @@ const TLS = [
   "proxy/listeners/gateway.e2e.test.ts",
   "proxy/http1/half-close.e2e.test.ts",
   "proxy/tcp/server-names.e2e.test.ts",
-  "tests/traffic/https.e2e.test.ts",
+  "tests/hosts/traffic/https.e2e.test.ts",
 ];
 /** Tests that call `vi.mock` or spy on a module's export, which needs Vite's module runner. */
 const MOCKING = [
-  "bin/commands/apps/check-ingresses.test.ts",
-  "bin/commands/definitions/ignored-arguments.test.ts",
+  "cli/commands/apps/check-ingresses.test.ts",
+  "cli/commands/definitions/ignored-arguments.test.ts",
   "proxy/filters/auth/password-match.test.ts",
   "proxy/process/warm-up/warm-start.test.ts",
   "replica/driver/quic/quic-revoked.e2e.test.ts",
@@ -50,14 +50,18 @@ const MOCKING = [
   "watchdog/log/write-lines.test.ts",
 ];
 /** These need outside programs, so only `npm run test:interop` runs them. */
-const INTEROP = "tests/interop/**/*.test.ts";
+const INTEROP = "tests/peers/interop/**/*.test.ts";
 const NETWORK = "**/*.network.test.ts";
 const SETUP = ["./tests/support/seeded-properties.ts", "./tests/support/default-umask.ts"];
 const PARTS_SETUP = [...SETUP, "./tests/support/running-engines.ts"];
 const CLUSTER_SETUP = ["./tests/support/print-host-logs.ts"];
 const INTEROP_PROJECT = {
   extends: /** @type {const} */ (true),
-  test: { name: "interop", include: [INTEROP], globalSetup: "./tests/interop/global-setup.ts" },
+  test: {
+    name: "interop",
+    include: [INTEROP],
+    globalSetup: "./tests/peers/interop/global-setup.ts",
+  },
 };
 /** Memory for one worker and the cluster that its test may start. */
 const WORKER_BYTES = 3 * 2 ** 30;
@@ -99,7 +103,7 @@ export default defineConfig({
       provider: "v8",
       reporter: ["text-summary", "html"],
       // Without this list, files that no test loads would be missing from the report.
-      include: ["{bin,proxy,replica,routing,watchdog}/**/*.{ts,js}"],
+      include: ["{cli,scripts,proxy,replica,routing,watchdog}/**/*.{ts,js}"],
       exclude: ["**/{testing,fixtures}/**", "**/*{fixture,conformance,.test,.d}.ts"],
     },
     projects: [
@@ -108,7 +112,7 @@ export default defineConfig({
         test: {
           name: "cores",
           setupFiles: SETUP,
-          include: ["{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts"],
+          include: ["{cli,scripts,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts"],
           exclude: [...configDefaults.exclude, SYSTEM, INTEROP, NETWORK, ...MOCKING],
           isolate: false,
         },

@@ -11,7 +11,7 @@ import { createPrivateKey, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { join } from "node:path";
 import { connect, createSecureContext } from "node:tls";
-import { freePorts } from "../bin/demo/ports.ts";
+import { freePorts } from "../cli/demo/ports.ts";
 import { createEdgeKeyFile, type EdgeKey } from "../proxy/certificates/edge-keys.ts";
 import { printRecord } from "../proxy/certificates/records.ts";
 import { seal } from "../proxy/certificates/sealed-key.ts";

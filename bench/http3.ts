@@ -6,8 +6,8 @@
  */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../bin/demo/ports.ts";
-import { Http3Client, type LoadOptions } from "../tests/http3/clients.ts";
+import { freePorts } from "../cli/demo/ports.ts";
+import { Http3Client, type LoadOptions } from "../tests/peers/http3/clients.ts";
 import { findPeerProblem } from "../tests/support/peer-catalog.ts";
 import { LocalCluster, sleep } from "./support/local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "./support/measure.ts";

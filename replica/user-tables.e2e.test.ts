@@ -9,7 +9,7 @@ import { basename, join } from "node:path";
 import { afterAll, afterEach, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "../scripts/setup/paths.js";
 import { IS_FULL } from "../tests/support/rounds.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import { readSchemaFolder } from "./database/schema-folder.ts";

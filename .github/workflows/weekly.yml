@@ -106,7 +106,7 @@ jobs:
           git checkout "$CORROSION_COMMIT"
           cargo build --locked -p corrosion
           install -s target/debug/corrosion "$PATINA_CORROSION_BIN"
-      - run: npm run test:full -- tests/corrosion/
+      - run: npm run test:full -- tests/peers/corrosion/
 
   qemu:
     runs-on: ubuntu-24.04

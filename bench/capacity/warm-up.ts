@@ -6,7 +6,7 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { rootFolder } from "../../bin/setup/paths.js";
+import { rootFolder } from "../../scripts/setup/paths.js";
 import { sleep, type Host } from "../support/local-cluster.ts";
 import { rounded, type Bench, type BenchContext, type Sample } from "../support/measure.ts";
 import { waitUntil } from "../platform/measurement.ts";
@@ -111,7 +111,7 @@ async function killEdge({ edge, load, rate }: Setup): Promise<number> {
 /** Upgrades the edge, and returns the PID of the new process as soon as it has taken over. */
 async function upgrade({ edge, load, rate }: Setup, warmUp: string): Promise<number> {
   const config = join(edge.folder, "patina.toml");
-  const cli = [process.execPath, join(rootFolder, "bin", "cli.ts")];
+  const cli = [process.execPath, join(rootFolder, "cli", "cli.ts")];
   const command = [...cli, "upgrade", "--config", config, "--set", `proxy.warm_up=${warmUp}`];
   const before = pidsOf(edge, "upgrade-done").length;
   const output = outputOf(command, { cores: LOAD_CORE, stderr: "ignore" });

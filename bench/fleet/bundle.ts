@@ -3,7 +3,8 @@ import { execFile } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { rootFolder } from "../../bin/setup/paths.js";
+import { rootFolder } from "../../scripts/setup/paths.js";
+import { pathInTree } from "../../tests/support/tested-code.ts";
 import { buildEarlierEdge } from "../proxy/earlier-edge.ts";
 
 /**
@@ -18,7 +19,7 @@ export async function buildBundle(
     commit === undefined ? { code: rootFolder, env: {} } : await buildEarlierEdge(commit, stack);
   const bundle = join(code, `.test-bundle-fleet-${process.pid}`);
   stack.defer(() => rmSync(bundle, { recursive: true, force: true }));
-  const args = [join(code, "bin", "dev", "dev.js"), "bundle", bundle];
+  const args = [pathInTree(code, "scripts/dev/dev.js"), "bundle", bundle];
   await promisify(execFile)(process.execPath, args, { env: { ...process.env, ...env } });
   return { ...env, PATINA_TEST_BUNDLE: bundle };
 }

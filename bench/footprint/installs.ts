@@ -6,8 +6,8 @@ import { execFile } from "node:child_process";
 import * as fs from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { findOnPath } from "../../bin/setup/command.js";
-import { cacheFolder, platformName, rootFolder } from "../../bin/setup/paths.js";
+import { findOnPath } from "../../scripts/setup/command.js";
+import { cacheFolder, platformName, rootFolder } from "../../scripts/setup/paths.js";
 import { earlierTree } from "../../tests/support/earlier-tree.ts";
 
 export interface Install {

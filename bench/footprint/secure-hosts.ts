@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { freePorts } from "../../bin/demo/ports.ts";
+import { freePorts } from "../../cli/demo/ports.ts";
 import { until } from "../../tests/support/request-fixture.ts";
 import { treeMemoryKiB } from "../proxy/process-tree.ts";
 import type { Sample } from "../support/measure.ts";
@@ -69,7 +69,7 @@ class SecureHost {
     const { bundle, directory } = plan;
     this.#name = name;
     this.#plan = plan;
-    this.#cli = join(bundle, "bin", "cli.js");
+    this.#cli = join(bundle, "cli", "cli.js");
     this.#options = { cwd: directory, env: { HOME: directory, PATH: "/usr/bin:/bin" } };
     // PSS would divide the pages of a shared Node among the hosts.
     this.#node = join(directory, "node");

@@ -11,8 +11,8 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "undici";
-import { Cluster, createNetwork } from "../../tests/kubernetes/cluster.ts";
-import { Edge, LAB_VALUES } from "../../tests/kubernetes/edge.ts";
+import { Cluster, createNetwork } from "../../tests/peers/kubernetes/cluster.ts";
+import { Edge, LAB_VALUES } from "../../tests/peers/kubernetes/edge.ts";
 import {
   gateway,
   GATEWAYS,
@@ -20,7 +20,7 @@ import {
   ROUTES,
   SERVICES,
   SLICES,
-} from "../../tests/kubernetes/manifests.ts";
+} from "../../tests/peers/kubernetes/manifests.ts";
 import { run } from "../../tests/network/lab/namespace.ts";
 import { until } from "../../tests/support/request-fixture.ts";
 

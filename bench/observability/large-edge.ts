@@ -8,7 +8,7 @@
 import { copyFileSync, mkdtempSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { freePorts } from "../../bin/demo/ports.ts";
+import { freePorts } from "../../cli/demo/ports.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
 import {
   type Host,

@@ -5,8 +5,8 @@
  * real cluster. In the PUT mode, the edge is the only host and receives the changes through its own API.
  */
 import { join } from "node:path";
-import { freePorts } from "../../bin/demo/ports.ts";
-import { rootFolder } from "../../bin/setup/paths.js";
+import { freePorts } from "../../cli/demo/ports.ts";
+import { rootFolder } from "../../scripts/setup/paths.js";
 import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
 import { printRecord } from "../../proxy/certificates/records.ts";
 import { seal } from "../../proxy/certificates/sealed-key.ts";

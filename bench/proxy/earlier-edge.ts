@@ -10,7 +10,8 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { ADDON_OFF, rootFolder, socketsAddonPath } from "../../bin/setup/paths.js";
+import { ADDON_OFF, rootFolder, socketsAddonPath } from "../../scripts/setup/paths.js";
+import { pathInTree } from "../../tests/support/tested-code.ts";
 import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
 
 /** The code that an edge runs. */
@@ -53,7 +54,7 @@ export async function buildEarlierEdge(
 
 /** Fills a tree's compile cache. Unlike the launcher, this does not give up on a busy machine. */
 export async function fillCompileCache(code: string, env: EdgeBuild["env"] = {}): Promise<void> {
-  await runNode([join(code, "bin", "setup", "warm.js")], env);
+  await runNode([pathInTree(code, "scripts/setup/warm.js")], env);
 }
 
 async function runNode(args: readonly string[], env: EdgeBuild["env"]): Promise<void> {

@@ -5,9 +5,9 @@
  * reinstalls `node_modules`, which the two trees share.
  */
 import { existsSync } from "node:fs";
-import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { ADDON_OFF } from "../../bin/setup/paths.js";
+import { ADDON_OFF } from "../../scripts/setup/paths.js";
+import { pathInTree } from "../../tests/support/tested-code.ts";
 
 type Recipe = (options: { root: string; nodePath: string }) => Promise<string>;
 
@@ -22,7 +22,7 @@ if (addon === ADDON_OFF && process.env["PATINA_SOCKETS_ADDON"] !== ADDON_OFF) {
 
 /** Returns the path of the library, or null if the commit does not have this recipe yet. */
 async function build(file: string, name: string): Promise<string | null> {
-  const path = join(root, "bin", "setup", file);
+  const path = pathInTree(root, `scripts/setup/${file}`);
   if (!existsSync(path)) return null;
   const recipe = ((await import(pathToFileURL(path).href)) as Record<string, Recipe>)[name];
   if (recipe === undefined) throw new Error(`${path} does not export ${name}`);

@@ -3,8 +3,8 @@ import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { freePorts } from "../../bin/demo/ports.ts";
-import { rootFolder } from "../../bin/setup/paths.js";
+import { freePorts } from "../../cli/demo/ports.ts";
+import { rootFolder } from "../../scripts/setup/paths.js";
 import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
 import { type Host, LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
@@ -86,7 +86,7 @@ export function hostConfig(region: string) {
 
 /** Starts tombstone collection in both clusters, which would otherwise wait for an hour. */
 async function enableCollection({ folder }: Host): Promise<void> {
-  const cli = join(rootFolder, "bin", "cli.ts");
+  const cli = join(rootFolder, "cli", "cli.ts");
   const command = ["collect", "enable", "--yes", "--config", join(folder, "patina.toml")];
   for (const flags of [[], ["--global"]]) {
     await promisify(execFile)(process.execPath, [cli, ...flags, ...command]);

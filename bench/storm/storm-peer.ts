@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { BATCH_WINDOW_MS } from "#base/batch-window.ts";
 import { createPrng } from "#base/prng.ts";
-import { http3AddonPath } from "../../bin/setup/paths.js";
+import { http3AddonPath } from "../../scripts/setup/paths.js";
 import { Bookkeeping } from "../../replica/core/bookkeeping/bookkeeping.ts";
 import { unixMsToNtp64 } from "../../replica/core/hlc.ts";
 import { decodePacket, encodePacket } from "../../replica/core/swim/codec.ts";

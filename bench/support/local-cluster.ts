@@ -11,15 +11,15 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { stringify } from "smol-toml";
 import { Pool } from "undici";
-import { loadConfig, stateFolderOf } from "../../bin/config/config-file.ts";
-import { freePorts } from "../../bin/demo/ports.ts";
+import { loadConfig, stateFolderOf } from "../../cli/config/config-file.ts";
+import { freePorts } from "../../cli/demo/ports.ts";
 import {
   compileCacheFolder,
   crsqlitePath,
   http3AddonPath,
   socketsAddonPath,
   sqlDeadlinePath,
-} from "../../bin/setup/paths.js";
+} from "../../scripts/setup/paths.js";
 import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
 import { readEffectiveConfig, writeEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import {

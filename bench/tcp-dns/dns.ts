@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../bin/demo/ports.ts";
+import { freePorts } from "../../cli/demo/ports.ts";
 import { askUdp, outcomeOf, queryOf } from "../../proxy/testing/test-dns.ts";
 import { startPatina } from "../../tests/support/process-fixture.ts";
 import { get, until } from "../../tests/support/request-fixture.ts";

@@ -1,4 +1,4 @@
-/** Schema of `proxy.memory_budget_bytes`. `bin/config/memory-budget.ts` divides the budget. */
+/** Schema of `proxy.memory_budget_bytes`. `cli/config/memory-budget.ts` divides the budget. */
 import { wholeNumber } from "../../replica/config-fields.ts";
 
 export const memoryBudgetKey = wholeNumber

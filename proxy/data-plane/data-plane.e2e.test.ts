@@ -16,7 +16,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
 import type { ServiceDocument } from "../../replica/store/write/objects.ts";
 import { StoreClient } from "../../replica/store/thread/store-client.ts";
 import { startStore, type StoreThread } from "../../replica/store/thread/store-thread.ts";

@@ -102,7 +102,7 @@ export function builtCrsqlitePath(env = process.env) {
   return libraryPath({ name: `crsqlite-${version}`, recipe: ["crsqlite-recipe.js"], env });
 }
 
-/** Source files of the SQL deadline extension, in bin/setup/. */
+/** Source files of the SQL deadline extension, in scripts/setup/. */
 export const SQL_DEADLINE_SOURCES = ["sql-deadline.c", "statement-journal.c", "quoted-strings.c"];
 
 /**
@@ -144,10 +144,10 @@ export function http3LibrariesFolder() {
 
 const HTTP3_LIBRARIES_RECIPE = ["http3-sources.js", "http3-libraries.js"];
 
-/** @param {readonly string[]} recipe File names, relative to bin/setup/. */
+/** @param {readonly string[]} recipe File names, relative to scripts/setup/. */
 function hashRecipe(recipe) {
   const hash = createHash("sha256");
-  for (const file of recipe) hash.update(readFileSync(join(rootFolder, "bin", "setup", file)));
+  for (const file of recipe) hash.update(readFileSync(join(rootFolder, "scripts", "setup", file)));
   return hash.digest("hex").slice(0, 12);
 }
 

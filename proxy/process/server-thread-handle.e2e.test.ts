@@ -2,7 +2,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { createLogger, LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../bin/demo/ports.ts";
+import { freePorts } from "../../cli/demo/ports.ts";
 import { planOfReader } from "../../routing/table/shared-table.ts";
 import { until } from "../../tests/support/request-fixture.ts";
 import { allocateLoops } from "../../watchdog/core/shared-layout.ts";

@@ -6,7 +6,7 @@
  * V8's flags are not a stable interface, and their effects were measured only on AMD EPYC processors. Measure
  * them again when you change the pinned version of Node. bench/README.md lists the rejected optimizations.
  *
- * These flags are part of the key of Node's compile cache, so `bin/setup/warm.js` fills the cache for each
+ * These flags are part of the key of Node's compile cache, so `scripts/setup/warm.js` fills the cache for each
  * combination of them.
  */
 import { setFlagsFromString } from "node:v8";

@@ -6,7 +6,7 @@ import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import type { RequestListener } from "node:http";
 import type { z } from "zod";
-import { http3AddonPath, socketsAddonPath } from "../../bin/setup/paths.js";
+import { http3AddonPath, socketsAddonPath } from "../../scripts/setup/paths.js";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";

@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import { request as httpRequest, type IncomingHttpHeaders } from "node:http";
 import { createLogger } from "#base/logger.ts";
-import { sqlDeadlinePath } from "../../bin/setup/paths.js";
+import { sqlDeadlinePath } from "../../scripts/setup/paths.js";
 import { readSchemaFolder } from "../database/schema-folder.ts";
 import { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
 import type { LocalCommit } from "../types.ts";

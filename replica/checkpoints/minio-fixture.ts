@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
-import { freePorts } from "../../bin/demo/ports.ts";
+import { freePorts } from "../../cli/demo/ports.ts";
 import { until } from "../../tests/support/request-fixture.ts";
 
 /** Starts a server with the bucket `locked`, which has Object Lock. `section` is its `[checkpoints.s3]`. */

@@ -1,6 +1,6 @@
 /**
  * Tests importing Corrosion databases and writing backups in Corrosion's format. The Corrosion side
- * is a captured file made with its own extension. `tests/corrosion/corrosion-switch.e2e.test.ts` tests
+ * is a captured file made with its own extension. `tests/peers/corrosion/corrosion-switch.e2e.test.ts` tests
  * against the real program.
  */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** Makes this process's SQLite accept the SQL that Corrosion accepts (`bin/setup/quoted-strings.c`). */
+/** Makes this process's SQLite accept the SQL that Corrosion accepts (`scripts/setup/quoted-strings.c`). */
 import Database from "better-sqlite3";
 import { loadDeadlineExtension } from "../store/sql/sql-deadline.ts";
 

@@ -203,7 +203,7 @@ function connect(path: string): Database.Database {
     database.pragma(`cache_size = -${CACHE_KIB}`);
     // SQLite scans an in-memory statement journal after every row that a trigger writes, which
     // makes an UPDATE of 100,000 rows take a minute. Use a file instead.
-    // `bin/setup/statement-journal.c` keeps the start of that file in memory.
+    // `scripts/setup/statement-journal.c` keeps the start of that file in memory.
     database.pragma(`temp_store = ${hasTemporaryFolder() ? "FILE" : "MEMORY"}`);
     return database;
   } catch (thrown) {

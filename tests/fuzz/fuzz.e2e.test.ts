@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 
-import { socketsAddonPath } from "../../bin/setup/paths.js";
+import { socketsAddonPath } from "../../scripts/setup/paths.js";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
 import { needs } from "../support/peer-tests.ts";
 import { ROOT } from "../support/source-tree.ts";

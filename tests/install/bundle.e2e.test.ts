@@ -6,9 +6,9 @@ import { dirname, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../bin/demo/ports.ts";
-import * as library from "../../bin/library/library.ts";
-import { buildCode } from "../../bin/packing/code.js";
+import { freePorts } from "../../cli/demo/ports.ts";
+import * as library from "../../cli/library/library.ts";
+import { buildCode } from "../../scripts/packing/code.js";
 import { sourceHash } from "#base/source-hash.ts";
 import { listStalls, readStall } from "../../watchdog/stall-files.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
@@ -40,7 +40,7 @@ test("a crash report of the bundled edge names the source files, lines and funct
     PATINA__FAULT__ENABLED: "true",
     PATINA__FAULT__CRASH_PATH: "/crash",
   };
-  const command = [process.execPath, join(dist, "bin/cli.js")];
+  const command = [process.execPath, join(dist, "cli/cli.js")];
   const proxy = startPatina(["proxy", "--to", "127.0.0.1:1", "--listen", `127.0.0.1:${port}`], {
     command,
     env,
@@ -71,7 +71,7 @@ test("a crash report of the bundled edge names the source files, lines and funct
 });
 
 test("every chunk can be imported, and the library has all its exports", async () => {
-  const urls = [...fs.globSync(`${dist}/chunks/*.js`), join(dist, "bin/library/library.js")];
+  const urls = [...fs.globSync(`${dist}/chunks/*.js`), join(dist, "cli/library/library.js")];
   const script = `
     let last;
     for (const url of process.argv.slice(1)) last = await import(url);
@@ -93,8 +93,8 @@ test("the bundle identifies its builds of the routing table and the supervisor a
 });
 
 test.each([
-  ["bin/cli.js", /zod|undici|better-sqlite3/],
-  ["bin/quick-proxy/proxy-main.js", /zod|undici|better-sqlite3/],
+  ["cli/cli.js", /zod|undici|better-sqlite3/],
+  ["cli/quick-proxy/proxy-main.js", /zod|undici|better-sqlite3/],
   ["proxy/edge-main.js", /zod|undici/],
   ["proxy/process/relay/relay-main.js", /zod|undici|better-sqlite3/],
   ["proxy/process/threads/data-plane-thread.js", /zod|undici|better-sqlite3/],

@@ -1,6 +1,6 @@
 /**
  * Installs the Debian package, the archive and the container image in chroots of a minimal Debian, which
- * have no Node, compiler or network. The tests of the package build on each other. `tests/qemu/` tests
+ * have no Node, compiler or network. The tests of the package build on each other. `tests/emulated/qemu/` tests
  * what needs systemd.
  */
 import { copyFileSync, mkdtempSync, readFileSync, rmSync } from "node:fs";

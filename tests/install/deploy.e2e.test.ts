@@ -10,7 +10,7 @@ import { LIMIT_MS, until } from "../support/request-fixture.ts";
 import { buildImage, Composition, type Container } from "./container-fixture.ts";
 import { buildSnapshot } from "./snapshot-fixture.ts";
 import { ensureDebianRoot } from "../support/debian-root.ts";
-import { Http3Client } from "../http3/clients.ts";
+import { Http3Client } from "../peers/http3/clients.ts";
 import { findPeerProblem } from "../support/peer-catalog.ts";
 import { canMount } from "../support/process-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";

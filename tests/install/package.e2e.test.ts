@@ -4,7 +4,7 @@
  * compiler on the PATH and a separate cache directory.
  *
  * CI builds a release, unpacks its tarball next to symlinks to its dependencies and starts an edge.
- * `npm run test:full` also runs each install command of the manual. `tests/arm64/` tests the release
+ * `npm run test:full` also runs each install command of the manual. `tests/emulated/arm64/` tests the release
  * for both architectures, which needs a cross compiler and an emulator.
  */
 import { execFile, spawn, type ChildProcess, type ExecFileOptions } from "node:child_process";
@@ -105,7 +105,7 @@ test("a release has the package, the component list, and checksums that sha256su
 
 test("a release fails and leaves no files if the changelog does not begin with its version", async () => {
   const cwd = join(folder, "unreleased");
-  for (const path of ["bin", "proxy/process/library-paths.js", "package.json"])
+  for (const path of ["bin", "scripts", "proxy/process/library-paths.js", "package.json"])
     cpSync(join(ROOT, path), join(cwd, path), { recursive: true });
   writeFileSync(join(cwd, "CHANGELOG.md"), "# Changelog\n\n## Unreleased\n");
   await expect(run("npm", ["run", "release"], { cwd })).rejects.toThrow("CHANGELOG.md must have");
@@ -123,7 +123,7 @@ test("the package has the generated files and the addons, has no tests, and is w
     0,
   );
   expect(bytes).toBeLessThan(UNPACKED_BYTES_MAX);
-  expect(files).toContain("dist/types/bin/library/library.d.ts");
+  expect(files).toContain("dist/types/cli/library/library.d.ts");
   expect(files).toContain("dist/config.schema.json");
   expect(files).toContain("dist/openapi.json");
   expect(files).toContain("deploy/prometheus/alerting-rules.yml");

@@ -7,7 +7,7 @@ import { zstdDecompressSync } from "node:zlib";
 import Database from "better-sqlite3";
 import { afterAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
 import { readTokenFiles } from "../../proxy/control/apps/tokens/token-documents.ts";
 import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
 import { TokenStore } from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";

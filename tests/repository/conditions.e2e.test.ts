@@ -7,8 +7,8 @@ import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts"
 import { CONDITION_CODES, CONDITIONS } from "#model/conditions/declarations.ts";
 import { installationOf, remedyOf } from "#model/conditions/remedies.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { conditionLines } from "../../bin/commands/monitor/problem-lines.ts";
-import { installationFor, startHint, SYSTEM_CONFIG } from "../../bin/config/system-host.ts";
+import { conditionLines } from "../../cli/commands/monitor/problem-lines.ts";
+import { installationFor, startHint, SYSTEM_CONFIG } from "../../cli/config/system-host.ts";
 import { createReport } from "../../proxy/control/monitoring/dashboard/fleet/own-report.ts";
 import { hostConditions } from "../../proxy/control/monitoring/problems/host-conditions.ts";
 import { createAlertingLog } from "../../watchdog/alerting-log.ts";

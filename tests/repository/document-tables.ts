@@ -7,7 +7,7 @@ import { CONDITION_CODES, CONDITIONS } from "#model/conditions/declarations.ts";
 import { remedyOf } from "#model/conditions/remedies.ts";
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { COMMAND_ERRORS } from "../../bin/errors.ts";
+import { COMMAND_ERRORS } from "../../cli/errors.ts";
 import { configFile, PROXY_GROUPS } from "../../proxy/config/config.ts";
 import { limitKeysOf, type ProxyErrorCode } from "../../proxy/exchange/errors.ts";
 import { PROXY_METRICS } from "../../proxy/data-plane/metrics.ts";

@@ -6,8 +6,8 @@
 import { writeFileSync } from "node:fs";
 import { dirname, join, normalize } from "node:path";
 import { expect, test } from "vitest";
-import { loadConfig } from "../../bin/config/config-file.ts";
-import { COMMAND_ERRORS } from "../../bin/errors.ts";
+import { loadConfig } from "../../cli/config/config-file.ts";
+import { COMMAND_ERRORS } from "../../cli/errors.ts";
 import { exitCodeOf } from "../../proxy/process/exit-code-of.ts";
 import { MACHINE_METRICS } from "../../proxy/usage/app-metrics.ts";
 import { ADMIN_ERRORS } from "../../replica/admin/errors.ts";
@@ -78,7 +78,11 @@ test("every file that a document names exists", () => {
   const found = documents
     .filter(({ path }) => path.startsWith("docs/") || /^(?:bench\/|tests\/)?README\.md$/.test(path))
     .flatMap(({ path, text }) =>
-      [...text.matchAll(/`((?:bin|proxy|replica|routing|watchdog|docs|tests)\/[\w./-]+)`/g)]
+      [
+        ...text.matchAll(
+          /`((?:bin|cli|scripts|proxy|replica|routing|watchdog|docs|tests)\/[\w./-]+)`/g,
+        ),
+      ]
         .map((match) => (match[1] ?? "").replace(/\/$/, ""))
         .filter((named) => !isInTree(named))
         .map((named) => `${path}: ${named}`),

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { LIMIT_MS } from "../support/request-fixture.ts";
 import { ExampleSession } from "./example-session.ts";
-import { isInstalled } from "../http2/real-clients.ts";
+import { isInstalled } from "../peers/http2/real-clients.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 

@@ -131,6 +131,6 @@ const PATINA_COMMAND = /\bpatina (?!status\b)[a-z][a-z-]*/g;
 const RAISES_CONDITION = /\b(?:raise|set|list)Condition\(/;
 /** The modules whose messages appear in the status without being conditions. */
 const STATUS_SOURCES =
-  /^proxy\/control\/(?:problem\.ts|sources\/|monitoring\/problems\/|hosts\/(?:addresses|uplink)\/)|^bin\/commands\/monitor\/|collection-status|signer\/readmission|http3-sockets/;
+  /^proxy\/control\/(?:problem\.ts|sources\/|monitoring\/problems\/|hosts\/(?:addresses|uplink)\/)|^cli\/commands\/monitor\/|collection-status|signer\/readmission|http3-sockets/;
 /** These modules print no status, or have "patina" in a label for a hash. */
 const NOT_STATUS = /monitor\/(?:stalls|start-obstacles)\.ts$|(?:cluster-view|tls-acceptor)\.ts$/;

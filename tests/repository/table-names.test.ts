@@ -11,16 +11,16 @@ const PLAIN_NAME = new RegExp(
 );
 const EXCEPTIONS = [
   // The examples in the help, and the demo's own cluster, have no user tables.
-  /^bin\/(?:commands\/definitions|demo)\//,
+  /^cli\/(?:commands\/definitions|demo)\//,
   // It falls back to the plain name for a release without reserved names.
-  /^bin\/commands\/monitor\/status\.ts$/,
+  /^cli\/commands\/monitor\/status\.ts$/,
   /(?:\.test|-fixture|-suite)\.ts$/,
 ];
 
 test("no SQL of the product names a built-in table that a user's table can replace", () => {
-  const paths = globSync("{bin,proxy,replica,routing,watchdog}/**/*.ts", { cwd: ROOT }).filter(
-    (path) => !EXCEPTIONS.some((pattern) => pattern.test(path)),
-  );
+  const paths = globSync("{cli,scripts,proxy,replica,routing,watchdog}/**/*.ts", {
+    cwd: ROOT,
+  }).filter((path) => !EXCEPTIONS.some((pattern) => pattern.test(path)));
   expect(paths.length).toBeGreaterThan(0);
   const found = paths.flatMap((path) =>
     (readFileSync(join(ROOT, path), "utf8").match(PLAIN_NAME) ?? []).map(

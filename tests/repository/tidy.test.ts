@@ -208,7 +208,7 @@ test("the supervisor needs no npm package", () => {
 });
 
 test("setup needs no npm package, because it installs them", () => {
-  expect(shown(packagesReachableFrom("bin/setup/launch.js"))).toEqual([]);
+  expect(shown(packagesReachableFrom("scripts/setup/launch.js"))).toEqual([]);
 });
 
 test("every import names an existing file, including its extension", () => {
@@ -281,7 +281,7 @@ test.each(["package-lock.json", "docs-website/package-lock.json"])(
 );
 
 test("every file that setup loads into the compile cache exists", () => {
-  const warm = tree.find(({ path }) => path === "bin/setup/warm.js");
+  const warm = tree.find(({ path }) => path === "scripts/setup/warm.js");
   const named = [...(warm?.text ?? "").matchAll(/"([\w/-]+\.ts)"/g)].map(([, path = ""]) => path);
   expect(named.length).toBeGreaterThan(10);
   expect(named.filter((path) => !isInTree(path))).toEqual([]);
@@ -289,7 +289,7 @@ test("every file that setup loads into the compile cache exists", () => {
 
 test("commands print through the output module, which escapes control characters", () => {
   const found = product
-    .filter(({ path }) => /^bin\/.*\.ts$/.test(path) && !WRITES_ITSELF.has(path))
+    .filter(({ path }) => /^cli\/.*\.ts$/.test(path) && !WRITES_ITSELF.has(path))
     .flatMap((file) => matches(file, file.text, /\bprocess\.std(?:out|err)\.write|\bconsole\./g));
   expect(found).toEqual([]);
 });
@@ -447,16 +447,16 @@ function lineOf(text: string, index: number): number {
   return text.slice(0, index).split("\n").length;
 }
 
-/** Files in `bin/` that may write directly to stdout or stderr. */
+/** Files in `cli/` that may write directly to stdout or stderr. */
 const WRITES_ITSELF: ReadonlySet<string> = new Set([
-  "bin/terminal/output.ts",
+  "cli/terminal/output.ts",
   // Uses control characters to erase its own line.
-  "bin/terminal/progress.ts",
+  "cli/terminal/progress.ts",
   // Writes coloured lines whose text `wrapText` has already escaped.
-  "bin/demo/view.ts",
-  "bin/demo/machine-server.ts",
+  "cli/demo/view.ts",
+  "cli/demo/machine-server.ts",
   // Writes log lines.
-  "bin/commands/apps/consul.ts",
+  "cli/commands/apps/consul.ts",
 ]);
 
 /** Files in base that use the file system. */
@@ -482,9 +482,10 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   routing: ["base", "model", "replica"],
   watchdog: ["base", "model"],
   proxy: ["base", "model", "replica", "routing", "watchdog"],
-  bin: ["base", "model", "replica", "routing", "watchdog", "proxy"],
-  bench: ["base", "model", "replica", "routing", "watchdog", "proxy", "bin", "tests"],
-  tests: ["base", "model", "replica", "routing", "watchdog", "proxy", "bin", "bench"],
+  scripts: ["base", "watchdog", "proxy"],
+  cli: ["base", "model", "replica", "routing", "watchdog", "proxy", "scripts"],
+  bench: ["base", "model", "replica", "routing", "watchdog", "proxy", "scripts", "cli", "tests"],
+  tests: ["base", "model", "replica", "routing", "watchdog", "proxy", "scripts", "cli", "bench"],
 };
 
 /** The directories under `proxy/`. Each may import only from those before it, even for types. */

@@ -41,9 +41,9 @@ function countReads(text: string): number {
   return READS.flatMap((pattern) => code.match(pattern) ?? []).length;
 }
 
-const SOURCES = "{bin,proxy,replica,routing,watchdog}/**/*.{ts,js,c,h,sql}";
+const SOURCES = "{cli,scripts,proxy,replica,routing,watchdog}/**/*.{ts,js,c,h,sql}";
 /** Matches the packaging tools, and the dashboard's code for browsers. */
-const NOT_ON_HOSTS = /^bin\/packing\/|\/dashboard\/web\//;
+const NOT_ON_HOSTS = /^scripts\/packing\/|\/dashboard\/web\//;
 const READS = [
   /\bDate\.now\b|\bDate\(\)|\bnew Date\b(?!\()|\} = Date\b|\btimeOrigin\b|\bTemporal\.Now\b/g,
   /\b(?:[acm]|birth)time(?:Ms|Ns)?\b/g,

@@ -5,8 +5,8 @@
 import { createHash } from "node:crypto";
 import { readFileSync, readdirSync } from "node:fs";
 import { basename, delimiter, join } from "node:path";
-import { findOnPath } from "../../bin/setup/command.js";
-import { cacheFolder } from "../../bin/setup/paths.js";
+import { findOnPath } from "../../scripts/setup/command.js";
+import { cacheFolder } from "../../scripts/setup/paths.js";
 
 export type PeerSource =
   /**
@@ -75,7 +75,7 @@ export const PEERS = {
   firefox: fromApt(["firefox-esr"], { "firefox-esr": "" }),
   "gateway-api": fromLocalGo(
     "gateway-api",
-    join(import.meta.dirname, "..", "kubernetes", "gateway-conformance"),
+    join(import.meta.dirname, "..", "peers", "kubernetes", "gateway-conformance"),
     {
       commands: ["sigs.k8s.io/gateway-api/conformance/echo-basic"],
       data: { module: "sigs.k8s.io/gateway-api", path: "config/crd/standard" },
@@ -117,7 +117,10 @@ export const PEERS = {
     }),
     isOnRequest: true,
   },
-  "quic-go": fromLocalGo("quic-go", join(import.meta.dirname, "..", "http3", "quic-go-client")),
+  "quic-go": fromLocalGo(
+    "quic-go",
+    join(import.meta.dirname, "..", "peers", "http3", "quic-go-client"),
+  ),
   redis: fromApt(["redis-server", "redis-cli", "redis-benchmark"], { "redis-server": "5:7.0." }),
   sqlite3: fromApt(["sqlite3"], { sqlite3: "3.40.1-" }),
   unbound: fromApt(["unbound"], { unbound: "1.17." }),

@@ -37,7 +37,7 @@ export interface StartOptions {
   readonly openFilesMax?: number | undefined;
   /** Source tree to run. Defaults to the code that `tested-code.ts` selects. */
   readonly code?: string | undefined;
-  /** Command to run instead of a source tree's `bin/cli.ts`. */
+  /** Command to run instead of a source tree's `cli/cli.ts`. */
   readonly command?: readonly string[];
   /** A command prefix, such as `["taskset", "-c", "0"]`. */
   readonly launcher?: readonly string[] | undefined;

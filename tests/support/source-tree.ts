@@ -142,7 +142,8 @@ function isDocumented(lines: readonly string[], index: number): boolean {
 }
 
 function targetOf(from: string, specifier: string): string | null {
-  if (specifier.startsWith("#")) return `replica/${specifier.slice(1)}`;
+  if (/^#(?:base|model)\//.test(specifier)) return `replica/${specifier.slice(1)}`;
+  if (specifier.startsWith("#")) return specifier.slice(1);
   if (!specifier.startsWith(".")) return null;
   return normalize(join(dirname(from), specifier)).replace(/\/$/, "");
 }

@@ -35,7 +35,7 @@ runs:
           ~/.cache/patina/*.so*
           ~/.cache/patina/http3
           ~/.npm
-        key: native-${{ runner.arch }}-${{ hashFiles('package-lock.json', 'bin/setup/*', 'proxy/**/native/*', 'replica/**/native/*') }}
+        key: native-${{ runner.arch }}-${{ hashFiles('package-lock.json', 'scripts/setup/*', 'proxy/**/native/*', 'replica/**/native/*') }}
         restore-keys: native-${{ runner.arch }}-
     - if: inputs.peers-cache != ''
       uses: actions/cache@v5

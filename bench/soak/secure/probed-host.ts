@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { parse, stringify } from "smol-toml";
 import { Pool } from "undici";
-import { setKey } from "../../../bin/config/config-file.ts";
-import { freePorts } from "../../../bin/demo/ports.ts";
-import { rootFolder } from "../../../bin/setup/paths.js";
+import { setKey } from "../../../cli/config/config-file.ts";
+import { freePorts } from "../../../cli/demo/ports.ts";
+import { rootFolder } from "../../../scripts/setup/paths.js";
 import { poll } from "../../../tests/support/request-fixture.ts";
 import { AUTHZ } from "../../support/admin-token.ts";
 import { callApi, endProcess } from "../../support/local-cluster.ts";
@@ -181,7 +181,7 @@ function anonymousMiB(pid: number): number {
   return sizes.reduce((total, [, kiB]) => total + Number(kiB), 0) / 1024;
 }
 
-const CLI = join(rootFolder, "bin", "cli.ts");
+const CLI = join(rootFolder, "cli", "cli.ts");
 const NODE_OPTIONS = `--expose-gc --require ${JSON.stringify(join(import.meta.dirname, "probe.ts"))}`;
 const MIB = 2 ** 20;
 /** The benchmark may share its computer with other work. */

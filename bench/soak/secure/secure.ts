@@ -8,7 +8,7 @@ import { once } from "node:events";
 import { appendFileSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
-import { freePorts } from "../../../bin/demo/ports.ts";
+import { freePorts } from "../../../cli/demo/ports.ts";
 import { makeCustomCertificate } from "../../../proxy/testing/custom-certificates.ts";
 import { LocalCluster, sleep } from "../../support/local-cluster.ts";
 import { type BenchContext, type FigureSpec, rounded, type Sample } from "../../support/measure.ts";

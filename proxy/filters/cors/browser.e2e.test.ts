@@ -2,7 +2,7 @@
 import { hashSync } from "bcryptjs";
 import { afterEach, expect, test } from "vitest";
 import { settingsRow } from "../../../routing/rows-fixture.ts";
-import { textOfPage } from "../../../tests/http2/chromium.ts";
+import { textOfPage } from "../../../tests/peers/http2/chromium.ts";
 import { needs } from "../../../tests/support/peer-tests.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";

@@ -1,13 +1,13 @@
 /**
  * Tests how the process is notified of data-plane threads that fail before they serve.
- * tests/main/threads.e2e.test.ts covers real edges.
+ * tests/hosts/main/threads.e2e.test.ts covers real edges.
  */
 import { EventEmitter, once } from "node:events";
 import { closeSync, fstatSync, openSync } from "node:fs";
 import type { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { socketsAddonPath } from "../../../bin/setup/paths.js";
+import { socketsAddonPath } from "../../../scripts/setup/paths.js";
 import { ApiSockets } from "../inherited-fds.ts";
 import { shareAddonPath } from "../shared-addon.ts";
 import { DataPlaneThreads, type DataPlaneThreadPlan } from "./data-plane-threads.ts";

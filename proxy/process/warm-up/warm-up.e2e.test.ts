@@ -1,4 +1,4 @@
-/** Tests one thread's warm-up with real sockets. `tests/traffic/warm-up.e2e.test.ts` tests it in an edge. */
+/** Tests one thread's warm-up with real sockets. `tests/hosts/traffic/warm-up.e2e.test.ts` tests it in an edge. */
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { mkdtempDisposableSync, readdirSync } from "node:fs";
 import { Server, Socket, type AddressInfo } from "node:net";

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../../bin/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "../../../scripts/setup/paths.js";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
 import { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { startStore } from "../../../replica/store/thread/store-thread.ts";

@@ -3,7 +3,7 @@ import { connect, type Socket } from "node:net";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { createLogger } from "#base/logger.ts";
-import { freePorts } from "../../../bin/demo/ports.ts";
+import { freePorts } from "../../../cli/demo/ports.ts";
 import { untilTrue } from "../../../tests/support/request-fixture.ts";
 import { storeError } from "../../store/errors.ts";
 import type { ListRequest } from "../../store/write/objects.ts";

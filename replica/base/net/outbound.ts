@@ -75,7 +75,7 @@ function allowHandshakeBytesInTunnels(agent: Agent): void {
 
 /**
  * Adds SNI and the system's CAs to the connections to an HTTPS proxy. Node has no option for them, so this
- * edits its internal settings. `tests/traffic/forward-proxy.e2e.test.ts` fails if a new Node renames those.
+ * edits its internal settings. `tests/hosts/traffic/forward-proxy.e2e.test.ts` fails if a new Node renames those.
  */
 function secureProxyConnections(agent: Agent): void {
   const key = Object.getOwnPropertySymbols(agent).find((one) => one.description === "kProxyConfig");

@@ -1,7 +1,7 @@
 /**
  * Tests the Corrosion-compatible metrics for queues, drops, rate limits and Plumtree by driving a
  * replica core and reading the values that a scrape would return. The remaining metrics are scraped
- * from real processes in `tests/cluster/corrosion-metrics-suite.ts`.
+ * from real processes in `tests/hosts/cluster/corrosion-metrics-suite.ts`.
  */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";

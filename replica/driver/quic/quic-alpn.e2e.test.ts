@@ -1,6 +1,6 @@
 /**
  * Tests the choice of ALPN for each peer. The Corrosion node here is the ngtcp2 backend with
- * Corrosion's ALPN rules. `tests/cluster/gossip-aioquic.e2e.test.ts` repeats the handshakes with aioquic.
+ * Corrosion's ALPN rules. `tests/hosts/cluster/gossip-aioquic.e2e.test.ts` repeats the handshakes with aioquic.
  */
 import { createSocket } from "node:dgram";
 import { expect, test } from "vitest";

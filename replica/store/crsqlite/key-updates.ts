@@ -4,7 +4,7 @@
  *
  * The triggers are temporary, so the database file is unaffected. They must not call JavaScript
  * functions. When a thread is terminated, its connection is closed after the JavaScript runtime has shut
- * down (`bin/setup/sql-deadline.c`), and SQLite would free such functions only then.
+ * down (`scripts/setup/sql-deadline.c`), and SQLite would free such functions only then.
  */
 import type Database from "better-sqlite3";
 import { quoteName } from "../sql/sql-text.ts";

@@ -2,7 +2,7 @@
  * Interrupts SQL on a connection when its deadline passes.
  *
  * better-sqlite3 blocks while SQLite runs, so only another thread can interrupt it. That thread
- * belongs to a SQLite extension built during setup (`bin/setup/sql-deadline.c`). An interrupt hits
+ * belongs to a SQLite extension built during setup (`scripts/setup/sql-deadline.c`). An interrupt hits
  * whichever statement runs next, so the deadline must be cleared before a statement that has to
  * succeed, such as COMMIT or ROLLBACK.
  */

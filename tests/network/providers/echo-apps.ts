@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import * as grpc from "@grpc/grpc-js";
 import { WebSocketServer } from "ws";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { PATHS, same } from "../../http2/grpc-service.ts";
+import { PATHS, same } from "../../peers/http2/grpc-service.ts";
 
 const [name = "", json = ""] = process.argv.slice(2);
 const services = JSON.parse(json) as { name: string; address: string }[];

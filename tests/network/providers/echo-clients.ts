@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { text } from "node:stream/consumers";
 import { Client, credentials } from "@grpc/grpc-js";
 import { WebSocket } from "ws";
-import { PATHS, same } from "../../http2/grpc-service.ts";
+import { PATHS, same } from "../../peers/http2/grpc-service.ts";
 import { send } from "../../support/request-fixture.ts";
 import { PORTS } from "../lab/host.ts";
 

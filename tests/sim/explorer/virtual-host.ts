@@ -8,7 +8,7 @@ import type { MessagePort } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../../bin/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "../../../scripts/setup/paths.js";
 import { createObjectBackend } from "../../../proxy/control/apps/objects/object-backend.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { readSchemaFiles } from "../../../proxy/process/replicas/schema-sources.ts";

@@ -1,7 +1,7 @@
 /** Tests orders against the responses in which real CAs differ from Pebble. */
 import type { ServerResponse } from "node:http";
 import { expect, onTestFinished, test } from "vitest";
-import { DemoCa } from "../../../../bin/demo/demo-ca.ts";
+import { DemoCa } from "../../../../cli/demo/demo-ca.ts";
 import { certificateBackendOf } from "../../../certificates/certificate-backend.ts";
 import { useIssuers } from "./issuer-fixture.ts";
 

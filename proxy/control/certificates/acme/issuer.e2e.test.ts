@@ -2,7 +2,7 @@
 import { Resolver } from "node:dns/promises";
 import type { ServerResponse } from "node:http";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { DemoCa } from "../../../../bin/demo/demo-ca.ts";
+import { DemoCa } from "../../../../cli/demo/demo-ca.ts";
 import { needs } from "../../../../tests/support/peer-tests.ts";
 import { readRetryAfter, retryAfterOf } from "./ca-connection.ts";
 import { useIssuers } from "./issuer-fixture.ts";

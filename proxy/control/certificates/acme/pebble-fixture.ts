@@ -10,7 +10,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Agent, request } from "undici";
-import { freePorts } from "../../../../bin/demo/ports.ts";
+import { freePorts } from "../../../../cli/demo/ports.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,

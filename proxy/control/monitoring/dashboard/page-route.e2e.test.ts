@@ -1,4 +1,4 @@
-/** Tests how the API server serves the dashboard's files. `tests/dashboard/` runs them in a browser. */
+/** Tests how the API server serves the dashboard's files. `tests/peers/dashboard/` runs them in a browser. */
 import { Script } from "node:vm";
 import { gunzipSync } from "node:zlib";
 import { buffer } from "node:stream/consumers";

@@ -5,7 +5,7 @@ import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../../../bin/demo/ports.ts";
+import { freePorts } from "../../../../cli/demo/ports.ts";
 import { consulSection } from "../../../../replica/config.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { needs } from "../../../../tests/support/peer-tests.ts";

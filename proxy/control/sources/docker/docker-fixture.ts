@@ -1,7 +1,7 @@
 /**
  * Test fixture: a stand-in for a Docker engine on a temporary Unix socket. It implements the five
  * endpoints that Patina reads, as the Engine API specification (version 1.44) describes them. The order of
- * its events is that of Docker 20.10, against which tests/sources/docker.e2e.test.ts runs.
+ * its events is that of Docker 20.10, against which tests/peers/sources/docker.e2e.test.ts runs.
  */
 import { hash } from "node:crypto";
 import { once } from "node:events";

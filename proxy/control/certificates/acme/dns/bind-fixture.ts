@@ -9,7 +9,7 @@ import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { freePorts } from "../../../../../bin/demo/ports.ts";
+import { freePorts } from "../../../../../cli/demo/ports.ts";
 import { until } from "../../../../../tests/support/request-fixture.ts";
 import type { DnsProviderConfig } from "../../../../config/acme-section.ts";
 

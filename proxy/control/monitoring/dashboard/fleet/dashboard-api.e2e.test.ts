@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { readTime } from "../../../../../bin/commands/monitor/history.ts";
+import { readTime } from "../../../../../cli/commands/monitor/history.ts";
 import { ApiTokens } from "../../../apps/tokens/api-tokens.ts";
 import { ApiFixture } from "../../../../../replica/api/api-fixture.ts";
 import type { AppSearch } from "../api-schemas.ts";

@@ -1,0 +1,83 @@
+/**
+ * Merges small chunks. The bundler creates a chunk for each combination of entry points and commands that
+ * share code, which leaves a thread with over a hundred modules to resolve and link.
+ *
+ * Chunks are merged if every frequently started program loads either both or neither, so those programs load
+ * no additional code. Other programs may, which is why large chunks and npm packages are never involved.
+ */
+import type { OutputChunk } from "rolldown";
+
+/** The frequently started programs. Each pattern matches the modules that one loads during its startup. */
+const PROGRAMS = [
+  /\/cli\/cli\.ts$/,
+  /\/cli\/commands\/client\/(?:targets|objects-client)\.ts$/,
+  /\/cli\/quick-proxy\/proxy-main\.ts$/,
+  /\/proxy\/edge-main\.ts$/,
+  /\/proxy\/(?:edge-main|data-plane\/data-plane|usage\/usage-saver)\.ts$/,
+  /\/relay-main\.ts$/,
+  /\/threads\/certificate-thread\.ts$/,
+  /\/threads\/data-plane-thread\.ts$/,
+  /\/threads\/replica-thread\.ts$|\/proxy\/control\/.*\/service\.ts$/,
+  /\/threads\/store-thread\.ts$|\/store-worker\.ts$/,
+  /\/threads\/table-thread\.ts$/,
+  /\/watchdog-thread\.ts$/,
+  /\/log-thread\.ts$/,
+];
+/** Maximum size of a chunk that is merged, including everything that it imports. */
+const MERGED_BYTES_MAX = 100_000;
+
+export class ChunkGraph {
+  readonly #chunkByName: ReadonlyMap<string, OutputChunk>;
+
+  constructor(chunks: readonly OutputChunk[]) {
+    this.#chunkByName = new Map(chunks.map((chunk) => [chunk.fileName, chunk]));
+  }
+
+  /** Returns these names, and those of all chunks and external modules that they import statically. */
+  loadedBy(names: readonly string[]): Set<string> {
+    const loaded = new Set(names);
+    for (const name of loaded) for (const other of this.#importsOf(name)) loaded.add(other);
+    return loaded;
+  }
+
+  /** Returns the name of the merged chunk for each module that belongs in one. It skips `excluded` chunks. */
+  groupByModule(excluded: ReadonlySet<string>): Map<string, string> {
+    const chunks = [...this.#chunkByName.values()];
+    const programs = PROGRAMS.map((pattern) => {
+      const roots = chunks.filter(({ moduleIds }) => moduleIds.some((id) => pattern.test(id)));
+      if (roots.length === 0) throw new Error(`no module matches ${pattern}; update PROGRAMS`);
+      return this.loadedBy(roots.map(({ fileName }) => fileName));
+    });
+    const groups = new Map<string, string>();
+    for (const { fileName, moduleIds } of chunks) {
+      const users = programs.flatMap((loaded, index) => (loaded.has(fileName) ? [index] : []));
+      if (users.length === 0 || !this.#isMergeable(fileName, excluded)) continue;
+      for (const id of moduleIds)
+        groups.set(id, `shared-${users.map((index) => index.toString(36)).join("")}`);
+    }
+    return groups;
+  }
+
+  /** Throws if chunks import each other, which would change the order in which their modules run. */
+  rejectCycles(): void {
+    for (const name of this.#chunkByName.keys()) {
+      if (this.loadedBy(this.#importsOf(name)).has(name)) throw new Error(`${name} imports itself`);
+    }
+  }
+
+  #importsOf(name: string): readonly string[] {
+    return this.#chunkByName.get(name)?.imports ?? [];
+  }
+
+  #isMergeable(name: string, excluded: ReadonlySet<string>): boolean {
+    let bytes = 0;
+    for (const loaded of this.loadedBy([name])) {
+      if (loaded.startsWith("node:")) continue;
+      const chunk = this.#chunkByName.get(loaded);
+      if (chunk === undefined || chunk.isEntry || chunk.isDynamicEntry || excluded.has(loaded))
+        return false;
+      bytes += chunk.code.length;
+    }
+    return bytes <= MERGED_BYTES_MAX;
+  }
+}

@@ -1,0 +1,83 @@
+// @ts-check
+/**
+ * The launcher behind bin/patina. It runs setup, and then replaces itself with the entry point on the
+ * pinned Node. Where that is impossible, it runs the entry point as a child, forwards signals to it,
+ * and exits with its status.
+ */
+import { accessSync, constants } from "node:fs";
+import { join } from "node:path";
+import { exitAs, runForeground } from "./child.js";
+import { compileCacheFolder, isPacked, rootFolder } from "./paths.js";
+import { EXIT_SETUP_FAILED, EXIT_USAGE, SetupError, printFailure } from "./report.js";
+import { ensureSetup } from "./setup.js";
+
+/**
+ * @param {readonly string[]} args The arguments after `patina`.
+ * @param {{ staysResident?: boolean }} [options] `staysResident` keeps the caller's process running.
+ */
+export async function launch(args, { staysResident = false } = {}) {
+  const isDev = args[0] === "dev";
+  if (isDev && isPacked) {
+    process.stderr.write("patina: `dev` is available only in a source checkout\n");
+    process.exitCode = EXIT_USAGE;
+    return;
+  }
+  try {
+    const { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon } = await ensureSetup({
+      isDev,
+    });
+    const entry = isDev
+      ? join(rootFolder, "scripts", "dev", "dev.js")
+      : join(rootFolder, "cli/cli.ts");
+    const env = {
+      ...process.env,
+      PATINA_CRSQLITE: crsqlite,
+      PATINA_SQL_DEADLINE: sqlDeadline,
+      PATINA_SOCKETS_ADDON: socketsAddon,
+      PATINA_HTTP3_ADDON: http3Addon,
+      NODE_COMPILE_CACHE: compileCacheFolder(),
+    };
+    const nodeArgs = [entry, ...args.slice(isDev ? 1 : 0)];
+    // Node marks inherited sockets as close-on-exec. It has `execve` since version 22.15.
+    if (!staysResident && socketCount(env) === 0 && isExecutable(nodePath)) {
+      process.execve?.(nodePath, [nodePath, ...nodeArgs], env);
+    }
+    exitAs(await startEntry(nodePath, nodeArgs, env));
+  } catch (error) {
+    if (!(error instanceof SetupError)) throw error;
+    printFailure(error);
+    process.exitCode = EXIT_SETUP_FAILED;
+  }
+}
+
+/**
+ * Starts a program on the pinned Node and passes on any sockets received from systemd.
+ * @param {string} nodePath
+ * @param {readonly string[]} args
+ * @param {NodeJS.ProcessEnv} env
+ */
+export function startEntry(nodePath, args, env) {
+  const sockets = socketCount(env);
+  const names = ["LISTEN_PID", "WATCHDOG_PID"].filter((name) => Number(env[name]) === process.pid);
+  if (names.length === 0) return runForeground(nodePath, args, { env });
+  // These variables must have the PID of the process that uses them. The shell sets them to its own
+  // PID, which `exec` preserves.
+  const script = `${names.map((name) => `${name}=$$`).join(" ")} exec "$@"`;
+  return runForeground("/bin/sh", ["-c", script, "sh", nodePath, ...args], { env, sockets });
+}
+
+/** Returns the number of sockets that systemd passed to this process. @param {NodeJS.ProcessEnv} env */
+function socketCount(env) {
+  return Number(env["LISTEN_PID"]) === process.pid ? Number(env["LISTEN_FDS"]) || 0 : 0;
+}
+
+/** Checks a program before `execve`, which aborts the process if it fails. @param {string} path */
+function isExecutable(path) {
+  try {
+    accessSync(path, constants.X_OK);
+    return true;
+  } catch {
+    // Starting it as a child reports the error.
+    return false;
+  }
+}

@@ -96,7 +96,7 @@ export const limits = {
   body_bytes_per_second_min: wholeNumber
     .default(240)
     .describe(
-      "Minimum upload rate of a request body, measured over 30 seconds and only until the" +
+      "Minimum upload rate of a client connection, measured over 30 seconds and only until the" +
         " response starts. Slower requests get 408. 0 disables the check. With a higher" +
         " value, clients on slow networks fail. With a lower one, slow attackers can hold" +
         " connections for longer.",

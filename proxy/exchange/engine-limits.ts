@@ -3,8 +3,8 @@
 /** Options for the forwarding headers. */
 export interface ForwardingOptions {
   /**
-   * The edge's name in `CDN-Loop` on requests and `Via` on responses. It must be an HTTP token. A
-   * request that already has this name in either header is rejected as a loop (508).
+   * The edge's name in `CDN-Loop` on requests and `Via` on responses. It must be an HTTP token.
+   * `loop-detection.ts` counts it in both headers.
    */
   readonly viaName: string;
   /**

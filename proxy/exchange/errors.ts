@@ -196,8 +196,8 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   PROXY_LOOP: {
     status: 508,
     meaning:
-      "The request is in a loop: its CDN-Loop or Via header shows that it already passed" +
-      " through this edge.",
+      "The request is in a loop: its CDN-Loop or Via header shows that it has returned to" +
+      " this edge too often.",
     effect: KEEPS,
     isRetryable: false,
   },

@@ -9,6 +9,7 @@ import type { ReadTarget } from "../sockets/read-buffers.ts";
 import type { Trailers } from "../http/trailers.ts";
 import type { BackgroundOptions, Header } from "./filter.ts";
 import type { AppPolicy } from "./app-policy.ts";
+import type { ConnectionRate } from "./core/connection-rate.ts";
 import type { HeadEdits } from "./views/head-edits.ts";
 import type { RequestTrace } from "./request/request-trace.ts";
 
@@ -86,6 +87,8 @@ export interface ExchangeClient {
   failCall?(trailers: Buffer): void;
   /** Makes the client send further requests on a new connection. HTTP/2 only. */
   retireConnection?(): void;
+  /** The upload rate of the stream's connection, or null before its first body bytes. HTTP/2 only. */
+  readonly connectionRate?: ConnectionRate | null;
   /** Whether the current request is the last one allowed on this connection. */
   readonly isLastRequest: boolean;
   /** Header lines to add to every response. May be empty. */

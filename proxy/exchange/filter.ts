@@ -209,6 +209,8 @@ export interface RequestView extends HeadView {
   cacheResult: CacheResult;
   /** A filter of this edge has admitted the request because of who the client is. It survives reroutes. */
   isAuthenticated: boolean;
+  /** An app has sent the request back to this edge, where its earlier pass may be waiting for it. */
+  hasPassedHere: boolean;
   /** Restricts the choice of an upstream. Each route starts without restrictions. */
   steering: Steering;
   /** Replaces the app's `Host` and timeouts on this route. */

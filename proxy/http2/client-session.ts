@@ -7,6 +7,7 @@ import type { ClientSocket } from "../sockets/types.ts";
 import { transferSocket, type SocketUser, useSocket } from "../sockets/client-socket.ts";
 import { Deadlines } from "../sockets/core/deadlines.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
+import type { ConnectionRate } from "../exchange/core/connection-rate.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
 import type { Window } from "../http/types.ts";
 import type { ClientFacts, ListenerShare } from "../exchange/listener-share.ts";
@@ -39,6 +40,7 @@ export class ClientSession
   readonly session: Session;
   readonly tools: StreamTools;
   readonly readTarget: ReadTarget;
+  uploadRate: ConnectionRate | null = null;
   deadlineMs: number;
   slot = -1;
 

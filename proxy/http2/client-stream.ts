@@ -10,6 +10,7 @@ import { DONE } from "../http/core/header-lines.ts";
 import { isForbiddenRequestTrailer } from "../http/core/header-names.ts";
 import { METHOD } from "../http/core/methods.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
+import { ConnectionRate } from "../exchange/core/connection-rate.ts";
 import { Backlog, type BacklogOwner } from "../exchange/core/unread-responses.ts";
 import type { ProxyErrorCode } from "../exchange/errors.ts";
 import type { ExchangeClient } from "../exchange/exchange-client.ts";
@@ -35,6 +36,8 @@ export interface StreamConnection {
   readonly share: ListenerShare;
   readonly session: StreamSession;
   readonly tools: StreamTools;
+  /** Created by the first stream that receives body bytes. */
+  uploadRate: ConnectionRate | null;
   /** Called when a stream requests a tunnel. */
   tunnelOpened(): void;
   /** Sends GOAWAY and stops accepting new streams. */
@@ -170,6 +173,10 @@ export class ClientStream
     return this.#response?.body.pendingBytes ?? 0;
   }
 
+  get connectionRate(): ConnectionRate | null {
+    return this.#connection.uploadRate;
+  }
+
   get hasHeld(): boolean {
     return (this.#body?.queuedBytes ?? 0) > 0;
   }
@@ -256,6 +263,7 @@ export class ClientStream
       if (isLast && this.#stream.hasSentAll) this.#connection.session.wakePeer();
       return this.#connection.session.returnCredit(this.#stream, end - start);
     }
+    this.#countUpload(end - start);
     if (this.#lengthLeft >= 0) {
       this.#lengthLeft -= end - start;
       if (this.#lengthLeft < 0) return this.#rejectMalformed();
@@ -328,6 +336,15 @@ export class ClientStream
     window.start = 0;
     window.end = request.out.at;
     exchange.start(head);
+  }
+
+  #countUpload(bytes: number): void {
+    const { deadlines, settings } = this.#connection.share.parts;
+    this.#connection.uploadRate ??= new ConnectionRate({
+      bytesPerSecondMin: settings.sizes.bodyBytesPerSecondMin,
+      graceMs: settings.times.bodyGraceMs,
+    });
+    this.#connection.uploadRate.record(bytes, deadlines.nowMs);
   }
 
   #endBody(body: InboundBody, trailers: Trailers): void {

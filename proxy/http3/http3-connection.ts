@@ -12,6 +12,7 @@
  * The connection belongs to the engine from its first packet, because a client may send a request before the
  * edge has seen the end of the handshake, and a drain must wait for that request.
  */
+import type { ConnectionRate } from "../exchange/core/connection-rate.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
 import { clientFacts, type ListenerShare } from "../exchange/listener-share.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
@@ -48,6 +49,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   readonly session: Http3Session;
   /** Limits and upstream bindings use this object as their key, so it is updated and never replaced. */
   readonly peer: { -readonly [Key in keyof PeerBlock]: PeerBlock[Key] };
+  uploadRate: ConnectionRate | null = null;
   deadlineMs = Infinity;
   slot = -1;
 

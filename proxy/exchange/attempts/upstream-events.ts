@@ -193,7 +193,8 @@ export class UpstreamEvents implements UpstreamOwner {
       this.#exchange.connection?.trailers !== undefined;
     const isMachines = (this.#exchange.isRequestComplete && !isOpen) || this.#upload.isPaused;
     if (isMachines) this.#machineTimedOut(MACHINE_FAILURE.responseTimeout, "responseHeadMs");
-    else this.#exchange.failAttempt(clientFailure("CLIENT_BODY_TIMEOUT"));
+    else if (!this.#upload.extendTimeout())
+      this.#exchange.failAttempt(clientFailure("CLIENT_BODY_TIMEOUT"));
   }
 
   responseHeldUp(side: TimeoutCause): void {

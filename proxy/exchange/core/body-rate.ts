@@ -7,7 +7,7 @@
  * trickling.
  */
 
-interface BodyRateLimits {
+export interface BodyRateLimits {
   /** Minimum rate in bytes per second. 0 disables the check. */
   readonly bytesPerSecondMin: number;
   /** Grace period in milliseconds: how far a transfer may fall behind the minimum rate. */

@@ -1,6 +1,6 @@
 /** The checks that apply to every request, before any filter. */
+import { classifyPass } from "../../http/core/loop-detection.ts";
 import { METHOD } from "../../http/core/methods.ts";
-import { hasPassedHere } from "../../http/core/request-head-writer.ts";
 import { PROXY_ERRORS } from "../errors.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
 import { CONTINUE, type FAIL, type REPLY, type RequestView, type LocalReply } from "../filter.ts";
@@ -18,8 +18,9 @@ export function admit(
   if (peer.isEdge === true) return CONTINUE;
   const { head } = received;
   const { passesTrace, viaName } = parts.settings.forwarding;
-  if (head.namesProxies && hasPassedHere(received, head.lines, viaName))
-    return request.fail(PROXY_ERRORS.PROXY_LOOP);
+  const pass = head.namesProxies ? classifyPass(received, head.lines, viaName) : "first";
+  if (pass === "loop") return request.fail(PROXY_ERRORS.PROXY_LOOP);
+  request.hasPassedHere = pass === "repeated";
   if (head.maxForwards !== 0) return CONTINUE;
   if (head.method !== METHOD.trace) return request.reply(optionsReply(passesTrace));
   return request.reply(traceReply(received.bytes.toString("latin1", 0, received.length)));

@@ -238,8 +238,24 @@ export class RequestUpload {
 
   /** The timeout for the client's next body bytes. */
   get leftMs(): number {
-    const { stalledBodyMs } = this.#context.record.policy;
-    return this.isPaused ? stalledBodyMs : Math.min(stalledBodyMs, this.#rate.leftMs);
+    const { isLocal, policy } = this.#context.record;
+    if (this.isPaused) return policy.stalledBodyMs;
+    // Only the first edge sees the client's connection. It cancels an upload that is too slow.
+    if (isLocal) return Math.max(policy.stalledBodyMs, policy.tunnelIdleMs);
+    return Math.min(policy.stalledBodyMs, this.#rate.leftMs);
+  }
+
+  /**
+   * Gives an overdue body more time if it is only waiting for the other uploads on its connection, and returns
+   * whether it has. The streams of a trusted proxy belong to different clients, and do not excuse each other.
+   */
+  extendTimeout(): boolean {
+    const { client, parts, record } = this.#context;
+    if (this.body.isComplete || client.isGrpc || client.peer.isTrusted) return false;
+    const { nowMs } = parts.deadlines;
+    const leftMs = client.connectionRate?.leftMs(nowMs, record.policy.stalledBodyMs) ?? 0;
+    if (leftMs > 0) client.setDeadline(leftMs);
+    return leftMs > 0;
   }
 
   /** `record.head` keeps the client's host, because another attempt may go to a gateway. */

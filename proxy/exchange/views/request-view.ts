@@ -48,6 +48,7 @@ import { appRouteOf } from "../../../routing/table/app-routes.ts";
 export class FilteredRequest extends HeadEdits implements RequestView {
   isRerouted = false;
   isAuthenticated = false;
+  hasPassedHere = false;
   observer: ResponseObserver | null = null;
   /**
    * This field and the next ones hold the arguments of a filter's last decision, such as `reply` or
@@ -262,7 +263,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   /** Prepares for the next request. */
   override clear(): void {
     super.clear();
-    this.isRerouted = this.isAuthenticated = false;
+    this.isRerouted = this.isAuthenticated = this.hasPassedHere = false;
     this.storedReply = this.rerouteListener = null;
     this.isFirstVisit = true;
     this.event = null;

@@ -138,6 +138,8 @@ export class CacheFilter implements Filter {
 
   /** Returns false if this request and another one would probably not benefit from one fetch. */
   #canShare(request: RequestView, { entry, lookup, pendingKey }: FetchPlan): boolean {
+    // The pending fetch may be this request's own earlier pass.
+    if (request.hasPassedHere) return false;
     const waits = request.get(WAITS);
     // A failed fetch says nothing about the version to which a split has failed over since.
     if (waits?.left === 0 && waits.context === lookup.context) return false;

@@ -4,8 +4,8 @@ import { bytesOf, textOf } from "./bytes.ts";
 import { DONE } from "./header-lines.ts";
 import { createListenerBlock, type PeerBlock } from "./forwarding-lines.ts";
 import { HeadWriter } from "./head-writer.ts";
+import { classifyPass } from "./loop-detection.ts";
 import {
-  hasPassedHere,
   REQUEST_ADDED_BYTES_MAX,
   writeRequestHead,
   type TraceSource,
@@ -255,16 +255,17 @@ describe("writeRequestHead", () => {
     );
   });
 
-  test("keeps earlier Via and CDN-Loop entries, and adds Via only if it is enabled", () => {
-    const text = "GET / HTTP/1.0\r\nHost: a\r\nVia: 1.1 x\r\nCDN-Loop: y\r\n\r\n";
+  test("keeps earlier Via lines, joins CDN-Loop entries in one line, and adds Via only if it is enabled", () => {
+    const text =
+      "GET / HTTP/1.0\r\nHost: a\r\nVia: 1.1 x\r\nCDN-Loop: y\r\nCDN-Loop:\r\nCDN-Loop: z\r\n\r\n";
     const lines = (sendsVia: boolean): string[] | null => {
       const { out, head } = parsed(text, new HeadWriter("me", sendsVia));
       const parts = { peer: PEER, freshId: bytesOf("ID"), defaultHost: bytesOf("DEFAULT") };
       writeRequestHead(out, head, parts);
       return textOf(out.target, 0, out.at).match(/^(?:via|cdn-loop):.*$/gim);
     };
-    expect(lines(false)).toEqual(["Via: 1.1 x", "CDN-Loop: y", "cdn-loop: me"]);
-    expect(lines(true)).toEqual(["Via: 1.1 x", "CDN-Loop: y", "via: 1.0 me", "cdn-loop: me"]);
+    expect(lines(false)).toEqual(["Via: 1.1 x", "cdn-loop: y, z, me"]);
+    expect(lines(true)).toEqual(["Via: 1.1 x", "via: 1.0 me", "cdn-loop: y, z, me"]);
   });
 
   test("rewrites TE to `trailers` for the next hop", () => {
@@ -275,20 +276,26 @@ describe("writeRequestHead", () => {
   });
 
   test.each([
-    ["Via: 1.1 me", true],
-    ["Via: HTTP/1.1 ME (comment)", true],
-    ["Via: 1.0 a, 1.1 me", true],
-    ["Via: 1.1 me2", false],
-    ["Via: 1.1 other (me)", false],
-    ["Via: me", false],
-    ["CDN-Loop: me", true],
-    ["CDN-Loop: other; loops=1, ME;a=b", true],
-    ["CDN-Loop: me2", false],
-    ["CDN-Loop: other me", false],
-  ])("treats %s as a loop through the edge `me`: %s", (line, expected) => {
+    ["Via: 1.1 me", "repeated"],
+    ["Via: HTTP/1.1 ME (comment)", "repeated"],
+    ["Via: 1.0 a, 1.1 me", "repeated"],
+    ["Via: 1.1 me2", "first"],
+    ["Via: 1.1 other (me)", "first"],
+    ["Via: me", "first"],
+    ["CDN-Loop: me", "repeated"],
+    ["CDN-Loop: other; loops=1, ME;a=b", "repeated"],
+    ["CDN-Loop: me2", "first"],
+    ["CDN-Loop: other me", "first"],
+    ["CDN-Loop: me, me, me\r\nVia: 1.1 me, 1.1 me, 1.1 me", "repeated"],
+    ["CDN-Loop: me, me\r\nCDN-Loop: ME, me", "loop"],
+    ["Via: 1.1 me, 1.1 me, 2.0 me, 1.1 me", "loop"],
+    ["CDN-Loop: me, b, c, d, e, f, g", "repeated"],
+    ["CDN-Loop: me, b, c, d, e, f, g, h", "loop"],
+    ["CDN-Loop: a, b, c, d, e, f, g, h", "first"],
+  ])("classifyPass treats %j at the edge `me` as %s", (line, expected) => {
     const { out, head } = parsed(`GET / HTTP/1.1\r\nHost: a\r\n${line}\r\n\r\n`);
     expect(head.namesProxies).toBe(true);
-    expect(hasPassedHere({ bytes: out.source, start: out.base }, head.lines, "me")).toBe(expected);
+    expect(classifyPass({ bytes: out.source, start: out.base }, head.lines, "me")).toBe(expected);
   });
 });
 

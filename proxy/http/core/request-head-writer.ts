@@ -4,15 +4,7 @@
  *
  * Nothing is decoded, so lines keep their order, case and bytes. The edge's headers come last.
  */
-import {
-  bytesOf,
-  eachListElement,
-  equalsIgnoringCase,
-  IS_REQUEST_ID,
-  isBlank,
-  SEMICOLON,
-  textOf,
-} from "./bytes.ts";
+import { bytesOf, eachListElement, equalsIgnoringCase, IS_REQUEST_ID, textOf } from "./bytes.ts";
 import { dropNominated } from "./connection-header.ts";
 import {
   appendForwarding,
@@ -28,7 +20,7 @@ import { NAME } from "./header-names.ts";
 import { METHOD } from "./methods.ts";
 import type { RequestHead } from "./request-head.ts";
 import { isTraceparent } from "./trace-context.ts";
-import { type HeadBytes, dropHeader } from "./header-edits.ts";
+import { dropHeader } from "./header-edits.ts";
 
 /**
  * Maximum number of bytes that the edge adds to a request head: forwarding headers with an IPv6
@@ -111,7 +103,8 @@ export function writeRequestHead(out: HeadWriter, head: RequestHead, parts: Requ
     out.all(
       out.via[parts.isHttp3 === true ? 3 : parts.isHttp2 === true ? 2 : (head.minor as 0 | 1)],
     );
-  out.all(out.cdnLoop);
+  if (head.namesProxies) extendCdnLoop(out, lines);
+  else out.all(out.cdnLoop);
   putRequestId(out, { lines, index: idLine }, parts);
   out.all(HEAD_END);
 }
@@ -160,29 +153,18 @@ function isForServer({ method, target }: RequestHead): boolean {
 }
 
 /**
- * Returns true if the request has already passed through this edge, according to Via or CDN-Loop
- * (RFC 8586).
+ * Writes all CDN-Loop entries as one line. Some apps forward only one line of each header, and the count of
+ * passes would then never rise.
  */
-export function hasPassedHere(head: HeadBytes, lines: HeaderLines, name: string): boolean {
-  const { bytes, start: base } = head;
-  const lowerName = name.toLowerCase();
-  let found = false;
-  for (let index = 0; index < lines.count; index += 1) {
-    const id = lines.entries[index * STRIDE + NAME_ID];
-    if (id !== NAME.via && id !== NAME.cdnLoop) continue;
-    eachListElement(bytes, valueRange(base, lines, index), (start, end) => {
-      let at = start;
-      if (id === NAME.via) {
-        while (at < end && !isBlank(bytes[at])) at += 1;
-        while (at < end && isBlank(bytes[at])) at += 1;
-      }
-      let stop = at;
-      while (stop < end && !isBlank(bytes[stop]) && bytes[stop] !== SEMICOLON) stop += 1;
-      found ||= equalsIgnoringCase(bytes, { start: at, end: stop }, lowerName);
-      return !found;
-    });
-  }
-  return found;
+function extendCdnLoop(out: HeadWriter, lines: HeaderLines): void {
+  out.all(CDN_LOOP);
+  eachLine(lines, NAME.cdnLoop, (index) => {
+    const { start, end } = valueRange(out.base, lines, index);
+    if (start === end) return;
+    out.value(lines, index);
+    out.all(LIST_COMMA);
+  });
+  out.put(out.cdnLoop, CDN_LOOP.length, out.cdnLoop.length);
 }
 
 function isDroppedFromRequest(name: number, head: RequestHead): boolean {
@@ -190,7 +172,6 @@ function isDroppedFromRequest(name: number, head: RequestHead): boolean {
     case NAME.contentLength:
     case NAME.transferEncoding:
     case NAME.via:
-    case NAME.cdnLoop:
     case NAME.date:
     case NAME.trailer:
     // Proxy credentials are forwarded. Patina does not use proxy authentication, so they are meant
@@ -293,6 +274,8 @@ const ROOT = bytesOf("/");
 const ASTERISK = bytesOf("*");
 const REQUEST_VERSION = bytesOf(" HTTP/1.1\r\n");
 const HOST = bytesOf("host: ");
+const CDN_LOOP = bytesOf("cdn-loop: ");
+const LIST_COMMA = bytesOf(", ");
 const X_REQUEST_ID = bytesOf("x-request-id: ");
 const TRACEPARENT = bytesOf("traceparent: ");
 const CONNECTION_UPGRADE = bytesOf("connection: upgrade\r\n");

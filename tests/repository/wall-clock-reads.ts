@@ -103,7 +103,7 @@ export const REVIEWED_READS = {
     "proxy/certificates/certificate-store.ts": 1,
     "proxy/control/autostart/host-driver.ts": 1,
     "proxy/control/apps/checks/check-runner.ts": 1,
-    "proxy/control/apps/objects/publisher.ts": 1,
+    "proxy/control/apps/objects/machine-addresses.ts": 1,
     "proxy/control/apps/purges/service.ts": 1,
     "proxy/control/certificates/acme/dns/record-journal.ts": 1,
     "proxy/control/hosts/grants/grant-rows.ts": 1,

@@ -19,7 +19,7 @@ import {
 } from "../apps/objects/documents/service-address.ts";
 import { useOf } from "../apps/objects/documents/service-use.ts";
 import { assertServicesGranted } from "../apps/tokens/app-limits.ts";
-import { objectKey } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
 import { type Deploy, type DeployPlan, listOwnMachines, rejectedError } from "./deploy.ts";
 import { isServing, isStarting, type Machine } from "./machine-health.ts";
 import type { DeployRequest } from "./operations.ts";

@@ -1,7 +1,7 @@
 /** Implements the deploy that writes nothing, and waits for a change to a file, a container or a Consul service. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
-import { objectKey } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
 import { timeoutText } from "./core/handover-machine.ts";
 import { type Deploy, listOwnMachines, rejectedError, runDeploy } from "./deploy.ts";
 import { HIDDEN_PROBLEM } from "./handover-route.ts";

@@ -6,7 +6,8 @@
 import { flag } from "#model/settings/setting-values.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
 import { sampleMachines } from "./app-holds.ts";
 import type { SourceState } from "./source-policy.ts";
 

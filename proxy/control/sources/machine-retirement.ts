@@ -10,7 +10,7 @@ import type {
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
 import type { ProtectionChange } from "../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { objectKey } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
 import { type Replacement, SourceHandovers } from "./source-handovers.ts";
 import type { DeclarationsByUnit, SourceContext } from "./source-policy.ts";
 import type { Wanted } from "./source-update.ts";

@@ -1,5 +1,6 @@
 /** Merges the declarations of a source's units into one set of objects. */
-import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
 import type { DeclarationsByUnit, SourcePolicy } from "./source-policy.ts";
 import { appsOf, type SourceError, type Wanted } from "./source-update.ts";
 

@@ -7,7 +7,8 @@ import type { AppDocument, StoredObject } from "../../../replica/store/write/obj
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { differingFields } from "../apps/objects/documents/object-diff.ts";
 import { printObject } from "../apps/objects/documents/print-object.ts";
-import { objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
 import { hasAny } from "./app-holds.ts";
 import { hasFieldsOf } from "./document-equality.ts";
 import type { Declaration } from "./source-update.ts";

@@ -14,7 +14,9 @@ import { errorCode, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { HostnameDocument, StoredObject } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
-import { namesIn, objectKey, type Publisher } from "../apps/objects/publisher.ts";
+import { namesIn } from "../apps/objects/machine-addresses.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
+import type { Publisher } from "../apps/objects/publisher.ts";
 import type { MachineProbes } from "../deploys/machine-health.ts";
 import type { SourceMessages } from "../monitoring/problems/problem-board.ts";
 import { type AppHolds, protectsRoutes, unpublishedApp } from "./app-holds.ts";
@@ -304,7 +306,7 @@ export class Reconciler {
     await remove(obsoleteOf("machines").filter(({ id }) => !plan.kept.has(id)));
     await publish(plan.apps.filter((one) => !this.#has(one) && mayWrite(one)));
     await remove(obsoleteOf("apps"));
-    await this.#options.publisher.settleInherited().catch((error: unknown) => {
+    await this.#options.publisher.inherited.settle().catch((error: unknown) => {
       this.#delays.push(`an expired host's objects could not be checked: ${errorText(error)}`);
     });
   }

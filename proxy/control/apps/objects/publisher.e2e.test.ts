@@ -38,7 +38,7 @@ test("a reordered, extended, empty, failed or forbidden DNS answer writes nothin
   ]) {
     if (answer === null) host.dns.delete("web.test");
     else host.dns.set("web.test", answer);
-    await host.publisher.followNames();
+    await host.publisher.addresses.followNames();
     expect((await host.api.json("PUT", PATH, machineAt("web.test:80"))).status).toBe(200);
   }
   expect(host.writes).toBe(writes);
@@ -52,7 +52,7 @@ test("a changed DNS answer updates only the address, also after a restart", asyn
   await host.api.json("POST", "/v1/transactions", ["UPDATE machines SET state = 'stopped'"]);
   await host.restart();
   host.dns.set("web.test", ["192.0.2.7"]);
-  await host.publisher.followNames();
+  await host.publisher.addresses.followNames();
   expect(await host.machine("m")).toMatchObject({
     state: "stopped",
     services: [{ address: "192.0.2.7:80" }],
@@ -66,7 +66,7 @@ test("a name is not followed once the machine is replaced or deleted, even durin
   await host.api.json("PUT", "/v1/machines/other", machineAt("web.test:80"));
   const slow = Promise.withResolvers<string[]>();
   host.dns.set("web.test", slow.promise);
-  const following = host.publisher.followNames();
+  const following = host.publisher.addresses.followNames();
   await host.api.json("PUT", PATH, machineAt("192.0.2.100:80"));
   await host.api.json("DELETE", "/v1/machines/other");
   slow.resolve(["192.0.2.7"]);
@@ -114,11 +114,11 @@ test("a name with several loopback addresses follows the one on which the app li
   expect(await addressIn(host)).toBe(`127.0.0.1:${port}`);
   await once(app.close(), "close");
   await once(app.listen(port, "127.0.0.2"), "listening");
-  await host.publisher.followNames();
+  await host.publisher.addresses.followNames();
   expect(await addressIn(host)).toBe(`127.0.0.2:${port}`);
   await once(app.close(), "close");
   const { writes } = host;
-  await host.publisher.followNames();
+  await host.publisher.addresses.followNames();
   expect(host.writes).toBe(writes);
 });
 

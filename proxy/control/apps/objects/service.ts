@@ -166,7 +166,7 @@ function openOtherRegions(context: ControlContext): OtherRegions {
 function followNames(publisher: Publisher, periodMs: number, log: Logger): PeriodicTask {
   const text = "could not store a changed address, and will retry";
   const report = (error: unknown) => log.warn?.("dns-not-written", `${text}: ${errorText(error)}`);
-  return every(periodMs, () => publisher.followNames(), report);
+  return every(periodMs, () => publisher.addresses.followNames(), report);
 }
 
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {

@@ -8,7 +8,7 @@ import { parseObject } from "#model/settings/setting-values.ts";
 import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import { parseAddress } from "../../../../routing/table/table-rows.ts";
 import { readIdentity } from "../enrollment/host-identity.ts";
-import { objectKey } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
 import type { ControlContext } from "../../service.ts";
 import { RESTRICTED_HOSTS_SERVICE } from "../uplink/member/service.ts";
 import type { RelayTaskParts } from "./service-feed.ts";
@@ -82,7 +82,7 @@ async function reviewMachine(
     const text = `the machine ${id} was cordoned, because its address ${ip} has passed to the new host ${successor.name}`;
     raiseCondition(log, "machine-address-reused", text, { machine: id });
   }
-  if (Object.keys(changes).length > 0 && publisher.isCurrent(id, origin))
+  if (Object.keys(changes).length > 0 && publisher.records.isCurrent(id, origin))
     await publisher.saveOrigin({ ...origin, hostsByIp: { ...origin.hostsByIp, ...changes } });
 }
 

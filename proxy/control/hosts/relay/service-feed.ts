@@ -13,7 +13,8 @@ import type { NamedService } from "../../../relay/protocol.ts";
 import { SERVICES_PUBLISHED, SERVICES_WANTED } from "../../../relay/topics.ts";
 import type { ThreadBus } from "../../../threads/thread-bus.ts";
 import { recordOf } from "../../apps/objects/local-services.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { ControlContext } from "../../service.ts";
 
 export interface RelayTaskParts {
@@ -62,7 +63,7 @@ export async function followServices(
   const readAll = async () => onKeys(Array.from(publisher.origins.values(), ({ id }) => [id]));
   const follower = new TableFollower({ store, table: "machines", readAll, readKeys, onError });
   signal.addEventListener("abort", () => follower.stop());
-  publisher.onLocalChange = (id) => follower.add([[id]]);
+  publisher.records.onLocalChange = (id) => follower.add([[id]]);
   for (const table of ["machines", "services", "checks"]) {
     const only = table === "checks" ? new RegExp(CONNECT_AS_SERVICE) : undefined;
     const watch = await watchKeys(store, table, { onKeys, ...(only && { only }) });

@@ -1,5 +1,5 @@
 /** Supplies the relay with this host's services, and keeps their rows in line with `[relay]`. */
-import { objectKey } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import type { ControlService } from "../../service.ts";
 

@@ -13,7 +13,8 @@ import {
   SERVICES_WANTED,
 } from "../../../relay/topics.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { ControlContext, ServiceHooks } from "../../service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { ForeignEndpoints } from "./foreign-endpoints.ts";
@@ -113,7 +114,7 @@ async function applyMode(
   const rows = await replica.store.select("SELECT id FROM patina_machines WHERE node_id = ?", [
     nodeId,
   ]);
-  for (const [id] of rows) await publisher.markAgain(String(id), { adopts });
+  for (const [id] of rows) await publisher.addresses.markAgain(String(id), { adopts });
   await publisher.saveOrigin({ ...marker, local });
 }
 

@@ -20,7 +20,8 @@ import type {
   StoredObject,
 } from "../../../../replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import { hasAny, type AppHolds } from "../app-holds.ts";
 import type { Admission, DeclarationsByUnit, SourceState } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";

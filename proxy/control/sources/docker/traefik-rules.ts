@@ -5,7 +5,8 @@
 import { errorText } from "#base/errors.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { AUTH_RULES } from "../../../filters/auth-mistakes.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { Admission } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
 

@@ -5,6 +5,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import { DIGEST_INTERIM } from "../../apps/objects/claim-digests.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { SourceState } from "../source-policy.ts";
 import type { UnitAddress } from "../source-update.ts";
@@ -24,7 +25,8 @@ export async function updateUnreadMachines(
       const { nodeId: _node, updatedAtMs: _updated, cordonedAtMs: _cordoned, ...machine } = stored;
       const next = update(machine, addresses.get(claim.unit) ?? null);
       // Without a digest, the machine is written again as soon as the labels can be read.
-      if (next !== null) await publisher.putClaimed(kind, next, { ...claim, digest: "" });
+      if (next !== null)
+        await publisher.putClaimed(kind, next, { ...claim, digest: DIGEST_INTERIM });
     } catch (error) {
       problems.push(`machines/${id} was not updated: ${errorText(error)}`);
     }

@@ -3,7 +3,8 @@
  * except that a machine which version 0.6 has numbered by its position keeps that ID.
  */
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
-import { objectKey, type Publisher } from "../../apps/objects/publisher.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import { digestOf } from "../document-digest.ts";
 import { appsOf, type Declaration, type SourceError, type Wanted } from "../source-update.ts";
 

@@ -5,7 +5,9 @@
 import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
-import { objectKey, type Publisher, staleFileError } from "../../apps/objects/publisher.ts";
+import { staleFileError } from "../../apps/objects/claimed-rules.ts";
+import { objectKey } from "../../apps/objects/object-key.ts";
+import type { Publisher } from "../../apps/objects/publisher.ts";
 import { lackedRules } from "../app-holds.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";

@@ -1,6 +1,7 @@
 /** Keeps a new site from replacing an app that was configured through the API of the same host. */
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { readSettings, unmetSettings } from "../../docker/label-settings.ts";
 import type { SiteDefinition, SiteState } from "./site-states.ts";
 

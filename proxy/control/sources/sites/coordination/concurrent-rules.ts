@@ -3,7 +3,9 @@ import type { LostRule } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf, missingRules, ruleRowId } from "#model/rows/route-guards.ts";
 import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { hasDigest } from "../../../apps/objects/claim-digests.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
 import { HELD } from "./held-rules.ts";
 import type { SiteDefinition, SiteState } from "./site-states.ts";
@@ -51,12 +53,12 @@ export async function findSeenEntries(
 ): Promise<readonly string[] | undefined> {
   const { id } = app.document;
   const written = origins.get(objectKey("apps", id))?.claim;
-  const isUnfinished = written?.digest === "" || written?.digest.endsWith(HELD);
+  const isUnfinished = !hasDigest(written) || written?.digest.endsWith(HELD);
   if (isUnfinished && written?.accessEntries) return written.accessEntries;
   const previous = origins.get(objectKey("apps", siteRecordId(id, nodeId)))?.claim;
   // A new file is compared with the published app, because it has no previous copy.
   if (!previous) return protectionDigestsOf((await backend.get("apps", id))?.settings, appDefaults);
-  return previous.digest === "" || previous.digest === digest ? undefined : previous.accessEntries;
+  return !hasDigest(previous) || previous.digest === digest ? undefined : previous.accessEntries;
 }
 
 /** Returns the rules that an app lacks. It has `routes` only if they keep a request out. */

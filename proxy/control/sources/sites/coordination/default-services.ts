@@ -5,7 +5,9 @@
  */
 import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { sampleMachines } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
@@ -68,7 +70,7 @@ export class DefaultServices {
       await this.#publisher.putClaimed(
         "apps",
         { ...stored, defaultService },
-        { source: "files", unit, digest: "" },
+        { source: "files", unit, digest: DIGEST_INTERIM },
       );
       this.#added.add(id);
     }

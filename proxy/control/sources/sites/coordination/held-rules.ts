@@ -5,7 +5,8 @@
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine, serviceOf } from "../site-machines.ts";
 import { isDeclaring } from "./site-role.ts";

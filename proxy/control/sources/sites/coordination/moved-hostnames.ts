@@ -4,7 +4,9 @@
  */
 import { errorCode, errorText } from "#base/errors.ts";
 import { siteRecordId } from "#model/rows/site-records.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { DIGEST_PENDING, hasDigest } from "../../../apps/objects/claim-digests.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import type { Wanted } from "../../source-update.ts";
 import type { SiteState } from "./site-states.ts";
 
@@ -21,7 +23,7 @@ export class MovedHostnames {
   detect(appId: string, { records }: SiteState, wanted: ReadonlyMap<string, Wanted>): void {
     const { nodeId, origins } = this.#publisher;
     // After a restore or a rollback the claim has no digest, and the files may be older than the record.
-    if (!origins.get(objectKey("apps", siteRecordId(appId, nodeId)))?.claim?.digest) return;
+    if (!hasDigest(origins.get(objectKey("apps", siteRecordId(appId, nodeId)))?.claim)) return;
     for (const id of records.find(({ host }) => host === nodeId)?.hostnames ?? []) {
       if ((wanted.get(objectKey("hostnames", id))?.site ?? appId) === appId) continue;
       const hosts = records.filter((one) => one.hostnames.includes(id)).map(({ host }) => host);
@@ -43,7 +45,7 @@ export class MovedHostnames {
         if (stored?.appId === appId && stored.nodeId !== nodeId && hosts.includes(stored.nodeId)) {
           const action = { kind: "takeOver", objectKind: "hostnames", id } as const;
           await backend.act(action, { takeOverFrom: stored.nodeId });
-          const claim = { source: "files", unit: declared?.unit ?? "", digest: "" };
+          const claim = { source: "files", unit: declared?.unit ?? "", digest: DIGEST_PENDING };
           await this.#publisher.saveOrigin({ kind: "hostnames", id, claim, names: [] });
         }
         this.#moves.delete(id);

@@ -10,7 +10,8 @@ import type {
 } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
 import { type ServiceUse, useOf } from "../../../apps/objects/documents/service-use.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { sampleMachines } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";

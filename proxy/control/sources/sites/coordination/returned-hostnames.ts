@@ -7,7 +7,9 @@ import { encodeSiteRecord, siteRecordId } from "#model/rows/site-records.ts";
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { readSettings, unmetRules } from "../../docker/label-settings.ts";
 import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import type { Wanted } from "../../source-update.ts";
@@ -84,7 +86,7 @@ export class ReturnedHostnames {
   /** A record without a definition makes this host keep the hostname until the site's owner takes it over. */
   async #handOver(stored: HostnameDocument, appId: string, unit: string): Promise<void> {
     const publisher = this.#publisher;
-    const claim = { source: "files", unit, digest: "" };
+    const claim = { source: "files", unit, digest: DIGEST_INTERIM };
     const id = siteRecordId(appId, publisher.nodeId);
     const name = encodeSiteRecord({
       declared: null,

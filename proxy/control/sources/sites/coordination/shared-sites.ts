@@ -19,7 +19,9 @@ import {
 import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
 import type { AppDocument, StoredObject } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { DIGEST_INTERIM, DIGEST_PENDING } from "../../../apps/objects/claim-digests.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
 import { isRestricted, lackedRules } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
@@ -520,7 +522,7 @@ export class SharedSites {
       settings: definition && settingsDigestOf(definition.app.document),
       hostnames: [...new Set(hostnames)].toSorted(),
     });
-    const claim = { source: SOURCE, unit, digest: definition?.digest ?? "" };
+    const claim = { source: SOURCE, unit, digest: definition?.digest ?? DIGEST_INTERIM };
     const before = this.#publisher.origins.get(this.#recordKey(appId))?.claim;
     const app = (definition?.app.document ?? {}) as Partial<AppDocument>;
     const accessEntries = this.#accessEntries.getOrInsertComputed(app, () =>
@@ -545,7 +547,7 @@ export class SharedSites {
   /** Makes the reconciler write an object if it is declared, and remove it otherwise. */
   #claim({ unit, seenEntries }: Site, kind: Wanted["kind"], id: string): Promise<void> {
     const accessEntries = kind === "apps" ? seenEntries : undefined;
-    const claim = { source: SOURCE, unit, digest: "", accessEntries };
+    const claim = { source: SOURCE, unit, digest: DIGEST_PENDING, accessEntries };
     return this.#publisher.saveOrigin({ kind, id, claim, names: [] });
   }
 

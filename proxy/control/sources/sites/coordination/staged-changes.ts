@@ -5,8 +5,10 @@
  */
 import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
 import { useOf } from "../../../apps/objects/documents/service-use.ts";
-import { objectKey, type Publisher } from "../../../apps/objects/publisher.ts";
+import { objectKey } from "../../../apps/objects/object-key.ts";
+import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import { addressOf, isServing } from "../../../deploys/machine-health.ts";
 import { sampleMachines } from "../../app-holds.ts";
@@ -120,7 +122,12 @@ export class StagedChanges {
       const isComplete =
         stricter?.names.length === tightened.length && !tightened.includes("forward_auth");
       if (!isReplaced || !isComplete || stored.nodeId !== publisher.nodeId) waitMs = 0;
-      else await publisher.putClaimed("apps", stricter.app, { source: "files", unit, digest: "" });
+      else
+        await publisher.putClaimed("apps", stricter.app, {
+          source: "files",
+          unit,
+          digest: DIGEST_INTERIM,
+        });
     }
     return waitMs;
   }

@@ -4,11 +4,12 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialQueue } from "#base/serial-task.ts";
 import { withinLimit } from "#base/time-limit.ts";
 
 export class FileQueue {
   readonly #log: Logger;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serialQueue();
   #queued = 0;
 
   constructor(log: Logger) {
@@ -19,10 +20,7 @@ export class FileQueue {
   async run<Value>(task: () => Promise<Value>): Promise<Value> {
     if (this.#queued >= QUEUED_MAX) throw new Error("too many operations are waiting for the disk");
     this.#queued += 1;
-    const result = this.#last.then(task);
-    // The caller handles a failure through `result`.
-    this.#last = result.catch(() => undefined).then(() => (this.#queued -= 1));
-    return await result;
+    return await this.#enqueue(task).finally(() => (this.#queued -= 1));
   }
 
   /** Like `run`, but only logs a disk error, which must not prevent serving. `effect` is the message. */
@@ -36,7 +34,11 @@ export class FileQueue {
 
   /** Waits up to `limitMs` for the operations that are queued now. */
   async settle(limitMs: number): Promise<void> {
-    await withinLimit(this.#last, limitMs, null);
+    await withinLimit(
+      this.#enqueue(() => Promise.resolve()),
+      limitMs,
+      null,
+    );
   }
 }
 

@@ -5,10 +5,10 @@
 import { randomUUID, type X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { evictOldest } from "#base/bounded-map.ts";
-import { PatinaError } from "#base/errors.ts";
+import { CallChannel } from "#base/call-channel.ts";
+import { errorText, PatinaError } from "#base/errors.ts";
 import { addressValue } from "#base/net/network-set.ts";
 import { failure, success } from "#base/result.ts";
-import { withinLimit } from "#base/time-limit.ts";
 import { isOutboundOnly, restrictedMachineId } from "#model/rows/grants.ts";
 import type { HostedMachine } from "#model/rows/hosted-machine.ts";
 import type { ActorId } from "../../../../../replica/types.ts";
@@ -74,16 +74,23 @@ export class HostSession {
   /** Seconds until the edges test the host's relay, which may still be starting. */
   relayTestTicks = 5;
   #ping: { readonly nonce: string; readonly sentMs: number } | null = null;
+  /** The host's requests that are being served. A repetition is dropped, because one response satisfies both. */
+  readonly #serving = new Set<"reach" | "compare">();
+  /** The machines, by local ID, whose drain request is being served. */
   readonly #draining = new Set<string>();
   /** The machines whose grant has to be checked again. */
   #unchecked: string[] = [];
-  /** The operators' commands that wait for a `described`, by its `seq`. */
-  readonly #describing = new Map<number, (requests: AppRequests | null) => void>();
-  #describeSeq = 0;
+  /** The operators' commands that wait for a `described`. */
+  readonly #describeCalls = new CallChannel<string | undefined, AppRequests | null>({
+    send: (seq, app) => void this.options.frames.send({ kind: "describe", seq, app }),
+    timeout: {
+      afterMs: DESCRIBE_MS,
+      createError: () => new Error("it has not responded; try again"),
+    },
+  });
   #hasRejections = false;
+  /** True while `read` lets the thread do other work. */
   #isYielding = false;
-  #isReaching = false;
-  #isComparing = false;
 
   constructor(options: SessionOptions) {
     this.options = options;
@@ -157,14 +164,12 @@ export class HostSession {
   async describe(app?: string): Promise<FetchedRequests> {
     if (this.options.canDescribe !== true)
       return failure("it runs 0.6; upgrade it, or run patina status on it for the commands");
-    const seq = (this.#describeSeq += 1);
-    const response = new Promise<AppRequests | null>((resolve) =>
-      this.#describing.set(seq, resolve),
-    );
-    this.options.frames.send({ kind: "describe", seq, app });
-    const requests = await withinLimit(response, DESCRIBE_MS, undefined);
-    this.#describing.delete(seq);
-    if (requests === undefined) return failure("it has not responded; try again");
+    let requests: AppRequests | null;
+    try {
+      requests = await this.#describeCalls.call(app);
+    } catch (error) {
+      return failure(errorText(error));
+    }
     if (requests === null) return failure("its response is malformed or too large");
     return success({ ...requests, problems: this.problems.map(({ message }) => message) });
   }
@@ -184,7 +189,10 @@ export class HostSession {
         this.pongs += 1;
         return mirror.pongReceived();
       case "drain":
-        return void this.#drain(message.id, message.goal);
+        if (this.#draining.size >= DRAINS_MAX) return;
+        return void serveOnce(this.#draining, message.id, () =>
+          this.#drain(message.id, message.goal),
+        );
       case "autostart": {
         const machineId = restrictedMachineId(identity.name, message.message.machineId);
         if (mirror.machines.has(machineId))
@@ -192,11 +200,11 @@ export class HostSession {
         return;
       }
       case "reach":
-        return void this.#reach();
+        return void serveOnce(this.#serving, "reach", () => this.#reach());
       case "compare":
-        return void this.#compare(message);
+        return void serveOnce(this.#serving, "compare", () => this.#compare(message));
       case "described":
-        return this.#describing.get(message.seq)?.(message.requests);
+        return void this.#describeCalls.resolve(message.seq, message.requests);
       case "problems":
         return void (this.problems = message.problems);
       case "leave":
@@ -216,22 +224,16 @@ export class HostSession {
   }
 
   async #reach(): Promise<void> {
-    if (this.#isReaching) return;
-    this.#isReaching = true;
     const isCutOff = await this.options.isCutOff();
-    this.#isReaching = false;
     this.options.frames.send({ kind: "reached", isCutOff });
   }
 
   async #compare({ seq, query }: Extract<HostMessage, { kind: "compare" }>): Promise<void> {
     const { compare, allowance, frames } = this.options;
-    if (this.#isComparing) return;
-    this.#isComparing = true;
     const differences = await compare(query).catch((error: unknown) => {
       if (error instanceof PatinaError) return null;
       throw error;
     });
-    this.#isComparing = false;
     allowance.left -= differences?.cost ?? 0;
     frames.send({ kind: "compared", seq, differences });
   }
@@ -239,10 +241,8 @@ export class HostSession {
   /** Polls the edges for a short time. The host repeats the request until its own timeout. */
   async #drain(localId: string, goal: EdgeGoal | undefined): Promise<void> {
     const { identity, mirror, frames, drain, allowance } = this.options;
-    if (this.#draining.has(localId) || this.#draining.size >= DRAINS_MAX) return;
     const id = restrictedMachineId(identity.name, localId);
     allowance.left -= DRAIN_UNITS;
-    this.#draining.add(localId);
     let result: DrainResult | null = goal ? { isDrained: false, edges: [] } : null;
     try {
       if (mirror.machines.has(id) || goal === "removed")
@@ -251,12 +251,26 @@ export class HostSession {
       // The host receives null, and knows whether its cordon has ended or has yet to be written.
       if (!(error instanceof PatinaError)) throw error;
     }
-    this.#draining.delete(localId);
     frames.send({ kind: "drained", id: localId, result });
   }
 
   #localId(id: string): string {
     return id.slice(restrictedMachineId(this.options.identity.name, "").length);
+  }
+}
+
+/** Runs `serve`, unless a request with the same key is still in `active`. */
+async function serveOnce<Key>(
+  active: Set<Key>,
+  key: Key,
+  serve: () => Promise<void>,
+): Promise<void> {
+  if (active.has(key)) return;
+  active.add(key);
+  try {
+    await serve();
+  } finally {
+    active.delete(key);
   }
 }
 

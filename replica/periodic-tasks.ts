@@ -37,7 +37,7 @@ interface TaskParts {
 }
 
 /** Starts the tasks. The caller must stop them when the replica stops. */
-export function startPeriodicTasks(parts: TaskParts): PeriodicTask {
+export function startPeriodicTasks(parts: TaskParts): Pick<PeriodicTask, "stop"> {
   const { core, store, certificates, saveMembers, log } = parts;
   const start = (periodMs: number, event: string, task: () => Promise<void>): PeriodicTask =>
     every(periodMs, task, (error) => log.warn?.(event, errorText(error)));

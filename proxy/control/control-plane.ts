@@ -7,6 +7,7 @@ import { awaitMissingRows } from "./completeness-gate.ts";
 import type {
   ControlContext,
   ControlService,
+  HostContext,
   ServiceHooks,
   ServiceKey,
   ServiceRequest,
@@ -19,20 +20,21 @@ export class ControlPlane {
   readonly #instances = new Map<ControlService, ServiceHooks | null>();
   /** The same instances, by their services and by the roles of those. */
   readonly #instancesByKey = new Map<ServiceKey<object>, object | null>();
+  /** The resources of each service, including one whose `start` has failed. */
+  readonly #resources = new Map<ControlService, DisposableStack>();
 
   /**
    * Starts the services in order. After the last service that has routes, the API starts to listen and
    * the replica joins its cluster, so later services delay neither. On failure, stops the services and
    * rejects.
    */
-  async start(
-    services: readonly ControlService[],
-    host: Omit<ControlContext, "find">,
-  ): Promise<void> {
-    const context: ControlContext = { ...host, find: (service) => this.find(service) };
+  async start(services: readonly ControlService[], host: HostContext): Promise<void> {
+    const find: ControlContext["find"] = (service) => this.find(service);
     const startAll = async (some: readonly ControlService[]): Promise<void> => {
       for (const service of some) {
-        const instance = await service.start(context);
+        const resources = new DisposableStack();
+        this.#resources.set(service, resources);
+        const instance = await service.start({ ...host, find, resources });
         this.#instances.set(service, instance);
         for (const key of [service, ...(service.roles ?? [])])
           this.#instancesByKey.set(key, instance);
@@ -64,8 +66,12 @@ export class ControlPlane {
 
   /** Stops the services in reverse order, without letting a slow one delay the others. */
   async stop(options: { readonly leave: boolean }): Promise<void> {
-    const instances = [...this.#instances.values()].reverse();
-    await Promise.all(instances.map(async (instance) => await instance?.stop?.(options)));
+    await Promise.all(
+      [...this.#resources].toReversed().map(async ([service, resources]) => {
+        resources.dispose();
+        await this.#instances.get(service)?.stop?.(options);
+      }),
+    );
   }
 }
 

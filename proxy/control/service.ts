@@ -54,8 +54,8 @@ export type ServiceKey<State extends object> = ControlService<State> | ServiceRo
 /** The optional members of a running service. Only one service may supply each of the API's hooks. */
 export interface ServiceHooks extends Omit<ApiHandlers, "routes"> {
   /**
-   * Stops the service's timers and threads. API requests may still be in progress. `leave` is true if
-   * the host is leaving the cluster, and false if only its process is being replaced.
+   * Runs after `ControlContext.resources` is disposed, for cleanup that must be awaited or depends on `leave`.
+   * `leave` is true if the host is leaving the cluster, and false if only its process is being replaced.
    */
   stop?(options: { readonly leave: boolean }): Promise<void> | void;
 }
@@ -84,6 +84,11 @@ export interface ControlContext {
   readonly replica: Replica;
   /** Resolves when the replica is first complete. `replica.completeness` has the current state. */
   readonly synced: Promise<void>;
+  /**
+   * The service's timers, channels and watches. They are disposed in reverse order when the service stops or
+   * the host's startup fails. API requests may still be in progress then.
+   */
+  readonly resources: DisposableStack;
   readonly log: Logger;
   readonly metrics: MetricWriter;
   readonly shared: SharedMemory;
@@ -112,6 +117,9 @@ export interface ControlContext {
   /** Returns the instance of a service that is earlier in the list, or null if it does not run here. */
   readonly find: <State extends object>(service: ServiceKey<State>) => State | null;
 }
+
+/** The part of the context that is the same for all services. */
+export type HostContext = Omit<ControlContext, "find" | "resources">;
 
 /** Memory that the replica's thread shares with the threads that proxy requests. */
 interface SharedMemory {

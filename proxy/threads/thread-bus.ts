@@ -135,6 +135,10 @@ export class ThreadBus {
     this.#senders.clear();
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   #send(topic: string, message: unknown): void {
     // oxlint-disable-next-line unicorn/require-post-message-target-origin -- This is not a window.
     this.#senders.getOrInsertComputed(topic, () => this.#open(topic)).postMessage(message);

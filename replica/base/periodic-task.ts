@@ -1,6 +1,6 @@
 /** Runs an asynchronous task at an interval, without letting its runs pile up behind a stalled disk or peer. */
 
-export interface PeriodicTask {
+export interface PeriodicTask extends Disposable {
   /** Starts no further run. A run in progress continues, and may fail because its resources have closed. */
   stop(): void;
 }
@@ -36,13 +36,12 @@ export function every(
   const firstMs = FIRST_MS.least + (isLocal ? 0 : Math.random() * (FIRST_MS.most - FIRST_MS.least));
   const first =
     periodMs > FIRST_MS.most ? setTimeout(() => void run(), firstMs).unref() : undefined;
-  return {
-    stop() {
-      isStopped = true;
-      clearInterval(timer);
-      clearTimeout(first);
-    },
+  const stop = (): void => {
+    isStopped = true;
+    clearInterval(timer);
+    clearTimeout(first);
   };
+  return { stop, [Symbol.dispose]: stop };
 }
 
 /** The lower bound lets startup finish, and lets the process that an upgrade has replaced drain. */

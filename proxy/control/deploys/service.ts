@@ -38,13 +38,13 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
     },
   ],
   describe: loadOperations,
-  start({ config, cluster, find }) {
+  start({ config, cluster, find, resources }) {
     const objects = find(OBJECTS_SERVICE);
     const checks = find(CHECKS_SERVICE)?.runner;
     const handover = find(HANDOVER_SERVICE);
     if (cluster === "global" || objects === null || handover === null || checks === undefined)
       return null;
-    const stopping = new AbortController();
+    const stopping = resources.adopt(new AbortController(), (one) => one.abort());
     const host = {
       publisher: objects.publisher,
       probes: checks,
@@ -53,7 +53,7 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
       isRestricted: config.uplink !== undefined,
       stopping: stopping.signal,
     };
-    return { host, objects, running: new Map(), stop: () => stopping.abort() };
+    return { host, objects, running: new Map() };
   },
 };
 

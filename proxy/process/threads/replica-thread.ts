@@ -41,7 +41,7 @@ import { PROBLEMS_SERVICE } from "../../control/monitoring/problems/service.ts";
 import { UPLINK_SERVICE } from "../../control/hosts/uplink/agent/service.ts";
 import { RESTRICTED_HOSTS_SERVICE } from "../../control/hosts/uplink/member/service.ts";
 import { ControlPlane } from "../../control/control-plane.ts";
-import type { ControlContext } from "../../control/service.ts";
+import type { HostContext } from "../../control/service.ts";
 import { loadServices, SERVICE_TABLES } from "../../control/services.ts";
 import { hostConditions } from "../../control/monitoring/problems/host-conditions.ts";
 import { DIAGNOSIS_SERVICE } from "../../control/monitoring/diagnosis/service.ts";
@@ -209,7 +209,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
   };
 }
 
-function controlContext(replica: Replica): Omit<ControlContext, "find"> {
+function controlContext(replica: Replica): HostContext {
   const { requestRings = [], usage, cells, rates } = data;
   return {
     config,

@@ -13,7 +13,7 @@ import { LocalTargets } from "../../../relay/host/local-targets.ts";
 
 export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = {
   name: "checks",
-  start({ config, mode, replica, log, metrics, stateFolder }) {
+  start({ config, mode, replica, log, metrics, stateFolder, resources }) {
     const [{ path }, { node }] = [config.db, config.replica];
     if (hasCopiedName(config)) {
       const text = `the clone at ${replica.gossipAddress} still has the original's name ${node}, so it runs no sources, health checks, relay or autostart`;
@@ -50,20 +50,13 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
       ownListeners: ownListenersOf({ config, mode }),
       log,
     });
+    resources.defer(() => runner.stop());
     runner.refresh();
     replica.onTransaction(() => runner.refresh());
-    const timers = [
-      // After a restore, this host's rows can also arrive from peers.
-      setInterval(() => runner.refresh(), RELOAD_PERIOD_MS),
-      setInterval(metricsReporter(runner, metrics), METRICS_PERIOD_MS),
-    ];
-    return {
-      runner,
-      stop() {
-        for (const timer of timers) clearInterval(timer);
-        runner.stop();
-      },
-    };
+    // After a restore, this host's rows can also arrive from peers.
+    resources.use(setInterval(() => runner.refresh(), RELOAD_PERIOD_MS));
+    resources.use(setInterval(metricsReporter(runner, metrics), METRICS_PERIOD_MS));
+    return { runner };
   },
 };
 

@@ -53,11 +53,13 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
   routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
   describe: () => import("./operations.ts"),
   async start(context) {
-    const { config, replica, log, find } = context;
+    const { config, replica, log, find, resources } = context;
     const { store, direct, versions } = replica;
+    resources.defer(closeSettingsThreads);
     const [routing, dns] = [config.routing, config.sources.dns];
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
     const drains = openDrains(context);
+    resources.defer(() => drains.close());
     const uplink = find(MACHINE_UPLINK_ROLE);
     const machineListeners = new Set<MachineListener>();
     const local = createObjectBackend({
@@ -76,6 +78,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     });
     const targets = new LocalTargets(config, context.stateFolder);
     const regions = openOtherRegions(context);
+    resources.defer(() => regions.close());
     const publisher = await Publisher.open({
       backend: uplink === null ? local : restrictToMachines(local, uplink),
       store,
@@ -102,10 +105,12 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     });
     const listTokens = () => find(TOKENS_SERVICE)?.tokens?.appTokens ?? [];
     const addresses = new AddressLimits({ config, targets, store, publisher, listTokens, log });
+    resources.defer(() => addresses.stop());
     machineListeners.add(addresses.machineWritten);
     const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
-    const lookups = followNames(publisher, dns.interval_ms, log);
+    resources.defer(() => sweeper.stop());
+    resources.use(followNames(publisher, dns.interval_ms, log));
     return {
       publisher,
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
@@ -117,14 +122,6 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
         ...config.certificates.internal_zones,
       ],
       findTokens: () => find(TOKENS_SERVICE),
-      stop() {
-        lookups.stop();
-        sweeper.stop();
-        addresses.stop();
-        drains.close();
-        regions.close();
-        closeSettingsThreads();
-      },
     };
   },
 };

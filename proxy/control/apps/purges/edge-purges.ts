@@ -40,12 +40,11 @@ import { VersionsFile } from "./versions-file.ts";
 interface EdgePurges {
   /** See `EdgeSurvey.poll`. */
   readonly pollEdges: (id: PurgeId) => Promise<readonly EdgeConfirmation[]>;
-  stop(): void;
 }
 
 type Context = Pick<
   ControlContext,
-  "config" | "cluster" | "stateFolder" | "replica" | "synced" | "log"
+  "config" | "cluster" | "stateFolder" | "replica" | "synced" | "resources" | "log"
 > & {
   readonly writer: Pick<PurgeWriter, "write">;
 };
@@ -56,44 +55,41 @@ export function startEdgePurges(context: Context, listEdges: ListEdges): Promise
 }
 
 async function startForwarding(context: Context, listEdges: ListEdges): Promise<EdgePurges> {
-  const { config, replica, log } = context;
-  const bus = new ThreadBus(config);
-  let isStopped = false;
+  const { config, replica, resources, log } = context;
+  const bus = resources.use(new ThreadBus(config));
   const onEvent = async (event: PurgeRowEvent): Promise<void> => {
     const rank = event.kind === "rows" ? await readRank(context, listEdges) : 0;
-    if (!isStopped) bus.publish(REGIONAL_PURGES, { event, rank });
+    if (!resources.disposed) bus.publish(REGIONAL_PURGES, { event, rank });
   };
   const follower = new RowFollower({ store: replica.store, onEvent, log });
+  resources.defer(() => follower.stop());
   bus.serve(PUBLISH_PURGES, (statements) => replica.publish(statements));
   bus.serve(READ_APP_MACHINES, (apps) => readMachines(replica.store, apps));
   const changes = new MachineChanges(replica.store);
+  resources.defer(() => changes.stop());
   bus.serve(TAKE_MACHINE_CHANGES, () => changes.take());
   bus.serve(READ_EDGE_RANK, () => readRank(context, listEdges));
   bus.onServing(POLL_PURGE, () => follower.restart());
   await follower.start();
   const republished = await watchRepublishedApps(replica.store, new PurgeOutbox(), log);
-  return {
-    pollEdges: bus.caller(POLL_PURGE, CALL_MS_MAX),
-    stop() {
-      isStopped = true;
-      follower.stop();
-      changes.stop();
-      republished.stop();
-      bus.close();
-    },
-  };
+  resources.defer(() => republished.stop());
+  return { pollEdges: bus.caller(POLL_PURGE, CALL_MS_MAX) };
 }
 
 async function startApplying(context: Context, listEdges: ListEdges): Promise<EdgePurges> {
-  const { config, cluster, replica, synced, log } = context;
+  const { config, cluster, replica, synced, resources, log } = context;
   const { actorId, direct, store } = replica;
-  const [bus, outbox, ledger] = [new ThreadBus(config), new PurgeOutbox(), new PurgeLedger()];
+  const outbox = new PurgeOutbox();
+  resources.defer(() => outbox.send({ kind: "suspend" }));
+  const bus = resources.use(new ThreadBus(config));
+  const ledger = new PurgeLedger();
   const survey = new EdgeSurvey({
     self: { id: config.replica.node, actorId },
     direct,
     listEdges,
     hasApplied: (id) => ledger.hasApplied(id),
   });
+  resources.defer(() => survey.stop());
   const apply = (from: Cluster, event: PurgeRowEvent): void => {
     const message = ledger.handle(from, event, Date.now());
     if (message !== null) outbox.send(message);
@@ -103,12 +99,14 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
   void synced.then(() => (isSynced = true));
   const publish: typeof replica.publish = async (all) => isSynced && (await replica.publish(all));
   const copier = cluster === "global" ? new PurgeCopier({ ledger, publish, log }) : null;
+  resources.defer(() => copier?.stop());
   const publishers = new Map([[cluster, publish]]);
   const onEvent = (event: PurgeRowEvent): void => {
     apply(cluster, event);
     copier?.globalChanged(event);
   };
   const follower = new RowFollower({ store, onEvent, log });
+  resources.defer(() => follower.stop());
   await follower.start();
   if (copier !== null) {
     bus.subscribe(REGIONAL_PURGES, ({ event, rank }) => {
@@ -118,8 +116,9 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
     bus.serve(POLL_PURGE, (id) => survey.poll(id));
     publishers.set("regional", bus.caller(PUBLISH_PURGES, CALL_MS_MAX));
   }
-  const deploys = await watchDeploys(context, { bus, outbox });
+  await watchDeploys(context, { bus, outbox });
   const republished = await watchRepublishedApps(store, outbox, log);
+  resources.defer(() => republished.stop());
   const deleteExpiredRows = async (): Promise<void> => {
     await Promise.all(
       [...publishers].map(async ([from, commit]) => {
@@ -132,27 +131,22 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
   const sweep = every(SWEEP_MS * (1 + Math.random()), deleteExpiredRows, (error) => {
     log.warn?.("not-published", `cannot delete expired cache purges: ${errorText(error)}`);
   });
-  return {
-    pollEdges: (id) => survey.poll(id),
-    stop() {
-      for (const part of [sweep, follower, survey, copier, deploys, republished]) part?.stop();
-      bus.close();
-      outbox.send({ kind: "suspend" });
-    },
-  };
+  resources.use(sweep);
+  return { pollEdges: (id) => survey.poll(id) };
 }
 
 /** Every edge of a region sees its deploys. Only the edges of other regions need a replicated purge. */
 async function watchDeploys(
   context: Context,
   { bus, outbox }: { bus: ThreadBus; outbox: PurgeOutbox },
-): Promise<{ stop(): void }> {
-  const { cluster, log, replica, writer } = context;
+): Promise<void> {
+  const { cluster, log, replica, resources, writer } = context;
   const { store } = replica;
   const isGlobal = cluster === "global";
   const readRegionalRank = bus.caller(READ_EDGE_RANK, CALL_MS_MAX);
   const takeRegionalChanges = bus.caller(TAKE_MACHINE_CHANGES, CALL_MS_MAX);
   const changes = new MachineChanges(store);
+  resources.defer(() => changes.stop());
   const watcher = new DeployWatcher({
     store,
     directory: createAppDirectory(store),
@@ -169,13 +163,8 @@ async function watchDeploys(
     file: new VersionsFile(context.stateFolder),
     log,
   });
+  resources.defer(() => watcher.stop());
   await watcher.start();
-  return {
-    stop() {
-      watcher.stop();
-      changes.stop();
-    },
-  };
 }
 
 /** Returns the number of live edges in this cluster whose names precede this edge's. */

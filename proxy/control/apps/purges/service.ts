@@ -16,7 +16,7 @@ export const PURGES_SERVICE: ControlService<PurgeState> = {
   needsMembership: true,
   describe: () => import("./operations.ts"),
   async start(context) {
-    const { config, mode, replica, log } = context;
+    const { config, mode, replica, log, resources } = context;
     const { direct, store } = replica;
     const [allEdges, hosts] = [cacheEdgeList(store), context.find(ABSENT_HOSTS_ROLE)?.hosts];
     const isGone = (actorId: ActorId): boolean => hosts?.isGone(actorId) === true;
@@ -33,15 +33,12 @@ export const PURGES_SERVICE: ControlService<PurgeState> = {
       edge &&
       (async (id: PurgeId) => withoutGoneEdges(await edge.pollEdges(id), await allEdges(), isGone));
     const waiter = new PurgeWaiter({ direct, listEdges, pollEdges, log });
+    resources.defer(() => waiter.stop());
     return {
       writer,
       waiter,
       waitsByApp: new Map(),
       directory: createAppDirectory(store),
-      stop() {
-        waiter.stop();
-        edge?.stop();
-      },
     };
   },
 };

@@ -21,24 +21,19 @@ export const REGIONS_SERVICE: ControlService<Pick<AppCounts, "read">> = {
     },
   ],
   describe: () => import("./operations.ts"),
-  start({ config, mode, cluster, replica }) {
+  start({ config, mode, cluster, replica, resources }) {
     if (mode !== "edge") return null;
     if (cluster !== "global" && config.global === undefined)
       return { read: () => Promise.resolve([]) };
-    const bus = new ThreadBus(config);
+    const bus = resources.use(new ThreadBus(config));
     if (cluster !== "global") {
       const call = bus.caller(COUNT_APPS, COUNT_TIMEOUT_MS);
-      return { read: () => call(null), stop: () => bus.close() };
+      return { read: () => call(null) };
     }
     const counts = new AppCounts(replica.store);
+    resources.defer(() => counts.stop());
     bus.serve(COUNT_APPS, () => counts.read());
-    return {
-      read: () => counts.read(),
-      stop() {
-        counts.stop();
-        bus.close();
-      },
-    };
+    return { read: () => counts.read() };
   },
 };
 

@@ -10,7 +10,7 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
   name: "tokens",
   routes: TOKEN_ROUTES,
   describe: () => import("./operations.ts"),
-  async start({ config, replica, log }) {
+  async start({ config, replica, log, resources }) {
     const { store, direct, completeness } = replica;
     const tokens = isApiOpen(config.api)
       ? null
@@ -18,15 +18,10 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
     const awaitRows = () => completeness.awaitComplete();
     const { node } = config.replica;
     const deletions = await AppDeletions.start({ store, direct, awaitRows, node, tokens, log });
+    resources.defer(() => deletions.stop());
     const follower = tokens && (await followProtectedApps(store, tokens, log));
-    return {
-      ...acceptTokens(tokens),
-      deletions,
-      stop() {
-        follower?.stop();
-        deletions.stop();
-      },
-    };
+    resources.defer(() => follower?.stop());
+    return { ...acceptTokens(tokens), deletions };
   },
 };
 

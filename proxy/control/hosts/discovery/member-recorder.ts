@@ -11,21 +11,20 @@ import type { ControlContext } from "../../service.ts";
 import { replaceIfChanged } from "../enrollment/host/renewed-files.ts";
 import { KNOWN_MEMBERS_MAX, knownMembersFileOf } from "./known-members.ts";
 
-type Context = Pick<ControlContext, "config" | "replica" | "synced" | "log">;
+type Context = Pick<ControlContext, "config" | "replica" | "synced" | "resources" | "log">;
 
-/** Returns a function that stops the recording. */
-export async function recordMembers(context: Context): Promise<() => void> {
-  const { config, replica, synced, log } = context;
+/** Records the members until the service stops. */
+export async function recordMembers(context: Context): Promise<void> {
+  const { config, replica, synced, resources, log } = context;
   const file = knownMembersFileOf(config);
-  if (file === null) return () => undefined;
-  let isStopped = false;
+  if (file === null) return;
   let retry: NodeJS.Timeout | undefined;
   const update = serialTask(async () => {
     clearTimeout(retry);
     try {
-      if (!isStopped) await save(context, file);
+      if (!resources.disposed) await save(context, file);
     } catch (error) {
-      if (isStopped) return;
+      if (resources.disposed) return;
       const effect = "this host may act as a new cluster if it loses its database";
       log.warn?.("members-not-saved", `cannot write ${file}, so ${effect}: ${errorText(error)}`);
       retry = setTimeout(() => void update(), RETRY_MS).unref();
@@ -33,11 +32,10 @@ export async function recordMembers(context: Context): Promise<() => void> {
   });
   const watch = await watchKeys(replica, "nodes", { onKeys: () => void update() });
   void synced.then(update);
-  return () => {
-    isStopped = true;
+  resources.defer(() => {
     clearTimeout(retry);
     watch?.close();
-  };
+  });
 }
 
 async function save({ config, replica }: Context, file: string): Promise<void> {

@@ -35,10 +35,11 @@ function createSearch(lastReceivedMs: number, overrides: object = {}) {
     store: { select: () => Promise.resolve([["192.0.2.3:8787"]]) },
   };
   const gossip = { bootstrap: ["localhost:9"], tls, ...overrides };
-  const context = { config: { gossip }, replica, log: {} };
+  const resources = new DisposableStack();
+  const context = { config: { gossip }, replica, resources, log: {} };
   const search = new MemberSearch(context as never, { directory: null, contactSigner });
   onTestFinished(() => {
-    search.stop();
+    resources.dispose();
     rmSync(directory, { recursive: true });
   });
   return { search, announce, contactSigner };

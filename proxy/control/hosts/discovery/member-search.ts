@@ -10,7 +10,7 @@ import { STANDALONE_ADDRESS } from "../../../../replica/types.ts";
 import type { ControlContext } from "../../service.ts";
 import { readListedMembers } from "../enrollment/host/renewed-files.ts";
 
-type Context = Pick<ControlContext, "config" | "replica" | "log">;
+type Context = Pick<ControlContext, "config" | "replica" | "resources" | "log">;
 
 interface Parts {
   /** Null on a member. */
@@ -21,7 +21,6 @@ interface Parts {
 export class MemberSearch {
   readonly #context: Context;
   readonly #parts: Parts;
-  readonly #timer: NodeJS.Timeout;
   /** Number of consecutive ticks without a member. */
   #ticks = 0;
   #isAnnouncing = false;
@@ -29,11 +28,7 @@ export class MemberSearch {
   constructor(context: Context, parts: Parts) {
     this.#context = context;
     this.#parts = parts;
-    this.#timer = setInterval(() => void this.tick(), TICK_MS).unref();
-  }
-
-  stop(): void {
-    clearInterval(this.#timer);
+    context.resources.use(setInterval(() => void this.tick(), TICK_MS).unref());
   }
 
   async tick(): Promise<void> {

@@ -10,16 +10,10 @@ export const DISCOVERY_SERVICE: ControlService = {
     if (uplink === null && context.config.gossip.standalone) return null;
     const { MemberSearch } = await import("./member-search.ts");
     const { recordMembers } = await import("./member-recorder.ts");
-    const stopRecording = await recordMembers(context);
-    const search = new MemberSearch(context, {
+    await recordMembers(context);
+    return new MemberSearch(context, {
       directory: uplink?.directory ?? null,
       contactSigner: () => enrollment?.contactSigner(),
     });
-    return {
-      stop() {
-        search.stop();
-        stopRecording();
-      },
-    };
   },
 };

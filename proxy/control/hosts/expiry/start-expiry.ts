@@ -23,9 +23,10 @@ export interface Expiry {
   readonly isPredecessor: (certificate: X509Certificate) => boolean;
 }
 
-export async function startExpiry(context: ControlContext): Promise<Expiry & { stop(): void }> {
-  const { config, mode, cluster, stateFolder, replica, log } = context;
+export async function startExpiry(context: ControlContext): Promise<Expiry> {
+  const { config, mode, cluster, stateFolder, replica, resources, log } = context;
   const removals = new RemovalStore(stateFolder);
+  resources.defer(() => removals.close());
   let [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
   const hosts = new HostExpiry({
     replica,
@@ -42,6 +43,7 @@ export async function startExpiry(context: ControlContext): Promise<Expiry & { s
     log,
   });
   await hosts.start();
+  resources.defer(() => hosts.stop());
   removals.watch(config, () => {
     [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
   });
@@ -51,21 +53,13 @@ export async function startExpiry(context: ControlContext): Promise<Expiry & { s
   replica.rejectCertificates(
     (certificate) => !verifyHost(certificate, HOST_POLICIES.gossip, evidence, Date.now()).ok,
   );
-  const bus = new ThreadBus(config);
+  const bus = resources.use(new ThreadBus(config));
   bus.subscribe(PEER_SEEN, (der) => {
     const certificate = new X509Certificate(der);
     if (isPredecessor(certificate)) bus.publish(PEER_SUPERSEDED, pinOf(certificate.publicKey));
   });
   bus.publish(PEERS_WANTED, null);
-  return {
-    hosts,
-    isPredecessor,
-    stop() {
-      hosts.stop();
-      removals.close();
-      bus.close();
-    },
-  };
+  return { hosts, isPredecessor };
 }
 
 async function watchPredecessors(

@@ -9,11 +9,12 @@ export const GRANTS_SERVICE: ControlService<GrantsState> = {
   routes: [...GRANT_ROUTES, ...APPROVAL_ROUTES],
   needsMembership: true,
   describe: () => import("./operations.ts"),
-  start({ config, cluster, mode, replica, synced, log }) {
+  start({ config, cluster, mode, replica, synced, log, resources }) {
     if (cluster === "global" || config.uplink !== undefined) return null;
     const lacksRelay = mode === "edge" && config.relay.mode === "off";
     const edgeWithoutRelay = lacksRelay ? config.replica.node : undefined;
     const grants = new Grants({ replica, synced, log, edgeWithoutRelay });
-    return { grants, stop: () => grants.stop() };
+    resources.defer(() => grants.stop());
+    return { grants };
   },
 };

@@ -6,7 +6,7 @@ import type { ControlContext, ControlService } from "../../service.ts";
 
 export const OWN_ADDRESS_SERVICE: ControlService = {
   name: "own-address",
-  start({ config, log }) {
+  start({ config, log, resources }) {
     if (config.gossip.standalone) return null;
     const { host } = splitHostPort(config.gossip.addr);
     const text = `this host lacks its gossip address ${host}, so it cannot reach other hosts; if the address has changed, stop Patina and ${describeFix(config)}`;
@@ -18,8 +18,8 @@ export const OWN_ADDRESS_SERVICE: ControlService = {
       setCondition(log, "address-missing", isMissing ? text : null, { host });
     };
     void check();
-    const timer = setInterval(() => void check(), INTERVAL_MS).unref();
-    return { stop: () => clearInterval(timer) };
+    resources.use(setInterval(() => void check(), INTERVAL_MS).unref());
+    return {};
   },
 };
 

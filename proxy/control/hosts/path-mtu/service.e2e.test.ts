@@ -8,12 +8,13 @@ test("the path prober keeps running, and retries its socket, while the host lack
   onTestFinished(() => void vi.useRealTimers());
   const lines: string[] = [];
   const context = {
+    resources: new DisposableStack(),
     config: { gossip: { addr: "192.0.2.1:8787", max_mtu: 1_350 } },
     replica: { status: () => ({ members: [{ address: "127.0.0.1:9", state: "alive" }] }) },
     log: createLogger({ level: "debug", nowMs: () => 0, write: (line) => void lines.push(line) }),
   };
-  const service = await PATH_MTU_SERVICE.start(context as unknown as ControlContext);
+  await PATH_MTU_SERVICE.start(context as unknown as ControlContext);
   await vi.advanceTimersByTimeAsync(60_000);
-  await service?.stop?.({ leave: false });
+  context.resources.dispose();
   expect(lines.filter((line) => line.includes("EADDRNOTAVAIL")).length).toBeGreaterThan(1);
 });

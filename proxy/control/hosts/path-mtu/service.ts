@@ -14,12 +14,11 @@ export const PATH_MTU_SERVICE: ControlService = {
 class PathWatch {
   readonly #context: ControlContext;
   readonly #prober: PathProber;
-  readonly #timer: NodeJS.Timeout;
   #socket: Socket | null = null;
   #reported: string | null = null;
 
   constructor(context: ControlContext) {
-    const { config, replica } = context;
+    const { config, replica, resources } = context;
     this.#context = context;
     this.#prober = new PathProber({
       largeBytes: config.gossip.max_mtu,
@@ -34,12 +33,8 @@ class PathWatch {
         this.#socket?.send(packet, port, host, () => undefined);
       },
     });
-    this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
-  }
-
-  stop(): void {
-    clearInterval(this.#timer);
-    this.#socket?.close();
+    resources.defer(() => void this.#socket?.close());
+    resources.use(setInterval(() => this.#tick(), TICK_MS).unref());
   }
 
   /** Leaves `#socket` null if the host lacks its address, which `bind` reports before it returns. */

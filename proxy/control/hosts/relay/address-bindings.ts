@@ -53,11 +53,8 @@ export async function watchAddressOwners(
   });
   const run = (): void => void review().catch(onError);
   const watch = await watchKeys(context.replica.store, "nodes", { onKeys: run });
-  const timer = setInterval(run, REVIEW_MS).unref();
-  signal.addEventListener("abort", () => {
-    watch?.close();
-    clearInterval(timer);
-  });
+  context.resources.defer(() => watch?.close());
+  context.resources.use(setInterval(run, REVIEW_MS).unref());
 }
 
 async function reviewMachine(

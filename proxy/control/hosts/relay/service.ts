@@ -11,6 +11,7 @@ export const RELAY_SERVICE: ControlService = {
     if (publisher === undefined || cluster === "global") return null;
     const wasEnabled = publisher.origins.has(objectKey("nodes", publisher.nodeId));
     if (config.relay.mode === "off" && !wasEnabled) return null;
-    return await (await import("./start-relay.ts")).startRelay(context, publisher);
+    await (await import("./start-relay.ts")).startRelay(context, publisher);
+    return {};
   },
 };

@@ -15,26 +15,21 @@ import {
 import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
-import type { ControlContext, ServiceHooks } from "../../service.ts";
+import type { ControlContext } from "../../service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { ForeignEndpoints } from "./foreign-endpoints.ts";
 import { followServices, sendServices } from "./service-feed.ts";
 import { watchAddressOwners } from "./address-bindings.ts";
 
-export async function startRelay(
-  context: ControlContext,
-  publisher: Publisher,
-): Promise<ServiceHooks> {
-  const { config, log } = context;
-  const stopping = new AbortController();
-  const { signal } = stopping;
+export async function startRelay(context: ControlContext, publisher: Publisher): Promise<void> {
+  const { config, resources, log } = context;
   assertRelayCertificate(config);
-  const bus = new ThreadBus(config);
-  signal.addEventListener("abort", () => bus.close());
+  const bus = resources.use(new ThreadBus(config));
+  const { signal } = resources.adopt(new AbortController(), (one) => one.abort());
   if (hasCopiedName(config)) {
     // A clone must not point the original's services at its own relay, which still needs a list to start.
     sendServices(bus, new Map());
-    return { stop: () => stopping.abort() };
+    return;
   }
   const failures = new Repeats();
   const onError = (error: unknown): void => {
@@ -75,7 +70,6 @@ export async function startRelay(
     }
   };
   void keepApplied();
-  return { stop: () => stopping.abort() };
 }
 
 /** Sends the relay of an outbound-only host the edges to dial. */

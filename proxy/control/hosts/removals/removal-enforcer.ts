@@ -25,7 +25,14 @@ import { RemovalGossip, REMOVALS_TOPIC } from "./removal-gossip.ts";
 
 type Context = Pick<
   ControlContext,
-  "config" | "cluster" | "stateFolder" | "replica" | "synced" | "log" | "reportRemoved"
+  | "config"
+  | "cluster"
+  | "stateFolder"
+  | "replica"
+  | "synced"
+  | "resources"
+  | "log"
+  | "reportRemoved"
 >;
 
 export class RemovalEnforcer {
@@ -37,11 +44,8 @@ export class RemovalEnforcer {
   readonly #own: OwnRemoval;
   readonly #gossip: RemovalGossip;
   readonly #authorityFile: FileWatch;
-  readonly #timer: NodeJS.Timeout;
-  readonly #maintenance: PeriodicTask;
   /** Runs on a joined host until its first sync. */
   readonly #peerCheck: PeriodicTask | null;
-  readonly #stopListening: () => void;
   readonly #saveFailures = new Repeats();
   #authorities: ReadonlyMap<string, KeyObject>;
   #removedKeys: ReadonlySet<string>;
@@ -49,13 +53,13 @@ export class RemovalEnforcer {
   #isRemoved = false;
 
   constructor(context: Context, caFile: string, certificateFile: string) {
-    const { config, stateFolder, replica, log } = context;
+    const { config, stateFolder, replica, resources, log } = context;
     this.#context = context;
     this.#certificateFile = certificateFile;
     this.#authorityFile = watchFiles([caFile], () => (this.#authorities = readAuthorities(caFile)));
     this.#authorities = readAuthorities(caFile);
     this.#own = new OwnRemoval(stateFolder, certificateFile);
-    this.#store = new RemovalStore(stateFolder, log);
+    this.#store = resources.adopt(new RemovalStore(stateFolder, log), (store) => store.close());
     this.#removedKeys = this.#store.keys;
     this.#gossip = new RemovalGossip({
       direct: replica.direct,
@@ -66,23 +70,27 @@ export class RemovalEnforcer {
     });
     this.#store.watch(config, () => this.#enforce());
     this.#enforce();
-    this.#stopListening = replica.direct.listen(REMOVALS_TOPIC, (sender, message) =>
-      this.#gossip.receive(sender, message),
+    resources.defer(
+      replica.direct.listen(REMOVALS_TOPIC, (sender, message) =>
+        this.#gossip.receive(sender, message),
+      ),
     );
     replica.onRemovalStream((stream) => this.#serve(stream));
-    this.#peerCheck = config.renewal === undefined ? null : this.#checkPeers();
+    this.#peerCheck = config.renewal === undefined ? null : resources.use(this.#checkPeers());
     void context.synced.then(() => {
       this.#hasSynced = true;
       this.#peerCheck?.stop();
     });
-    this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
-    this.#maintenance = every(
-      MAINTENANCE_MS,
-      () => this.#maintain(),
-      (error) => {
-        const text = `cannot delete an expired removal: ${errorText(error)}`;
-        context.log.warn?.("removal-not-deleted", text);
-      },
+    resources.use(setInterval(() => this.#tick(), TICK_MS).unref());
+    resources.use(
+      every(
+        MAINTENANCE_MS,
+        () => this.#maintain(),
+        (error) => {
+          const text = `cannot delete an expired removal: ${errorText(error)}`;
+          context.log.warn?.("removal-not-deleted", text);
+        },
+      ),
     );
   }
 
@@ -109,11 +117,6 @@ export class RemovalEnforcer {
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.#timer);
-    this.#maintenance.stop();
-    this.#peerCheck?.stop();
-    this.#stopListening();
-    this.#store.close();
     await this.#save();
   }
 

@@ -32,12 +32,12 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
   name: "dashboard",
   routes: DASHBOARD_ROUTES,
   describe: () => import("./operations.ts"),
-  start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log, find }) {
+  start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log, find, resources }) {
     const { node, region } = config.replica;
     const common = { findPage, hasAuth: !isApiOpen(config.api) };
     if (cluster === "global") {
-      const stop = mode === "edge" ? relayForGlobalCluster(config, replica) : () => undefined;
-      return { ...common, data: null, stop };
+      if (mode === "edge") resources.defer(relayForGlobalCluster(config, replica));
+      return { ...common, data: null };
     }
     const problems = find(PROBLEMS_SERVICE);
     if (mode !== "edge" || problems === null) {
@@ -57,17 +57,15 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       ask: queryEdge,
       log,
     });
+    resources.defer(() => member.stop());
     if (config.global !== undefined) problems.setRegions(() => member.problemsElsewhere());
     const site = common.hasAuth ? new DashboardSite(stateFolder, replica.serveApi) : undefined;
+    resources.defer(() => site?.stop());
     return {
       ...common,
       site,
       sessions,
       data: { host: { node, region, kind: "edge" }, backend: () => member.backend() },
-      stop() {
-        site?.stop();
-        member.stop();
-      },
     };
   },
 };

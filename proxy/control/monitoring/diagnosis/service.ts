@@ -29,7 +29,6 @@ const loadSteps = lazyImport(() => import("./request-steps.ts"));
 
 class Diagnosis {
   readonly #context: ControlContext;
-  readonly #resources = new DisposableStack();
   /** Null on a worker host, and for the global replica. */
   readonly #edge: DiagnosedEdge | null;
   readonly #clock: ClockWatch | undefined;
@@ -40,7 +39,7 @@ class Diagnosis {
     if (config.gossip.standalone) return;
     const clock = new ClockWatch({ node: config.replica.node, direct: replica.direct, log });
     this.#clock = clock;
-    this.#resources.defer(() => clock.stop());
+    this.#context.resources.defer(() => clock.stop());
     this.#repeat(CLOCK_PERIOD_MS, () => clock.probe());
     if (this.#edge !== null) this.#watchHosts();
   }
@@ -63,13 +62,9 @@ class Diagnosis {
   readonly isClockDisputed = async (): Promise<boolean> =>
     (await this.#clock?.isDisputed()) === true;
 
-  stop(): void {
-    this.#resources.dispose();
-  }
-
   #watchTraffic(): DiagnosedEdge {
     const { config, replica, shared, queryEdge, log, find } = this.#context;
-    const bus = this.#resources.adopt(new ThreadBus(config), (one) => one.close());
+    const bus = this.#context.resources.use(new ThreadBus(config));
     const findChain = bus.caller(FIND_SERVED_CHAIN, CALL_TIMEOUT_MS);
     const usage = shared.usage && new UsageReader(shared.usage);
     const apps = new FailingApps(log, (app) => responseCountsOf(usage, app));
@@ -122,7 +117,7 @@ class Diagnosis {
       // A thread that does not respond is reported by the watchdog.
       log.debug?.("diagnosis-failed", `a condition was not updated: ${errorText(error)}`);
     });
-    this.#resources.defer(() => repeated.stop());
+    this.#context.resources.use(repeated);
   }
 }
 

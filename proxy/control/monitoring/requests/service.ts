@@ -7,10 +7,11 @@ export const REQUESTS_SERVICE: ControlService<RequestState> = {
   name: "requests",
   routes: REQUEST_ROUTES,
   describe: () => import("./operations.ts"),
-  start({ config, shared: { requestRings: rings } }) {
+  start({ config, shared: { requestRings: rings }, resources }) {
     if (rings.length === 0) return { store: null };
     const { replica, proxy } = config;
     const store = new RequestStore({ rings, slowMs: proxy.slow_request_ms, node: replica.node });
-    return { store, stop: () => store.close() };
+    resources.defer(() => store.close());
+    return { store };
   },
 };

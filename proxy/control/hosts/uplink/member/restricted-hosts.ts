@@ -76,16 +76,14 @@ export class RestrictedHosts {
   #loading: Promise<Carrier> | null = null;
   #carrier: Carrier | null = null;
   #queries: Promise<QueryServer> | null = null;
-  #timer: NodeJS.Timeout | undefined;
   #live = { members: new Set<ActorId>(), atMs: -Infinity };
   #writeFailedMs = -Infinity;
   #sendToEdge: (edge: ActorId, message: AutostartMessage) => void = () => undefined;
   #hasProblems = false;
   #hasSynced = false;
-  #isStopped = false;
 
   constructor(context: ControlContext, parts: Parts) {
-    const { config, mode, replica, log, stateFolder } = context;
+    const { config, mode, replica, log, stateFolder, resources } = context;
     this.#context = context;
     this.#parts = parts;
     this.view = new ClusterView({
@@ -112,17 +110,22 @@ export class RestrictedHosts {
       : null;
     this.#removals = new RemovalStore(stateFolder);
     this.#removedKeys = this.#removals.keys;
+    for (const part of [this.view, this.#requests, this.#sessions, this.#reach, this.#contact])
+      resources.defer(() => part.stop());
+    resources.defer(() => this.#removals.close());
+    resources.defer(() => this.#listener?.close());
+    resources.defer(() => this.#carrier?.stop());
     void context.synced.then(() => (this.#hasSynced = true));
   }
 
   async start(): Promise<void> {
-    const { config, replica, log, stateFolder } = this.#context;
+    const { config, replica, log, stateFolder, resources } = this.#context;
     await this.view.start();
     this.#removals.watch(config, () => {
       this.#removedKeys = this.#removals.keys;
       this.#carrier?.removalsChanged();
     });
-    this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
+    resources.use(setInterval(() => this.#tick(), TICK_MS).unref());
     const { addr, tls } = config.gossip;
     if (!acceptsRestrictedHosts(config) || tls?.ca_file === undefined) return;
     const { host, port } = splitHostPort(addr);
@@ -205,19 +208,6 @@ export class RestrictedHosts {
     this.#sendToEdge = send;
   }
 
-  stop(): void {
-    this.#isStopped = true;
-    clearInterval(this.#timer);
-    this.#carrier?.stop();
-    this.#listener?.close();
-    this.#removals.close();
-    this.#contact.stop();
-    this.#reach.stop();
-    this.#sessions.stop();
-    this.#requests.stop();
-    this.view.stop();
-  }
-
   #hostChanged(host: string): void {
     this.#presence?.review(host);
     if (this.#carrier !== null) this.#carrier.leasesChanged(host);
@@ -281,7 +271,7 @@ export class RestrictedHosts {
           if (this.view.edgeActors.has(edge) || isUnlisted) this.#sendToEdge(edge, message);
         },
       });
-      if (this.#isStopped) carrier.stop();
+      if (this.#context.resources.disposed) carrier.stop();
       else for (const host of this.view.book.holders.keys()) carrier.leasesChanged(host);
       return (this.#carrier = carrier);
     }));

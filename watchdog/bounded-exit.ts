@@ -17,7 +17,7 @@ export function waitAtExit(wait: ExitWait): void {
 function onExit(code: number): void {
   if (!waits.map((wait) => wait()).includes(false)) return;
   // This path works even if an upgrade has deleted the executable.
-  const node = process.platform === "linux" ? "/proc/self/exe" : process.execPath;
+  const node = "/proc/self/exe";
   // The archive's Node finds its libatomic through this variable. NODE_OPTIONS could load code.
   const { LD_LIBRARY_PATH } = process.env;
   const env = LD_LIBRARY_PATH === undefined ? {} : { LD_LIBRARY_PATH };

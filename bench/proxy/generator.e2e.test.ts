@@ -98,24 +98,21 @@ describe("uploads over HTTP/2", () => {
   });
 });
 
-test.runIf(process.platform === "linux")(
-  "connectionsByLoop counts each event loop's connections",
-  async () => {
-    const server = createServer((socket) => socket.pipe(socket));
-    const port = await open(server);
-    const clients = await Promise.all(
-      Array.from({ length: 3 }, async () => {
-        const client = connect(port, "127.0.0.1");
-        stack.defer(() => void client.destroy());
-        client.write("x");
-        // Once the echo arrives, the server's event loop is watching the socket.
-        await once(client, "data");
-        return client;
-      }),
-    );
-    expect(connectionsByLoop(process.pid, port)).toEqual([clients.length]);
-  },
-);
+test("connectionsByLoop counts each event loop's connections", async () => {
+  const server = createServer((socket) => socket.pipe(socket));
+  const port = await open(server);
+  const clients = await Promise.all(
+    Array.from({ length: 3 }, async () => {
+      const client = connect(port, "127.0.0.1");
+      stack.defer(() => void client.destroy());
+      client.write("x");
+      // Once the echo arrives, the server's event loop is watching the socket.
+      await once(client, "data");
+      return client;
+    }),
+  );
+  expect(connectionsByLoop(process.pid, port)).toEqual([clients.length]);
+});
 
 /** Starts a server that passes each request to a callback, and returns its port. */
 function listen(onRequest: (write: (answer: string) => void) => void): Promise<number> {

@@ -40,8 +40,8 @@ export const bench: Bench = {
 
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const { stack, runs, flags, steal, note, progress } = context;
-  if (process.platform !== "linux" || !has("cc", "--version")) {
-    return note("skipping TCP: its load generator needs Linux and a C compiler");
+  if (!has("cc", "--version")) {
+    return note("skipping TCP: its load generator needs a C compiler");
   }
   const seconds = Number(flags.get("seconds") ?? 2);
   const cluster = await LocalCluster.create(context);

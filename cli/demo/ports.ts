@@ -53,8 +53,7 @@ async function close(server: Server): Promise<void> {
 
 /**
  * Lowest port to use, above those of common services. A port is reserved by listening on the port
- * `CLAIM_DISTANCE` above it, which is still below the ephemeral range of Linux (32768) and macOS
- * (49152).
+ * `CLAIM_DISTANCE` above it, which is still below the ephemeral range of Linux (32768).
  */
 const PORT_MIN = 15_000;
 const CLAIM_DISTANCE = 8_500;

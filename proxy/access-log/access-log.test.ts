@@ -198,16 +198,13 @@ test("AccessLog drops and counts lines when the disk cannot keep up", async () =
   expect(lines().length + log.dropped).toBe(200);
 });
 
-test.skipIf(process.platform !== "linux")(
-  "a failed write drops its lines without crashing the process",
-  async () => {
-    let reported = 0;
-    const log = new AccessLog({ path: "/dev/full", onDropped: (count) => (reported += count) });
-    log.write(SUMMARY);
-    await log.close();
-    expect([log.dropped, reported]).toEqual([1, 1]);
-  },
-);
+test("a failed write drops its lines without crashing the process", async () => {
+  let reported = 0;
+  const log = new AccessLog({ path: "/dev/full", onDropped: (count) => (reported += count) });
+  log.write(SUMMARY);
+  await log.close();
+  expect([log.dropped, reported]).toEqual([1, 1]);
+});
 
 test("a file that cannot be opened is reported as an error in proxy.access_log", () => {
   expect(() => new AccessLog({ path: join(folder, "nowhere", "log") })).toThrow(

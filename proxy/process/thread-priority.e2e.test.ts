@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { socketsAddonPath } from "../../scripts/setup/paths.js";
 
-test.runIf(process.platform === "linux").each([
+test.each([
   [
     "lowers the store and replica threads once the edge has caught up, but not those that serve requests",
     false,

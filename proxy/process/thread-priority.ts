@@ -31,8 +31,6 @@ export function prioritizeRequests({
   caughtUp,
   startupMs = STARTUP_MS,
 }: PriorityOptions): void {
-  // Only Linux has a priority for each thread.
-  if (process.platform !== "linux") return;
   let [background, isStarting] = [COMPILERS, true];
   const timer = setTimeout(() => {
     isStarting = false;

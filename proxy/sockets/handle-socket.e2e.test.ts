@@ -36,7 +36,7 @@ beforeAll(async () => {
   };
 });
 
-test.runIf(process.platform === "linux")("setup has built the sockets addon", () => {
+test("setup has built the sockets addon", () => {
   expect(existsSync(builtSocketsAddonPath())).toBe(true);
 });
 

@@ -6,7 +6,6 @@
  *
  * Unlike `flock`, a lock file survives the `execve` with which `patina run` becomes the supervisor.
  */
-import { spawnSync } from "node:child_process";
 import {
   constants,
   copyFileSync,
@@ -121,18 +120,10 @@ function liveOwner(file: string): number | null {
  * null if the process has exited, even if it is still a zombie.
  */
 function lockContents(pid: number): string | null {
-  if (process.platform !== "linux") return lockContentsFromPs(pid);
   const stat = read(`/proc/${pid}/stat`);
   // The name in parentheses may contain any character. The start time is the 20th field after it.
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   return stat === "" || fields[0] === "Z" ? null : `${pid} ${fields[19]}\n`;
-}
-
-/** Like `lockContents`, for systems without /proc. */
-function lockContentsFromPs(pid: number): string | null {
-  const env = { ...process.env, LC_ALL: "C", TZ: "UTC" };
-  const { stdout } = spawnSync("ps", ["-o", "lstart=", "-p", `${pid}`], { encoding: "utf8", env });
-  return stdout.trim() === "" ? null : `${pid} ${stdout.trim()}\n`;
 }
 
 /**

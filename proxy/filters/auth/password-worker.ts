@@ -5,6 +5,6 @@ import { matchesHash } from "./password-match.ts";
 import type { PasswordJob } from "./password-thread.ts";
 
 // On Linux, the priority applies only to the calling thread. Proxying then takes precedence over hashing.
-if (process.platform === "linux") setPriority(Math.min(getPriority() + 5, 19));
+setPriority(Math.min(getPriority() + 5, 19));
 
 parentPort?.on("message", (job: PasswordJob) => parentPort?.postMessage(matchesHash(job), []));

@@ -26,16 +26,13 @@ test("inputs of 0 to 39 bytes have distinct 16-digit hashes", () => {
   expect(hashes.every((hash) => /^[0-9a-f]{16}$/.test(hash))).toBe(true);
 });
 
-test.runIf(process.platform === "linux")(
-  "hashing many strings does not reserve address space for each",
-  () => {
-    const reservedGib = () =>
-      Number(/^VmSize:\s+(\d+)/m.exec(readFileSync("/proc/self/status", "latin1"))?.[1]) / 2 ** 20;
-    const before = reservedGib();
-    for (let count = 0; count < 20; count += 1) seaHashHex("a");
-    expect(reservedGib() - before).toBeLessThan(40);
-  },
-);
+test("hashing many strings does not reserve address space for each", () => {
+  const reservedGib = () =>
+    Number(/^VmSize:\s+(\d+)/m.exec(readFileSync("/proc/self/status", "latin1"))?.[1]) / 2 ** 20;
+  const before = reservedGib();
+  for (let count = 0; count < 20; count += 1) seaHashHex("a");
+  expect(reservedGib() - before).toBeLessThan(40);
+});
 
 test("a reused hasher matches a BigInt implementation for arbitrary input", async () => {
   const hasher = new SeaHasher();

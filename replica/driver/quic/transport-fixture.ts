@@ -17,7 +17,7 @@ export const HAS_QUICHE = `${process.platform}-${process.arch}` !== "linux-arm64
 /** The TLS backends that exist on this platform. */
 export const TLS_BACKENDS: readonly ("quiche" | "ngtcp2")[] = [
   ...(HAS_QUICHE ? (["quiche"] as const) : []),
-  ...(process.platform === "linux" ? (["ngtcp2"] as const) : []),
+  "ngtcp2",
 ];
 
 /** The options that select one backend. */

@@ -66,39 +66,36 @@ test("the warm-up of an upgrade reaches no machine, log, metric, trace, usage to
   expect(host.edge.output.stderr).not.toMatch(/warm-up\.invalid|warm-up-failed/);
 });
 
-test.runIf(process.platform === "linux")(
-  "a standby that is warming up stops that and serves with the threads that it has started when the edge is killed",
-  async () => {
-    const env = { ...WARM_UP, PATINA__WATCHDOG__STANDBY_MS: "1" };
-    await using host = await startStandalone(env, (_request, response) => response.end());
-    await until("the standby has started", () => linesOf(host.edge, "standby").length > 0);
-    const standby = linesOf(host.edge, "standby")[0]?.pid as number;
-    const threads = (): string[] =>
-      readdirSync(`/proc/${standby}/task`).filter((id) =>
-        EARLY_THREAD.test(readFileSync(`/proc/${standby}/task/${id}/comm`, "utf8")),
-      );
-    await until("the standby is warming up", () => threads().length === 2);
-    const early = threads();
-    process.kill(linesOf(host.edge, "edge-ready")[0]?.pid as number, "SIGKILL");
+test("a standby that is warming up stops that and serves with the threads that it has started when the edge is killed", async () => {
+  const env = { ...WARM_UP, PATINA__WATCHDOG__STANDBY_MS: "1" };
+  await using host = await startStandalone(env, (_request, response) => response.end());
+  await until("the standby has started", () => linesOf(host.edge, "standby").length > 0);
+  const standby = linesOf(host.edge, "standby")[0]?.pid as number;
+  const threads = (): string[] =>
+    readdirSync(`/proc/${standby}/task`).filter((id) =>
+      EARLY_THREAD.test(readFileSync(`/proc/${standby}/task/${id}/comm`, "utf8")),
+    );
+  await until("the standby is warming up", () => threads().length === 2);
+  const early = threads();
+  process.kill(linesOf(host.edge, "edge-ready")[0]?.pid as number, "SIGKILL");
 
-    // Each request has a new connection, and the kernel spreads them over the threads' sockets.
-    for (let count = 0; count < 20; count++)
-      await until("a request is served", async () => (await host.ask("/")).status === 200);
-    await until(
-      "the API responds",
-      async () => (await host.callApi("GET", "/v1/apps")).status === 200,
-    );
-    // A new thread has its parent's name for a moment.
-    await until("only the early threads exist", () => threads().join() === early.join());
-    await until(
-      "both warm-ups have stopped",
-      () => linesOf(host.edge, "warm-up-finished").length >= 2,
-    );
-    const [first] = linesOf(host.edge, "warm-up-finished");
-    expect(first?.isComplete).toBe(false);
-    expect(linesOf(host.edge, "warm-up-failed")).toEqual([]);
-  },
-);
+  // Each request has a new connection, and the kernel spreads them over the threads' sockets.
+  for (let count = 0; count < 20; count++)
+    await until("a request is served", async () => (await host.ask("/")).status === 200);
+  await until(
+    "the API responds",
+    async () => (await host.callApi("GET", "/v1/apps")).status === 200,
+  );
+  // A new thread has its parent's name for a moment.
+  await until("only the early threads exist", () => threads().join() === early.join());
+  await until(
+    "both warm-ups have stopped",
+    () => linesOf(host.edge, "warm-up-finished").length >= 2,
+  );
+  const [first] = linesOf(host.edge, "warm-up-finished");
+  expect(first?.isComplete).toBe(false);
+  expect(linesOf(host.edge, "warm-up-failed")).toEqual([]);
+});
 
 function linesOf(edge: PatinaProcess, event: string): Record<string, unknown>[] {
   const lines = edge.output.stderr

@@ -34,13 +34,8 @@ export function watchdogMetrics(loops: readonly string[]): readonly MetricDeclar
         " late.",
     ),
     counter("patina_watchdog_evidence_failures_total", "Stall reports that could not be written."),
-    gauge(
-      "patina_watchdog_bounced_peers",
-      "Always 0. This obsolete metric is kept for alerting rules written for early builds of 0.1.",
-    ),
     counter("patina_alerts_total", "Alerts raised on this host, by kind.", {
-      // `edge-frozen` is always 0. Alerting rules written for early builds of 0.1 may read it.
-      kind: [...Object.keys(ALERT_KINDS), "edge-frozen"],
+      kind: Object.keys(ALERT_KINDS),
     }),
     counter("patina_alert_posts_total", "Alerts sent to the webhook, by outcome.", {
       outcome: ["delivered", "failed", "dropped"],

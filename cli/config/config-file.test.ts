@@ -63,17 +63,6 @@ describe("loadConfig with a valid file", () => {
     );
   });
 
-  test("accepts obsolete keys and warns that they have no effect", () => {
-    const keys = { canary_ms: 0, notice_ms: 0, fleet_bounces_max: 3, fleet_window_ms: 1 };
-    const lines = Object.entries(keys).map(([key, value]) => `${key} = ${value}`);
-    writeFileSync(file, [VALID, "[watchdog]", ...lines, ""].join("\n"));
-    expect(loadConfig({ file }).warnings).toEqual(
-      Object.keys(keys).map((key) => {
-        return `${file}: watchdog.${key}: has no effect; it can be removed`;
-      }),
-    );
-  });
-
   test("expands ~ and variables in paths, unless the literal path exists", () => {
     vi.stubEnv("HOME", "/home/ada");
     writeFileSync(file, `${VALID}\n[db]\npath = "~/p.db"\nschema_paths = ["$HOME/s", "~"]\n`);

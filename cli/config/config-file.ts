@@ -15,7 +15,6 @@ import type { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { decodeUserText, TOML_COMMENTS } from "#base/text/user-text.ts";
 import { agentConfigFile, configFile, type PatinaConfig } from "../../proxy/config/config.ts";
-import { KEYS_WITHOUT_EFFECT } from "../../proxy/config/watchdog-section.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import type { Mode } from "../../proxy/config/host-role.ts";
 import { gossipSection, unprotectedAddresses } from "../../replica/config.ts";
@@ -52,7 +51,7 @@ export interface LoadedConfig {
   /** SHA-256 of the effective config, in hexadecimal. */
   readonly hash: string;
   /**
-   * One line for each ignored Corrosion key, obsolete key, unexpanded path, doubtful unit or syntax, or
+   * One line for each ignored Corrosion key, unexpanded path, doubtful unit or syntax, or
    * unprotected API address.
    */
   readonly warnings: readonly string[];
@@ -155,10 +154,6 @@ export function loadConfig(options: {
   warnings.push(...remarks.warnings.map((warning) => formatRemark(warning, "")));
   warnings.push(...unitWarnings(written), ...foreignSyntaxWarnings(absolute, written));
   warnings.push(...retentionWarnings(absolute.replica.tombstone_retention_secs, written));
-  for (const key of KEYS_WITHOUT_EFFECT) {
-    if (valueAt(raw, key.split(".")) === undefined) continue;
-    warnings.push(`${sourceByKey.get(key) ?? file}: ${key}: has no effect; it can be removed`);
-  }
   if (absolute.uplink !== undefined && absolute.dns !== undefined) {
     warnings.push(
       `${sourceByKey.get("dns.addr") ?? file}: dns.addr: a restricted host knows only its own` +

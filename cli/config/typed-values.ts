@@ -5,7 +5,6 @@
  */
 import { z } from "zod";
 import { configFile } from "../../proxy/config/config.ts";
-import { KEYS_WITHOUT_EFFECT } from "../../proxy/config/watchdog-section.ts";
 import { MILLISECONDS, type Unit, unitOf } from "./config-units.ts";
 import {
   type ConfigValue,
@@ -46,8 +45,7 @@ export function findProbableSeconds(raw: unknown): { keys: readonly string[]; co
     const count = plainNumber(value) ?? 0;
     const usualMs = Number(defaultOf(schema) ?? USUAL_TIMEOUT_MS);
     const isSmall = count > 0 && count < 1_000 && count * 100 <= usualMs && usualMs >= 1_000;
-    const isObsolete = KEYS_WITHOUT_EFFECT.some((key) => key === keys.join("."));
-    if (isSmall && !isObsolete) found.push({ keys, count });
+    if (isSmall) found.push({ keys, count });
   };
   mapConfig({ schema: configFile, value: raw, keys: [] }, ({ schema, value, keys }) => {
     if (keys.join(".") === "proxy.app_defaults" && isTable(value)) {

@@ -2,10 +2,6 @@
 import { z } from "zod";
 import { milliseconds, path, wholeNumber } from "../../replica/config-fields.ts";
 
-const NO_EFFECT =
-  "Has no effect. It is accepted with a warning so that config files from early builds of 0.1" +
-  " still load.";
-
 /**
  * Schema of `[watchdog]`: how long an event loop may be unresponsive in each phase before its
  * thread or process is restarted.
@@ -78,10 +74,6 @@ export const watchdogSection = z.strictObject({
         " docs/operations/quarantine.md. With a higher value, a harmless change is withheld for" +
         " longer. With a lower one, a bad change is retried, and stalls the thread, more often.",
     ),
-  canary_ms: wholeNumber.max(86_400_000, "at most a day").optional().describe(NO_EFFECT),
-  notice_ms: wholeNumber.max(86_400_000, "at most a day").optional().describe(NO_EFFECT),
-  fleet_bounces_max: wholeNumber.max(200, "at most 200").optional().describe(NO_EFFECT),
-  fleet_window_ms: milliseconds.optional().describe(NO_EFFECT),
   allow_fault_injection: z
     .boolean()
     .default(false)
@@ -97,11 +89,3 @@ export const watchdogSection = z.strictObject({
         " database.",
     ),
 });
-
-/** Obsolete keys from early builds of 0.1, which are accepted with a warning. */
-export const KEYS_WITHOUT_EFFECT = [
-  "watchdog.canary_ms",
-  "watchdog.notice_ms",
-  "watchdog.fleet_bounces_max",
-  "watchdog.fleet_window_ms",
-] as const;

@@ -12,12 +12,6 @@ import { TCP_METRICS } from "../tcp/tcp-metrics.ts";
 import { FILTER_METRICS, REQUEST_ERRORS } from "../filters/settings.ts";
 import { RELAY_METRICS } from "../relay/host/metrics.ts";
 
-/**
- * Help text of obsolete metrics, which are still exported because alerting rules may refer to them.
- */
-const ALWAYS_0 =
-  "Always 0. This obsolete metric is kept for alerting rules written for early builds of 0.1.";
-
 /** Results of upstream attempts, as label values. */
 export const ATTEMPT_RESULTS: readonly AttemptResult[] = [
   "answered",
@@ -405,35 +399,12 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     labels: { kind: ["change", "origin", "changeset"] },
   },
   {
-    name: "patina_quarantine_frozen",
-    help: ALWAYS_0,
-    type: "gauge",
-  },
-  {
     name: "patina_quarantine_denied_machines",
     help:
       "Machines and hostnames that receive no traffic because a change disabled them, even" +
       " though that change is quarantined (otherwise not applied).",
     type: "gauge",
     combine: "max",
-  },
-  {
-    name: "patina_canary_changes_total",
-    help: ALWAYS_0,
-    type: "counter",
-    labels: { role: ["first", "waited"] },
-  },
-  {
-    name: "patina_canary_waiting_changes",
-    help: ALWAYS_0,
-    type: "gauge",
-    combine: "max",
-  },
-  {
-    name: "patina_quarantine_notices_total",
-    help: ALWAYS_0,
-    type: "counter",
-    labels: { result: ["sent", "taken", "retracted", "forged", "expired", "otherBuild"] },
   },
   {
     name: "patina_table_saves_total",

@@ -71,10 +71,10 @@ interface EdgeRoutesRequest {
   readonly after?: string;
 }
 
-/** A query or action on an edge's quarantine. `list` and `thaw` ignore `id`. */
+/** A query or action on an edge's quarantine. `list` ignores `id`. */
 export interface QuarantineRequest {
   readonly kind: "quarantine";
-  readonly action: "list" | "show" | "release" | "drop" | "thaw";
+  readonly action: "list" | "show" | "release" | "drop";
   readonly id: string;
 }
 
@@ -287,7 +287,7 @@ function isSchemaFile(value: unknown): value is SchemaFile {
 
 function quarantineRequest(fields: unknown): QuarantineRequest | null {
   const { action, id } = (fields ?? {}) as Partial<QuarantineRequest>;
-  const isAction = ["list", "show", "release", "drop", "thaw"].includes(action ?? "");
+  const isAction = ["list", "show", "release", "drop"].includes(action ?? "");
   if (!isAction || action === undefined || typeof id !== "string") return null;
   return { kind: "quarantine", action, id };
 }

@@ -30,8 +30,8 @@ export interface OutlierRules {
   readonly ejectedShareMax: number;
 }
 
-/** The label values of the ejections metric. `latency` stays at 0, and exists for released queries. */
-export const OUTLIER_CAUSES = ["consecutive-failures", "failure-share", "latency"] as const;
+/** The label values of the ejections metric. */
+export const OUTLIER_CAUSES = ["consecutive-failures", "failure-share"] as const;
 
 type Cause = (typeof OUTLIER_CAUSES)[number];
 

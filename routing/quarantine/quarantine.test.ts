@@ -118,16 +118,6 @@ test("the quarantine of a permanently dropped change never expires, and is clear
   expect([quarantine.drop("c1"), quarantine.release("c1")]).toEqual([false, false]);
 });
 
-test("a quarantine state file that an older release marked as frozen is loaded intact and unfrozen", () => {
-  const before = create();
-  before.blame({ stallId: "1", stalledMs: 0, suspect: row(FIRST) });
-  const frozen = { stallId: "9", sinceMs: 5, peers: 7 };
-  const kept = readState(JSON.parse(JSON.stringify({ ...before.state, frozen })));
-  const quarantine = new Quarantine(kept ?? NO_QUARANTINE, { holdMs: HOUR });
-  expect(quarantine.state).toEqual(before.state);
-  expect(quarantine.drain()).toEqual([{ kind: "thawed" }]);
-});
-
 test("a changeset is quarantined from its second stall, for a time that doubles up to 16 times the initial time", () => {
   const quarantine = create();
   const stall = (stallId: string): number => {

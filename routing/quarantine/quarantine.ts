@@ -133,8 +133,6 @@ export interface QuarantineState {
    * process may have only older values.
    */
   readonly images: readonly RowImage[];
-  /** Written by older versions, which could freeze an edge. This version clears it at startup. */
-  readonly frozen?: unknown;
 }
 
 /** A saved value of a row in the routing table. */
@@ -175,7 +173,6 @@ export type QuarantineEvent =
   | { readonly kind: "changesetHeld"; readonly changeset: BlamedChangeset }
   | { readonly kind: "cautious"; readonly untilVersion: number }
   | { readonly kind: "dropped"; readonly id: string }
-  | { readonly kind: "thawed" }
   | {
       readonly kind: "ended";
       readonly id: string;
@@ -200,10 +197,9 @@ export class Quarantine {
    * `holdMs` is the duration of a change's first quarantine and of every quarantine of a whole
    * replica's changes.
    */
-  constructor({ frozen = null, ...state }: QuarantineState, options: { readonly holdMs: number }) {
+  constructor(state: QuarantineState, options: { readonly holdMs: number }) {
     this.#state = state;
     this.#holdMs = options.holdMs;
-    if (frozen !== null) this.#outbox.push({ kind: "thawed" });
   }
 
   /** The current state, as plain data for the caller to persist. */

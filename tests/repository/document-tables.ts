@@ -102,7 +102,6 @@ export const TABLES: Readonly<Record<string, () => string>> = {
   "app metrics": () => metricTable(APP_METRICS),
   "machine metrics": () => metricTable(MACHINE_METRICS),
   "corrosion metrics": corrosionMetricList,
-  obsolete: obsoleteTable,
   "proxy errors": proxyErrorTables,
   "command errors": () =>
     table(
@@ -190,9 +189,7 @@ function isNoRepeat({ key, ...text }: ConfigKey): boolean {
 function configTables(): Record<string, () => string> {
   const { proxy: _, ...sections } = configFile.shape;
   const ofSections = Object.entries(sections).map(([name, section]) => {
-    const keys = keysOf(section, name).filter(
-      (one) => isNoRepeat(one) && !isGossipTuning(one) && !isObsoleteKey(one),
-    );
+    const keys = keysOf(section, name).filter((one) => isNoRepeat(one) && !isGossipTuning(one));
     return [`config ${name}`, () => configTable(keys)] as const;
   });
   const ofProxy = Object.entries(PROXY_GROUPS).map(([name, group]) => {
@@ -204,26 +201,6 @@ function configTables(): Record<string, () => string> {
 function isGossipTuning({ key }: ConfigKey): boolean {
   return /^gossip\.(?:member_id|idle_timeout_secs|broadcast|uplink|snapshots|compression)\b/.test(
     key,
-  );
-}
-
-export function isObsoleteKey({ description }: ConfigKey): boolean {
-  return description.startsWith("Has no effect.");
-}
-
-function isObsoleteMetric({ help }: MetricDeclaration): boolean {
-  return help.startsWith("Always 0.");
-}
-
-function obsoleteTable(): string {
-  const keys = configKeys().filter(isObsoleteKey);
-  const metrics = ALL_METRICS.filter(isObsoleteMetric);
-  return table(
-    ["Names", "Behavior"],
-    [
-      [codeList(keys.map(({ key }) => key)), "Accepted with a warning, and ignored"],
-      [codeList(metrics.map(({ name }) => name)), "Always 0"],
-    ],
   );
 }
 
@@ -305,7 +282,7 @@ function tomlText(value: unknown): string {
 function metricSections(): string {
   const sections = Object.entries(METRIC_SECTIONS);
   const byTitle = Map.groupBy(
-    ALL_METRICS.filter((metric) => !isObsoleteMetric(metric)),
+    ALL_METRICS,
     ({ name }) => sections.find(([, names]) => names.test(name.replace(/^patina_/, "")))?.[0],
   );
   return sections

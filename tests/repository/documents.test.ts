@@ -25,7 +25,6 @@ import { APP_METRICS } from "../../proxy/usage/usage-counters.ts";
 import {
   ALL_METRICS,
   configKeys,
-  isObsoleteKey,
   tablesIn,
   TABLES,
   withTable,
@@ -108,9 +107,7 @@ test("the config reference lists every current key once, with its default and de
     ...rowsOf(document("docs/reference/advanced-config.md")),
   ];
   const written = rows.map(([key = "", preset = ""]) => `${bare(key)} = ${bare(preset)}`);
-  const declared = configKeys()
-    .filter((key) => !isObsoleteKey(key))
-    .map(({ key, preset }) => `${key} = ${preset}`);
+  const declared = configKeys().map(({ key, preset }) => `${key} = ${preset}`);
   expect(written.toSorted(byText)).toEqual(declared.toSorted(byText));
   expect(rows.filter((row) => !/^.{10,}[.]$/.test(row[2] ?? ""))).toEqual([]);
 });
@@ -189,14 +186,7 @@ test("each metric is declared once and is written somewhere", () => {
     .map(({ text }) => text)
     .join("\n");
   const unwritten = names.filter((name) => !writers.includes(name.replace(/^patina_/, "")));
-  // Earlier versions wrote these metrics, and existing alerting rules may read them.
-  expect(unwritten).toEqual([
-    "patina_quarantine_frozen",
-    "patina_canary_changes_total",
-    "patina_canary_waiting_changes",
-    "patina_quarantine_notices_total",
-    "patina_watchdog_bounced_peers",
-  ]);
+  expect(unwritten).toEqual([]);
 });
 
 test("every metric that is written is declared", () => {

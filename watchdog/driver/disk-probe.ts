@@ -83,8 +83,6 @@ export class DiskProbe {
     }
     const disk = diskFaultText(fault);
     const msg = `${disk}; requests are still served, but changes are not stored until you ${REMEDIES[fault.kind]}`;
-    // The supervisor of an earlier release discards an alert whose kind it does not know.
-    this.#log.warn?.("disk-unusable", disk, { ...fault });
     raiseCondition(this.#log, "disk-fault", msg, { disk, directory: fault.directory });
   }
 }

@@ -35,7 +35,6 @@ test("a stall raises one alert that names the work in progress, and it is retrie
   const { healthPort } = await edge.info();
   const page = await metricsWith(healthPort, 'patina_alert_posts_total{outcome="delivered"} 1');
   expect(page).toContain('patina_alerts_total{kind="edge-bounced"} 1');
-  expect(page).toContain('patina_alerts_total{kind="edge-frozen"} 0');
   expect(page).toContain("patina_waiting_alerts 0");
   expect(receiver.bodies).toHaveLength(3);
 });

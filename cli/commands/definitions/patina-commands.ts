@@ -194,12 +194,6 @@ function addQuarantineCommands(patina: Command): void {
     .action(async (_options, command: Command) =>
       (await import("../monitor/quarantine.ts")).list(command.optsWithGlobals()),
     );
-  quarantine
-    .command("thaw")
-    .description("do nothing; accepted for compatibility with older scripts")
-    .action(async (_options, command: Command) =>
-      (await import("../monitor/quarantine.ts")).runAction("thaw", "", command.optsWithGlobals()),
-    );
   const actions = [
     ["show", "show one entry and the row that is being used instead"],
     ["release", "release an entry from quarantine, so that it is applied"],

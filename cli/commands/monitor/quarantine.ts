@@ -25,20 +25,15 @@ type Options = GlobalOptions & { readonly json?: boolean };
 interface Listing {
   readonly holds: readonly Hold[];
   readonly origins: readonly OriginHold[];
-  /** Only older edges fill `waiting` and `frozen`. Current edges return an empty list and null. */
-  readonly waiting: readonly unknown[];
-  readonly frozen: unknown;
   readonly changesets: readonly BlamedChangeset[];
 }
 
 /** Lists everything in quarantine. Reads the quarantine file if the edge is not running. */
 export async function list(options: Options): Promise<void> {
-  const { holds, origins, waiting, frozen, changesets } = (await sendAction(
-    "list",
-    "",
-    options,
-  ).catch((error: unknown) => fromFile(error, options))) as Listing;
-  if (options.json === true) return printJson({ holds, origins, waiting, frozen, changesets });
+  const { holds, origins, changesets } = (await sendAction("list", "", options).catch(
+    (error: unknown) => fromFile(error, options),
+  )) as Listing;
+  if (options.json === true) return printJson({ holds, origins, changesets });
   if (holds.length + origins.length + changesets.length === 0) {
     remark("nothing is in quarantine");
     return;
@@ -73,9 +68,9 @@ export async function list(options: Options): Promise<void> {
   print(formatListing([...rows, ...others, ...raw]));
 }
 
-/** Runs an action on one quarantine entry and prints the result as JSON. `thaw` takes no ID. */
+/** Runs an action on one quarantine entry and prints the result as JSON. */
 export async function runAction(
-  action: "show" | "release" | "drop" | "thaw",
+  action: "show" | "release" | "drop",
   id: string,
   options: Options,
 ): Promise<void> {

@@ -48,12 +48,8 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   const supervisor = stateFolder === null ? null : supervisorStatus(stateFolder);
   const unapplied = supervisor && stateFolder !== null ? unappliedConfig(stateFolder) : null;
   if (unapplied !== null) warnings.push(unapplied.text);
-  if (options.json === true) {
-    const notes = [value, global].flatMap((one) =>
-      one && "conditions" in one ? notesOf(one) : [],
-    );
-    return printJson({ ...value, removed, global, startup, supervisor, warnings, notes });
-  }
+  if (options.json === true)
+    return printJson({ ...value, removed, global, startup, supervisor, warnings });
   // `patina tls renew` can learn of the removal before the running process does.
   const isRemovalListed =
     value.conditions?.some(({ code }) => code === "own-host-removed") === true;
@@ -87,13 +83,6 @@ function isRemoved(stateFolder: string, options: GlobalOptions): boolean | null 
     if (error instanceof Error) return null;
     throw error;
   }
-}
-
-/** Returns the JSON field `notes` of 0.4, which has a subset of the conditions. */
-function notesOf({ conditions = [] }: Status): { label: string; text: string }[] {
-  return conditions.flatMap(({ label, message: text }) =>
-    label === "RENEWAL" || label === "MTU" ? { label, text } : [],
-  );
 }
 
 function startupText({ pid, text, elapsedMs }: Startup): string {

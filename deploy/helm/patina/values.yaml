@@ -13,8 +13,6 @@ region: ""
 # The Secret whose key `token` holds a join token, for a further region or a signer outside the cluster. Create
 # it before you install the chart. Without it, the edges create a Patina cluster and the Secret RELEASE-ca.
 joinTokenSecret: patina-join
-# Obsolete, and ignored.
-firstNode: ""
 
 # The nodes that run an edge.
 nodeSelector:

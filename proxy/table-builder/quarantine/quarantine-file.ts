@@ -40,7 +40,7 @@ export function readQuarantine(
 
 /** Writes the quarantine state atomically. Rejects if the write fails. */
 export async function writeQuarantine(stateFolder: string, state: QuarantineState): Promise<void> {
-  // Earlier releases read this field, so it is needed after a downgrade.
+  // `withProcessedReports` requires this field, also in 0.8 after a rollback.
   const lastStallId = lastOf(state.processedStalls);
   const { processedStalls: judged, ...rest } = state;
   const text = `${JSON.stringify({ ...rest, judged, lastStallId }, null, 2)}\n`;

@@ -131,7 +131,6 @@ export class QuarantineStore {
   /** Runs a `patina quarantine` command and returns its result as plain data. */
   answer({ action, id }: QueryOf<"quarantine">): EdgeResults["quarantine"] {
     if (action === "list") return listing(this.state);
-    if (action === "thaw") return { problem: "the edge is not frozen" };
     const { holds, origins } = this.state;
     const all = [...holds, ...origins, ...heldChangesets(this.state)];
     const found = all.find((one) => one.id === id);
@@ -212,13 +211,6 @@ export class QuarantineStore {
           "batch-suspected",
           "a batch of database changes stalled this edge while it updated its routing table;" +
             " applying its rows one at a time to find the cause",
-        );
-        return;
-      case "thawed":
-        log.warn?.(
-          "edge-thawed",
-          "an earlier release of Patina had paused replication on this edge; replication has" +
-            " resumed, and no action is needed",
         );
         return;
       case "dropped":
@@ -308,14 +300,11 @@ function needsRefeed(note: QuarantineEvent): boolean {
   return note.kind === "ended" && note.isOfTable && note.why !== "superseded";
 }
 
-/**
- * Returns the output of `patina quarantine list`, which omits the rows' saved values. `waiting` and
- * `frozen` are always empty and exist only for programs that read them.
- */
+/** Returns the output of `patina quarantine list`, which omits the rows' saved values. */
 export function listing(state: QuarantineState) {
   const holds = state.holds.map((hold) => ({ ...hold, previous: undefined }));
   const changesets = heldChangesets(state);
-  return { holds, origins: state.origins, waiting: [], frozen: null, changesets };
+  return { holds, origins: state.origins, changesets };
 }
 
 function timeText(ms: number | null): string {

@@ -291,7 +291,9 @@ class RunningReplica implements Replica {
   };
 
   async listen(handlers: ApiHandlers = { routes: [] }): Promise<void> {
-    const [core, driver, api] = [this.#core, this.#driver, this.#api];
+    const core = this.#core;
+    const driver = this.#driver;
+    const api = this.#api;
     assert(core !== null && driver !== null && api !== null, "the replica has not been started");
     try {
       await api.listen(handlers);
@@ -434,9 +436,12 @@ class RunningReplica implements Replica {
 
   async reload(): Promise<void> {
     this.#certificates?.check();
-    const [{ admin, log }, core, driver] = [this.#options, this.#core, this.#driver];
+    const { admin, log } = this.#options;
+    const core = this.#core;
+    const driver = this.#driver;
     if (!admin || !core || !driver) return;
-    const [store, { readSchema }] = [this.#store, admin];
+    const store = this.#store;
+    const { readSchema } = admin;
     const stamp = (): bigint => core.stamp(performance.now());
     try {
       log.info?.("schema-reloaded", await reloadSchema({ core, store, driver, readSchema, stamp }));
@@ -515,7 +520,8 @@ class RunningReplica implements Replica {
   }
 
   #startTimers(names: BootstrapNames, core: ReplicaCore, driver: ReplicaDriver): void {
-    const [transport, api] = [this.#transport, this.#api];
+    const transport = this.#transport;
+    const api = this.#api;
     assert(transport !== null && api !== null, "the replica has not been started");
     this.#tasks = startPeriodicTasks({
       core,

@@ -49,7 +49,8 @@ export function watchFiles(
   const apply = (current: string, read: FileReader): FileCheck => {
     const isSame = current === loaded;
     if (!isSame) reload(read);
-    [loaded, rejected] = [current, null];
+    loaded = current;
+    rejected = null;
     return { kind: isSame ? "same" : "changed" };
   };
   const reject = (current: string, error: unknown): FileCheck => {

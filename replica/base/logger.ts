@@ -88,13 +88,11 @@ export function createLogger(options: LoggerOptions): Logger {
       const line = { level, time, event, msg, ...base, ...fields };
       options.write(`${visibleJson(JSON.stringify(line, jsonSafe))}\n`, level);
     };
-  const [error, warn, info, debug, trace] = [
-    writer("error"),
-    writer("warn"),
-    writer("info"),
-    writer("debug"),
-    writer("trace"),
-  ];
+  const error = writer("error");
+  const warn = writer("warn");
+  const info = writer("info");
+  const debug = writer("debug");
+  const trace = writer("trace");
   const from = (at: number, log: LogFunction): LogFunction | undefined =>
     cell.index >= at ? log : undefined;
   return {

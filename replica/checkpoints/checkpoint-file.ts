@@ -41,7 +41,8 @@ export async function packCheckpoint(options: {
   readonly onStart?: ((provisional: Manifest) => void) | undefined;
 }): Promise<Manifest> {
   const { database, target, facts, progress } = options;
-  const [raw, packed] = [new Sum(progress), new Sum()];
+  const raw = new Sum(progress);
+  const packed = new Sum();
   try {
     const { size } = await stat(database);
     progress?.step("packing", size);

@@ -60,7 +60,8 @@ export async function takeCheckpoint(options: {
   if (!existsSync(source)) throw noDatabase(source);
   const { target, name: asked } = await openTarget(options.target, config);
   const scratch = `${source}.checkpoint-${process.pid}`;
-  const [copy, packed] = [scratch, `${scratch}.zst`];
+  const copy = scratch;
+  const packed = `${scratch}.zst`;
   try {
     await sweepScratch(source);
     if (asked !== null && existsSync(join(target.text, asked))) {

@@ -87,7 +87,8 @@ export class Isolation implements StateMachine<IsolationInput, IsolationOutput> 
   handle(input: IsolationInput, nowMs: number): void {
     switch (input.kind) {
       case "bootstrap":
-        [this.#bootstrap, this.#problems] = [input.addresses, input.problems];
+        this.#bootstrap = input.addresses;
+        this.#problems = input.problems;
         return this.#expect(nowMs);
       case "memberKnown":
       case "lastLeft":

@@ -86,7 +86,8 @@ export class Overload {
     const { actorId } = changeset;
     const kind = changeset.kind === "full" ? kindOf(changeset) : null;
     if (kind !== null) {
-      const [writers, changes] = [this.#writersOf(kind), changeWeight(changeset)];
+      const writers = this.#writersOf(kind);
+      const changes = changeWeight(changeset);
       const isQuiet = writers.record(actorId, changes, nowMs);
       if (isQuiet && this.#isBehind && writers.takeAllowance(changes, nowMs)) return "urgent";
     }

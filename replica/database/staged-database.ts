@@ -137,7 +137,8 @@ export function swapInStaged(path: string): void {
   }
   // Move the main file last, because its absence signals that this step is complete.
   for (const suffix of existsSync(path) ? [...SIDECAR_SUFFIXES, ""] : []) {
-    const [file, renamed] = [`${path}${suffix}`, `${replacedPath(path)}${suffix}`];
+    const file = `${path}${suffix}`;
+    const renamed = `${replacedPath(path)}${suffix}`;
     if (existsSync(file)) renameSync(file, renamed);
     else rmSync(renamed, { force: true });
   }

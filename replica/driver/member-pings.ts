@@ -61,7 +61,10 @@ export class MemberPings {
     const receivedMs = (this.lastReceivedMs = performance.now());
     const contact = this.#contacts.get(source.id) ?? { receivedMs, ackedMs: -1, address: "" };
     contact.receivedMs = receivedMs;
-    if (message.kind === "ack") [contact.ackedMs, contact.address] = [receivedMs, source.addr];
+    if (message.kind === "ack") {
+      contact.ackedMs = receivedMs;
+      contact.address = source.addr;
+    }
     // The map is ordered by the time of the last packet.
     setNewest(this.#contacts, source.id, contact, CONTACTS_MAX);
   }

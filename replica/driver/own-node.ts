@@ -137,7 +137,8 @@ export class OwnNode {
   #log(event: NameEvent | null): void {
     if (event === null) return;
     const { core, identity, log } = this.#options;
-    const [{ self }, { node }] = [core.swim, identity];
+    const { self } = core.swim;
+    const { node } = identity;
     const { actorId: peer, address } = event.other;
     clearCondition(log, "node-name-conflict");
     if (event.kind === "over") {
@@ -167,6 +168,7 @@ const OMITTED_TEXT =
   "this host does not add itself to the table nodes, which the cluster's Corrosion nodes may lack;" +
   " once they have Patina's tables, set replica.node";
 const TOPIC = "node-name";
-const [QUERY, RESPONSE] = [0, 1];
+const QUERY = 0;
+const RESPONSE = 1;
 /** Number of members that are queried per minute. Each query may have to open a connection. */
 const QUERIES_MAX = 16;

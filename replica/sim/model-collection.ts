@@ -144,7 +144,8 @@ export class ModelCollection implements CollectionStorage {
   }
 
   hashRows({ after, last }: RowRange, limit: number): RowHashes {
-    const [start, end] = [after?.toHex() ?? "", last?.toHex() ?? "g"];
+    const start = after?.toHex() ?? "";
+    const end = last?.toHex() ?? "g";
     const all = this.#parts.rows
       .scan(0, Number.POSITIVE_INFINITY)
       .rows.flatMap((row) => (isLive(row.cl) ? [{ row, key: row.pk.toHex() }] : []))

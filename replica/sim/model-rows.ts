@@ -301,7 +301,8 @@ function isNewer(one: Writer, other: Writer): boolean {
 function compareValues(one: SqlValue, other: SqlValue): number {
   const rank = typeRank(one) - typeRank(other);
   if (rank !== 0 || one === null || other === null) return rank;
-  const [left, right] = [one as string | bigint, other as string | bigint];
+  const left = one as string | bigint;
+  const right = other as string | bigint;
   return left < right ? -1 : left > right ? 1 : 0;
 }
 

@@ -45,7 +45,8 @@ type Choose = (column: string, values: readonly [string, string, string, string]
 type Kind = (group: number, choose: Choose) => PlatformRow;
 
 const hostname: Kind = (group, choose) => {
-  const [name, app_id] = [hostnameOf(group), choose("c0", appsOf(group))];
+  const name = hostnameOf(group);
+  const app_id = choose("c0", appsOf(group));
   const service = choose("c1", ["", "", "web", "admin"]);
   const row = { hostname: name, app_id, service: service === "" ? null : `${app_id}/${service}` };
   return { table: "hostnames", key: [name], row };

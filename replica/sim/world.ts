@@ -118,7 +118,8 @@ export class World implements WorldView {
   #createReplica(at: number, addresses: readonly Address[]): SimReplica {
     const { queue, trace, network } = this;
     const { seed, seeds, links, traits } = this.#setup;
-    const [actorId, address] = [actorIdOf(at), addressOf(at)];
+    const actorId = actorIdOf(at);
+    const address = addressOf(at);
     const replica: SimReplica = new SimReplica({
       actorId,
       address,

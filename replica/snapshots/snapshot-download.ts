@@ -54,7 +54,8 @@ export async function download(stream: BiStream, options: DownloadOptions): Prom
 }
 
 function progressFor(onProgress: DownloadOptions["onProgress"]): Progress {
-  let [done, total] = [0, 0];
+  let done = 0;
+  let total = 0;
   return {
     step: (_name, bytes) => onProgress(0, (total = bytes ?? 0)),
     add: (bytes) => onProgress((done += bytes), total),
@@ -86,7 +87,9 @@ class Frames implements Disposable {
       if (queue.destroyed || queue.write(frame)) return;
       return new Promise((resolve) => queue.once("drain", resolve));
     });
-    [this.#stream, this.#queue, this.#frames] = [stream, queue, queue[Symbol.asyncIterator]()];
+    this.#stream = stream;
+    this.#queue = queue;
+    this.#frames = queue[Symbol.asyncIterator]();
   }
 
   /** Returns the next frame, or null at the end of the stream. */

@@ -33,7 +33,8 @@ export async function runJob(
 /** Throws unless the disk of the database at `path` can store `bytes` more, and still accept writes. */
 export function assertFreeSpace(path: string, bytes: number): void {
   const { bavail, bsize } = statfsSync(dirname(path));
-  const [free, needed] = [bavail * bsize, bytes + RESERVE_BYTES];
+  const free = bavail * bsize;
+  const needed = bytes + RESERVE_BYTES;
   if (free < needed)
     throw new Error(`the disk has ${mibText(free)} free, but ${mibText(needed)} are needed`);
 }

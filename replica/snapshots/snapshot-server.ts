@@ -118,7 +118,8 @@ export class SnapshotServer {
   #fileFor(databaseBytes: number): SnapshotFile {
     const { core, db, store, deadlinePath, signal } = this.#context;
     const { clusterId } = core.swim.self;
-    const [former, startedMs] = [this.#file, performance.now()];
+    const former = this.#file;
+    const startedMs = performance.now();
     if (former?.clusterId === clusterId) {
       if (startedMs - former.startedMs < AGE_MAX_MS || this.#sends.size > 1) return former;
     }

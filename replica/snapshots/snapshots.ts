@@ -48,7 +48,8 @@ export class Snapshots {
   /** Call this regularly with the size of the database. */
   update(bytes: number): void {
     const { core, gossip } = this.#context;
-    const [gate, { state }] = [core.syncClient.snapshots, core.completeness];
+    const gate = core.syncClient.snapshots;
+    const { state } = core.completeness;
     const { min_database_bytes: bytesMin, sends_max } = gossip.snapshots;
     const isFilled = bytes >= Math.min(Math.max(bytesMin, EMPTY_BYTES), MERGED_BYTES_MAX);
     if (gate.phase === "eligible" && (isFilled || state === "complete")) gate.phase = "off";

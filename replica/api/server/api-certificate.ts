@@ -92,7 +92,8 @@ function load(files: ApiCertificateFiles): [{ cert: Buffer; key: Buffer }, Expir
   // Throws if the key does not match the certificate.
   createSecureContext({ cert, key });
   const { validFromDate, validToDate } = new X509Certificate(cert);
-  const [expiresAtMs, lifetimeMs] = [+validToDate, +validToDate - +validFromDate];
+  const expiresAtMs = +validToDate;
+  const lifetimeMs = +validToDate - +validFromDate;
   return [
     { cert, key },
     { file: files.cert_file, expiresAtMs, lifetimeMs },

@@ -14,10 +14,14 @@
 export function addressText(bytes: Uint8Array): string {
   if (bytes.length === 4) return ipv4Text(bytes, 0);
   if (MAPPED.every((byte, at) => byte === bytes[at])) return ipv4Text(bytes, MAPPED.length);
-  let [gapStart, gapEnd] = [0, 0];
+  let gapStart = 0;
+  let gapEnd = 0;
   for (let start = 0, end = 1; end <= GROUPS; end += 1) {
     if (groupAt(bytes, end - 1) !== 0) start = end;
-    else if (end - start > gapEnd - gapStart) [gapStart, gapEnd] = [start, end];
+    else if (end - start > gapEnd - gapStart) {
+      gapStart = start;
+      gapEnd = end;
+    }
   }
   if (gapEnd - gapStart < 2) return groupsText(bytes, 0, GROUPS);
   return `${groupsText(bytes, 0, gapStart)}::${groupsText(bytes, gapEnd, GROUPS)}`;

@@ -82,7 +82,8 @@ class Ranges<Value extends number | bigint> {
   }
 
   has(value: Value, last = value): boolean {
-    let [low, high] = [0, this.#firsts.length];
+    let low = 0;
+    let high = this.#firsts.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if ((this.#firsts[middle] as Value) <= value) low = middle + 1;

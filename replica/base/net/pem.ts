@@ -41,7 +41,8 @@ export function readPemBlocks(input: string | Buffer): PemBlock[] {
       } else if (part.startsWith("BEGIN")) {
         if (open !== null) throw damaged(open.at, NO_END);
         if (parts[index - 1]?.trim()) throw damaged(at, "remove the text before its BEGIN line");
-        [open, isSkipping] = [{ at, label: part.slice("BEGIN ".length), lines: [] }, false];
+        open = { at, label: part.slice("BEGIN ".length), lines: [] };
+        isSkipping = false;
       } else if (open !== null) {
         if (part !== `END ${open.label}`) throw damaged(open.at, NO_END);
         blocks.push(blockOf(open));

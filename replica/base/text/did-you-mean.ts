@@ -18,7 +18,10 @@ export function closestName(written: string, known: Iterable<string>): string | 
     const isTypo = edits <= editsMax && edits < Math.min(typed.length, candidate.length);
     // A shortened or extended name, such as `addr` for `address`, ranks below every typo.
     const cost = isTypo ? edits : isPrefix(typed, candidate) ? EDITS_MAX + edits : bestCost;
-    if (cost < bestCost) [best, bestCost] = [name, cost];
+    if (cost < bestCost) {
+      best = name;
+      bestCost = cost;
+    }
   }
   return best;
 }

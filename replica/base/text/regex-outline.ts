@@ -35,7 +35,9 @@ interface Item {
 export function outlineOf(source: string): RegexOutline {
   const open: Item[][] = [];
   let items: Item[] = [];
-  let [groups, flags, foldingSize] = [0, "", 0];
+  let groups = 0;
+  let flags = "";
+  let foldingSize = 0;
   let problem: string | null = null;
   for (let at = 0; at < source.length;) {
     const token = matchAt(WORD, source, at) || tokenAt(source, at);

@@ -46,7 +46,10 @@ export class AuditSchedule {
   /** Returns the peer to visit, which is a random one of `preferred` unless the last one is to stay. */
   choosePeer(eligible: readonly ActorId[], preferred: readonly ActorId[]): ActorId | undefined {
     const stays = eligible.some((one) => one === this.#peer) && this.#failures < FAILURES_MAX;
-    if (!stays) [this.#peer, this.#failures] = [this.#prng.pick(preferred), 0];
+    if (!stays) {
+      this.#peer = this.#prng.pick(preferred);
+      this.#failures = 0;
+    }
     return this.#peer;
   }
 
@@ -58,7 +61,10 @@ export class AuditSchedule {
       this.dueMs = nowMs + (this.#peer === undefined ? this.confirmMs : 5 * pauseMs);
     else if (progress.isScanning) this.dueMs = nowMs + pauseMs;
     else if (progress.hasFindings) this.dueMs = Math.min(this.#passMs, nowMs + this.confirmMs + 1);
-    else [this.dueMs, this.#peer] = [this.#passMs, undefined];
+    else {
+      this.dueMs = this.#passMs;
+      this.#peer = undefined;
+    }
   }
 }
 

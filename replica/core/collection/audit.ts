@@ -99,7 +99,8 @@ export class Audit {
     const hasMerged = createMergedTest(this.#storage);
     for (const [at, { pk }] of request.rows.entries()) {
       const row = { table, pk };
-      const [former, theirs] = [this.#findings.get(idOf(row)), peer?.rows[at]];
+      const former = this.#findings.get(idOf(row));
+      const theirs = peer?.rows[at];
       const own = describeState(this.#storage, row, columns);
       // The peer has confirmed only the writes in the request.
       const isUnchanged = namesOf(own.writes) === namesOf(request.rows[at]?.writes ?? []);
@@ -129,9 +130,11 @@ export class Audit {
   endVisit(stored: Omit<AuditResult, "removed">): AuditResult & AuditProgress & { isNew: boolean } {
     const rows = [...this.#findings.values()].filter(({ isConfirmed }) => isConfirmed);
     const describe = (row: Finding) => describeRow(row) + (row.isMissing ? MISSING_SUFFIX : "");
-    const [unresolved, unresolvedRows] = [rows.length, rows.slice(0, NAMED_MAX).map(describe)];
+    const unresolved = rows.length;
+    const unresolvedRows = rows.slice(0, NAMED_MAX).map(describe);
     const isScanning = this.#cursor !== null || this.#candidates.length > 0;
-    const [hasFindings, removed] = [this.#findings.size > 0, this.#removed];
+    const hasFindings = this.#findings.size > 0;
+    const removed = this.#removed;
     this.#removed = 0;
     this.#isCurrent ||= unresolved > 0 || !(isScanning || hasFindings);
     const isSame =

@@ -232,7 +232,10 @@ export class Collection implements SyncGate {
   step(nowMs: number): void {
     this.#nowMs = nowMs;
     const forkSearch = this.#options.history?.takeForkSearch(this.#timeSources);
-    if (forkSearch) [this.#task, this.#session] = [forkSearch, null];
+    if (forkSearch) {
+      this.#task = forkSearch;
+      this.#session = null;
+    }
     const isIdle = this.#task === null && this.#options.history?.isOldCopy !== true;
     if (isIdle && nowMs >= this.deadlineMs()) this.#task = this.#nextTask();
     if (this.#task?.next().done === true) this.#task = null;
@@ -421,7 +424,8 @@ export class Collection implements SyncGate {
 
   /** Continues the audit with a random member, if possible not a relative by snapshot. */
   *#audit(): Task {
-    const [{ swim, isRecovering }, audits] = [this.#options, this.#audits];
+    const { swim, isRecovering } = this.#options;
+    const audits = this.#audits;
     const members =
       isRecovering() || this.stamp.incomplete === "lacking" ? [] : this.#support.auditors();
     const peer = audits.choosePeer(members, preferUnrelated(members, this.#view.relatives));

@@ -360,7 +360,8 @@ export function writeAck(
   let count = 1;
   let below = smallest;
   for (; count * 2 < ranges.length; count += 1) {
-    const [nextSmallest, nextLargest] = [ranges[count * 2] ?? 0, ranges[count * 2 + 1] ?? 0];
+    const nextSmallest = ranges[count * 2] ?? 0;
+    const nextLargest = ranges[count * 2 + 1] ?? 0;
     bytes += varintBytes(below - nextLargest - 2) + varintBytes(nextLargest - nextSmallest);
     if (bytes > ack.bytesMax) break;
     below = nextSmallest;

@@ -191,7 +191,8 @@ export class StreamSet {
     if (typeof found === "number") return found;
     const recv = found.recv;
     if (recv === null) return NO_ERROR;
-    const [received, readAt] = [recv.received, recv.readAt];
+    const received = recv.received;
+    const readAt = recv.readAt;
     const error = recv.add(offset, frame.bytes, frame.isFin);
     if (error !== NO_ERROR) return error;
     return this.#noteReceived(found, recv, { received, readAt });
@@ -202,7 +203,8 @@ export class StreamSet {
     if (typeof found === "number") return found;
     const recv = found.recv;
     if (recv === null) return NO_ERROR;
-    const [received, readAt] = [recv.received, recv.readAt];
+    const received = recv.received;
+    const readAt = recv.readAt;
     const error = recv.reset(code, finalSize);
     if (error !== NO_ERROR) return error;
     return this.#noteReceived(found, recv, { received, readAt });

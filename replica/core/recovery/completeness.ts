@@ -153,7 +153,10 @@ export class Completeness {
 
   /** Stops waiting for the missing data. */
   acceptLoss(): void {
-    [this.#record, this.#reused, this.#unresolved, this.#isAlone] = [null, null, null, true];
+    this.#record = null;
+    this.#reused = null;
+    this.#unresolved = null;
+    this.#isAlone = true;
   }
 
   /** Records that the peer at `address` has a version of this actor that another copy wrote. */

@@ -39,6 +39,7 @@ export function createHistory(
     }
     push(output);
   };
-  const [{ bookkeeping }, comparesTimes] = [core, collection !== undefined];
+  const { bookkeeping } = core;
+  const comparesTimes = collection !== undefined;
   return new OwnHistory({ actorId: self.id, sharedHead, bookkeeping, comparesTimes, emit });
 }

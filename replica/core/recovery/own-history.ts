@@ -169,7 +169,8 @@ export class OwnHistory {
   /** Compares timestamps with the peer that is due. */
   *check(sources: TimeSources): Task {
     const peer = this.#unchecked;
-    [this.#unchecked, this.#nextCheckMs] = [undefined, sources.nowMs() + CHECK_INTERVAL_MS];
+    this.#unchecked = undefined;
+    this.#nextCheckMs = sources.nowMs() + CHECK_INTERVAL_MS;
     if (peer === undefined || this.isOldCopy) return;
     if (!sources.isReliable()) return this.#trust(peer);
     const start = Math.min(this.#confirmedHead, peer.ownHead - OVERLAP_VERSIONS);
@@ -231,7 +232,8 @@ export class OwnHistory {
   /** Queries `peer`, and the other members if numbers were reused, because each may have either variant. */
   *#findFork(peer: KnowingPeer, sentHead: number, sources: TimeSources): Task {
     const { actorId, bookkeeping } = this.#options;
-    const [head, confirmedHead] = [bookkeeping.head(actorId), this.#confirmedHead];
+    const head = bookkeeping.head(actorId);
+    const confirmedHead = this.#confirmedHead;
     if (!sources.isReliable()) return this.#restart(peer, confirmedHead, null);
     const from = Math.max(1, Math.min(confirmedHead, peer.ownHead) - COMPARED_VERSIONS);
     const span = { from, to: Math.min(head + 1, from + 2 * COMPARED_VERSIONS) };
@@ -244,11 +246,13 @@ export class OwnHistory {
     if (times === null || first === null || !isMember)
       return this.#options.emit({ kind: "forkUnknown", peer: peer.actorId, ownHead: peer.ownHead });
     const own = { times, from, head, sentHead, confirmedHead, startHead: this.#startHead };
-    const [isSame, theirs] = [comparer(times), [] as VersionTime[]];
+    const isSame = comparer(times);
+    const theirs = [] as VersionTime[];
     const isFirst = ({ id }: { readonly id: ActorId }): number => Number(id === peer.actorId);
     const members = sources.members().toSorted((one, other) => isFirst(other) - isFirst(one));
     const deadlineMs = sources.nowMs() + SEARCH_MS;
-    let [lastCommon, most] = [confirmedHead, 0];
+    let lastCommon = confirmedHead;
+    let most = 0;
     let reused: ReusedVersions | null = null;
     for (const { id, addr: address } of members.slice(0, SEARCH_MEMBERS)) {
       const found = id === peer.actorId ? first : ((yield* timesOn(id, span, sources)) ?? []);

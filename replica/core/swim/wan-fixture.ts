@@ -33,7 +33,8 @@ export function createWan(seed: number, size: number, config: SwimConfig = wanPr
  * mark it down, or `Infinity`.
  */
 export function timeCrashes(net: Network, indexes: readonly number[]): number[] {
-  const [startMs, from] = [net.nowMs, net.events.length];
+  const startMs = net.nowMs;
+  const from = net.events.length;
   const ids = indexes.map((index) => net.crash(index).id);
   const enough = Math.ceil(0.99 * net.living.length);
   const timeOf = (id: string): number => {

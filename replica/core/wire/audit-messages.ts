@@ -47,7 +47,8 @@ export function writeAuditRequest(writer: ByteWriter, request: AuditRequest): vo
 export function readAuditRequest(reader: ByteReader): AuditRequest {
   const kind = REQUESTS[reader.u8()];
   if (kind === undefined) reader.fail("unknown-tag");
-  const [table, columns] = [readText(reader), readList(reader, 4, () => readText(reader))];
+  const table = readText(reader);
+  const columns = readList(reader, 4, () => readText(reader));
   if (columns.length > COLUMNS_MAX) reader.fail("too-large");
   if (kind === "getRange") {
     const [after = null, last = null] = [readKey(reader), readKey(reader)].map((pk) =>
@@ -88,7 +89,8 @@ export function readAuditResponse(reader: ByteReader): AuditResponse {
     return { kind, isComplete, rows };
   }
   if (kind === "rows") {
-    const [hasHorizon, horizon] = [readBool(reader), reader.u64le()];
+    const hasHorizon = readBool(reader);
+    const horizon = reader.u64le();
     const row = () => ({
       checksum: reader.u32le(),
       hasWrites: readBool(reader),

@@ -59,10 +59,12 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
 /** Reads the stamp at the end of a frame. Other trailing bytes are ignored, as in Corrosion. */
 export function readStamp(reader: ByteReader): { readonly collection?: CollectionStamp } {
   if (reader.remaining < STAMP_BYTES || reader.u32le() !== STAMP_MAGIC) return {};
-  const [epoch, digest] = [readEpoch(reader), reader.u64le()];
+  const epoch = readEpoch(reader);
+  const digest = reader.u64le();
   const stamp = { epoch, digest, mode: MODES[reader.u8()] ?? "off" };
   const extension = reader.u8();
-  const [isWithholding, isJoining] = [(extension & 2) !== 0, (extension & 4) !== 0];
+  const isWithholding = (extension & 2) !== 0;
+  const isJoining = (extension & 4) !== 0;
   const flags = {
     ...(isWithholding && { isWithholding }),
     ...(isJoining && { isJoining }),

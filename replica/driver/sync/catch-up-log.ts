@@ -55,7 +55,8 @@ export function logCatchUp(core: ReplicaCore, log: Logger): NodeJS.Timeout {
   listIncomplete(core, log);
   return setInterval(() => {
     listIncomplete(core, log);
-    const [missing, nowMs] = [lackingVersions(core), performance.now()];
+    const missing = lackingVersions(core);
+    const nowMs = performance.now();
     lines.record(missing, nowMs);
     lines.recordWait(missing === 0 ? completenessOf(core).waitsFor : null, nowMs);
   }, SAMPLE_MS);

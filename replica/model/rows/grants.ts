@@ -110,7 +110,8 @@ export function parseGrant(column: string): ParsedGrant | null {
   const networks = written.map(readNetwork);
   if (!isStrings(networks)) return null;
   const listed = networks.filter((one) => !one.includes("/") || one.startsWith("127."));
-  const [networkSet, listedSet] = [new NetworkSet(networks), new NetworkSet(listed)];
+  const networkSet = new NetworkSet(networks);
+  const listedSet = new NetworkSet(listed);
   return { apps, networks, appSet: new Set(apps), networkSet, listedSet };
 }
 

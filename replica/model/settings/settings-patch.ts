@@ -71,7 +71,8 @@ export function nestKeys(
     if (path === null || path.key === null) continue;
     const given = complete.keys().find((one) => schema.nameOf(one) === path.name);
     const isComplete = given !== undefined || schema.readerOf(path.name).isMap === true;
-    const [target, name] = [isComplete ? complete : partial, given ?? path.name];
+    const target = isComplete ? complete : partial;
+    const name = given ?? path.name;
     const before = target.get(name) ?? {};
     if (isObject(before)) target.set(name, { ...before, [path.key]: value });
     else if (flag.read(before) === true) target.set(name, { [path.key]: value });

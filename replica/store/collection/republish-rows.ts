@@ -124,7 +124,9 @@ function insert(context: RepublishContext, row: SavedRow): string | null {
     if (!sqliteCode(thrown).startsWith("SQLITE_CONSTRAINT")) throw thrown;
     return (thrown as Error).message;
   }
-  const [id, appId, { guards }] = [idOf(row), appIdOf(row), parts.objects];
+  const id = idOf(row);
+  const appId = appIdOf(row);
+  const { guards } = parts.objects;
   if (appId !== null) {
     const kind = row.table as "hostnames" | "machines";
     guards.routeWritten({ kind, id, appId }, writer, { isNew: false });

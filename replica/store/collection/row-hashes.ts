@@ -17,7 +17,8 @@ export function hashRows(
   limit: number,
 ): RowHashes | null {
   const keys = columnNames(table.keys);
-  const [conditions, params]: [string[], SqlValue[]] = [["1"], []];
+  const conditions: string[] = ["1"];
+  const params: SqlValue[] = [];
   for (const [pk, operator] of [
     [range.after, ">"],
     [range.last, "<="],
@@ -32,7 +33,8 @@ export function hashRows(
   const values = [...new Set(range.columns)].flatMap((name) => table.valueByName.get(name) ?? []);
   const text = concatenate([...table.keys, ...values].map(textOf));
   const hashes: number[] = [];
-  let [length, isComplete] = [0, true];
+  let length = 0;
+  let isComplete = true;
   for (const row of database
     .prepare<SqlValue[], string>(`SELECT ${text} ${rows}`)
     .pluck()

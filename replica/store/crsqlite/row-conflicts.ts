@@ -83,7 +83,8 @@ function compareValues(left: SqlValue, right: SqlValue): number {
   if (byType !== 0 || left === null || right === null) return byType;
   if (isBytes(left) && isBytes(right)) return Buffer.compare(Buffer.from(left), Buffer.from(right));
   // The types have the same rank, so both values are numbers.
-  const [one, other] = [left as number | bigint, right as number | bigint];
+  const one = left as number | bigint;
+  const other = right as number | bigint;
   return Number(one > other) - Number(one < other);
 }
 

@@ -170,10 +170,8 @@ class StoredTable {
   constructor(database: Database.Database, table: CrrTable) {
     this.table = table;
     this.indexByName = new Map(table.values.map((column, index) => [column.name, index]));
-    const [one, span] = [
-      `= ${hideFromPlanner("?")}`,
-      `BETWEEN ${hideFromPlanner("?")} AND ${hideFromPlanner("?")}`,
-    ];
+    const one = `= ${hideFromPlanner("?")}`;
+    const span = `BETWEEN ${hideFromPlanner("?")} AND ${hideFromPlanner("?")}`;
     this.#statement = database.prepare<[bigint], RawRow>(rowSql(table, one)).raw();
     this.#span = database.prepare<[bigint, bigint], RawRow>(rowSql(table, span)).raw();
     this.#last = database.prepare<[bigint], RawRow>(lastRowsSql(table)).raw();

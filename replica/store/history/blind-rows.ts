@@ -54,7 +54,8 @@ export class BlindRows {
   }
 
   #find({ table: name, pk }: RowName): { table: CrrTable; number: unknown } | null {
-    const [table, key] = [this.#tables().get(name), unpackKey(pk)];
+    const table = this.#tables().get(name);
+    const key = unpackKey(pk);
     if (table === undefined || !key.ok || key.value.length !== table.keys.length) return null;
     const statement = this.#finds.getOrInsertComputed(table, () => {
       const isKey = table.keys.map((column) => `p.${quoteName(column.name)} = ?`).join(" AND ");

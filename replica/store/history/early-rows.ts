@@ -104,7 +104,8 @@ export class EarlyRows {
       const isOwn = clock.isOwn === 1n || clock.local === BigInt(openLocal);
       return !isOwn && isOlder(BigInt.asUintN(64, clock.ts ?? 0n));
     };
-    const [name, values] = [quoteName(table.name), sql.values.get(...key)];
+    const name = quoteName(table.name);
+    const values = sql.values.get(...key);
     const exists = values !== undefined;
     const mayDecide = isOverwritten(SENTINEL);
     if (saved.get(SENTINEL) === DELETED) {
@@ -140,7 +141,8 @@ export class EarlyRows {
   }
 
   #find({ table: name, pk }: RowName) {
-    const [table, unpacked] = [this.#tables().get(name), unpackKey(pk)];
+    const table = this.#tables().get(name);
+    const unpacked = unpackKey(pk);
     if (table === undefined || !unpacked.ok || unpacked.value.length !== table.keys.length)
       return null;
     const sql = this.#byTable.getOrInsertComputed(table, () => prepareTable(this.#database, table));
@@ -173,7 +175,8 @@ function prepareTable(database: Database.Database, table: CrrTable) {
 }
 
 function prepareStatements(database: Database.Database) {
-  const [versions, values] = ["__patina_early_versions", "__patina_early_values"];
+  const versions = "__patina_early_versions";
+  const values = "__patina_early_values";
   const isRow = '"table" = ? AND pk = ?';
   return {
     anyVersion: database.prepare(`SELECT 1 FROM ${versions} LIMIT 1`),

@@ -248,7 +248,8 @@ export class EarlyWrites {
     if (this.#journal === null || this.#phase === "recording") return null;
     const { objects, rows } = this.#journal;
     const { write, transact, nodeId, clocks } = this.#context;
-    const [machineId, blind] = [this.#rejectedMachine, this.#blind];
+    const machineId = this.#rejectedMachine;
+    const blind = this.#blind;
     if (machineId !== null && blind !== null) {
       const commit = write(ts, () => blind.deleteParts(machineId));
       this.#rejectedMachine = null;

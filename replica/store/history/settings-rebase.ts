@@ -14,7 +14,9 @@ export function rebaseSettings(
   current: string | null,
 ): Result<string | null, string> {
   if (current === patch.before || current === patch.after) return success(patch.after);
-  const [before, after, present] = [decode(patch.before), decode(patch.after), decode(current)];
+  const before = decode(patch.before);
+  const after = decode(patch.after);
+  const present = decode(current);
   if (before === null || after === null || present === null) return failure("settings");
   const settings = new Map(present.settings);
   const rules = new Set(present.rules);

@@ -170,7 +170,8 @@ export function repairBookkeeping(context: ConsistencyContext): {
     bookkeeping.set(actorId, book);
     if (onDisk !== undefined && isSameBookkeeping(onDisk, book)) continue;
     store(database, actorId, book);
-    const [gapsDeleted, gapsInserted] = [onDisk?.gaps.length ?? 0, book.gaps.length];
+    const gapsDeleted = onDisk?.gaps.length ?? 0;
+    const gapsInserted = book.gaps.length;
     repairs.push({ actorId, gapsDeleted, gapsInserted, bufferedDropped: 0 });
   }
   return { bookkeeping, repairs: withDropped(repairs, dropOrphans(database)) };
@@ -191,7 +192,8 @@ function merged(
   }
   const partials = new Map<number, PartialVersion>();
   for (const [version, partial] of [...(first?.partials ?? []), ...(second?.partials ?? [])]) {
-    const [one, other] = [first?.partials.get(version), second?.partials.get(version)];
+    const one = first?.partials.get(version);
+    const other = second?.partials.get(version);
     // If the two copies differ, the set of buffered rows is unknown, so request the entire version
     // again.
     if (one !== undefined && other !== undefined && partialText(one) === partialText(other)) {

@@ -103,7 +103,8 @@ CREATE INDEX IF NOT EXISTS __patina_unfit_rows_version ON __patina_unfit_rows (s
 
 function prepareStatements(database: Database.Database) {
   const unfit = "__patina_unfit_rows";
-  const [row, version] = ['"table" = ? AND pk = ?', "site_id = ? AND version = ?"];
+  const row = '"table" = ? AND pk = ?';
+  const version = "site_id = ? AND version = ?";
   return {
     count: database.prepare(`SELECT count(*) FROM ${unfit}`).pluck(),
     stats: database

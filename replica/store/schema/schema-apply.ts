@@ -180,7 +180,8 @@ function addColumns(
 function textByColumn(sql: string): Map<string, string> {
   return new Map(
     columnTexts(tokenize(sql)).map(({ name, tokens }) => {
-      let [text, end] = ["", tokens[0]?.offset ?? 0];
+      let text = "";
+      let end = tokens[0]?.offset ?? 0;
       for (const token of tokens) {
         if (token.offset > end) text += " ";
         end = endOf(token, sql);

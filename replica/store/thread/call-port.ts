@@ -103,7 +103,8 @@ export class CallPort {
   }
 
   #enqueue(call: StoreCall, timing: Timing): void {
-    const [nowMs, nowUnixMs] = [performance.now(), Date.now()];
+    const nowMs = performance.now();
+    const nowUnixMs = Date.now();
     this.#outbox.push(call);
     this.#window.add(nowMs, timing === "mayWait" ? msUntilWindowEnds(nowUnixMs, nowUnixMs) : null);
     if (this.#window.dueMs > nowMs) this.#flushAt(this.#window.dueMs, nowMs);

@@ -50,7 +50,8 @@ export class ShapeCache {
   /** Records that a machine is about to be written. Returns true if that is known not to be urgent. */
   willWrite(machine: MachineDocument): boolean {
     if (this.#shapes === null) return false;
-    const [before, after] = [this.#shapes.get(machine.id), shapeOf(machine)];
+    const before = this.#shapes.get(machine.id);
+    const after = shapeOf(machine);
     const isOrdinary = before === undefined ? this.#isComplete : before === after;
     if (this.#otherWrites > 0) this.#rewritten.add(machine.id);
     if (before !== after) this.#set(machine.id, after);

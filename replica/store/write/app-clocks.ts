@@ -50,7 +50,8 @@ export class AppClocks {
     const { ts = 0n, actorId } = (write && ledger.versionAt(write[2])) ?? {};
     const version = isLive(cl) ? (write?.[1] ?? 0) : 0;
     const state = Number(APP_WRITE_MARK - (ts & APP_WRITE_MARK));
-    const [isMarked, hasBlockingRoutes] = [state < ROUTE_STATES.length, ROUTE_STATES[state]];
+    const isMarked = state < ROUTE_STATES.length;
+    const hasBlockingRoutes = ROUTE_STATES[state];
     return { cl, version, isMarked, hasBlockingRoutes, isLocal: actorId === ledger.actorId };
   }
 

@@ -126,7 +126,8 @@ export class HostRecords {
   }
 
   #reinsert(name: string, rows: HostRows, isWanted: (key: SqlValue[]) => boolean): void {
-    const [crr, stored] = [this.#table(rows.table), this.#read(name, rows)];
+    const crr = this.#table(rows.table);
+    const stored = this.#read(name, rows);
     if (crr === undefined || stored[0] === undefined) return;
     const columns = Object.keys(stored[0]);
     const isRow = crr.keys.map((column) => `${column.name} = ?`).join(" AND ");

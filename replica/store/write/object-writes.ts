@@ -68,7 +68,8 @@ export class ObjectWrites {
   }
 
   act(action: ObjectAction, ts: bigint, conditions?: WriteConditions): WriteResult {
-    const [{ objects, tables }, writer] = [this.#context.parts(), this.#writer(conditions)];
+    const { objects, tables } = this.#context.parts();
+    const writer = this.#writer(conditions);
     if (action.kind !== "sweepGuards") {
       return this.#write(ts, earlyWriteOf(action, conditions), () => objects.act(action, writer));
     }

@@ -48,7 +48,8 @@ export class ExpirySurveyor {
   changed(name: string | null): void {
     const ranges = this.#ranges;
     if (name === null) return ranges.forEach((range) => (range.isStale = true));
-    let [low, high] = [0, ranges.length];
+    let low = 0;
+    let high = ranges.length;
     while (high - low > 1) {
       const middle = (low + high) >> 1;
       if ((ranges[middle] as Range).after < name) low = middle;

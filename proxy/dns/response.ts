@@ -42,7 +42,8 @@ export function errorAnswer(rcode: Rcode): Answer {
 /** Encodes an A or AAAA record. `ownerAt` is the offset of its name, and `ttl` is below 65,536. */
 export function addressRecord(ownerAt: number, ttl: number, ip: string): EncodedRecord {
   const type = ip.length === 4 ? TYPE_A : TYPE_AAAA;
-  const [high, low] = [0xc0 | (ownerAt >> 8), ownerAt & 0xff];
+  const high = 0xc0 | (ownerAt >> 8);
+  const low = ownerAt & 0xff;
   const head = String.fromCharCode(
     high,
     low,

@@ -168,7 +168,8 @@ function* authGaps(before: Settings, after: Settings): Generator<Gap> {
 
 function* certificateGaps(before: Settings, after: Settings): Generator<Gap> {
   const name = "client_certificates";
-  const [rules, nextRules] = [before[name], after[name]];
+  const rules = before[name];
+  const nextRules = after[name];
   if (rules === undefined) return;
   if (nextRules === undefined) yield { name, lost: null };
   else if (new Requirements(nextRules).admitsMoreThan(new Requirements(rules)))

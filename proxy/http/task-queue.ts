@@ -33,7 +33,8 @@ export class TaskQueue {
 
   /** A slice grows with the rest of the iteration, so that tasks also finish on a busy thread. */
   static #runSlice(this: void, scheduledAtMs: number): void {
-    const [busy, startMs] = [TaskQueue.#busy, performance.now()];
+    const busy = TaskQueue.#busy;
+    const startMs = performance.now();
     const endMs = startMs + Math.min(SLICE_MS_MIN + (startMs - scheduledAtMs) / 2, SLICE_MS_MAX);
     for (const queue of busy) {
       queue.#step();

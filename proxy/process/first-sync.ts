@@ -35,7 +35,9 @@ export class FirstSync {
   /** Resolves when the routing table has caught up, or when one of the limits is reached. */
   async wait({ idleMs, limitMs, progress, hasDiskFault }: SyncWaitLimits): Promise<void> {
     const expired = Promise.withResolvers<void>();
-    let [idleForMs, waitedMs, position] = [0, 0, progress?.()];
+    let idleForMs = 0;
+    let waitedMs = 0;
+    let position = progress?.();
     const timer = setInterval(() => {
       const before = position;
       position = progress?.();

@@ -61,7 +61,8 @@ export class HealthPortTransfer {
 
   /** Closes the mailbox, and returns the socket that the old process has sent, if any. */
   receive(): HealthSocket | null {
-    const [mailbox, port] = [this.#mailbox, new Uint16Array(1)];
+    const mailbox = this.#mailbox;
+    const port = new Uint16Array(1);
     if (mailbox === null) return null;
     this.#mailbox = null;
     const fd = this.#options.addon()?.receiveSocket(mailbox, new Uint8Array(port.buffer)) ?? -1;

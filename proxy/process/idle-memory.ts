@@ -32,7 +32,8 @@ export function returnMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
     const { utilization: utilisation, idle, active } = performance.eventLoopUtilization(now, last);
     const cpuMs = processCpuMs();
     const processLoad = (cpuMs - lastCpuMs) / (idle + active) / cores;
-    [last, lastCpuMs] = [now, cpuMs];
+    last = now;
+    lastCpuMs = cpuMs;
     const heapBytes = getHeapStatistics().total_physical_size;
     const step = policy.next({ utilisation, processLoad, heapBytes });
     if (step === "none") return;

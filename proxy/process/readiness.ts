@@ -126,7 +126,8 @@ export class Readiness {
 
   #update(): void {
     if (this.#isDraining) return;
-    const [isolated, stale] = [this.#isolation, this.#staleness];
+    const isolated = this.#isolation;
+    const stale = this.#staleness;
     const impaired = [...this.#impairments].filter(([, reason]) => reason !== null);
     const details = {
       ...this.#state.details,

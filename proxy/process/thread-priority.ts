@@ -31,7 +31,8 @@ export function prioritizeRequests({
   caughtUp,
   startupMs = STARTUP_MS,
 }: PriorityOptions): void {
-  let [background, isStarting] = [COMPILERS, true];
+  let background = COMPILERS;
+  let isStarting = true;
   const timer = setTimeout(() => {
     isStarting = false;
     adjustThreads(background);

@@ -188,7 +188,8 @@ async function openLink(
     onIdleBroken: () => undefined,
     onGone: () => undefined,
   });
-  const [opening, ending] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()];
+  const opening = Promise.withResolvers<string>();
+  const ending = Promise.withResolvers<string>();
   const received: Buffer[] = [];
   const relayDraining = vi.fn<() => void>();
   let onBytes = (): void => undefined;

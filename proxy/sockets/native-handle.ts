@@ -295,7 +295,11 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
 
 /** The result of a socket call that would block. */
 export const AGAIN = -constants.errno.EAGAIN;
-const [EPOLLIN, EPOLLOUT, EPOLLERR, EPOLLHUP, EPOLLRDHUP] = [0x1, 0x4, 0x8, 0x10, 0x2000];
+const EPOLLIN = 0x1;
+const EPOLLOUT = 0x4;
+const EPOLLERR = 0x8;
+const EPOLLHUP = 0x10;
+const EPOLLRDHUP = 0x2000;
 const HUNG_UP = EPOLLERR | EPOLLHUP | EPOLLRDHUP;
 const READABLE = EPOLLIN | HUNG_UP;
 const WRITABLE = EPOLLOUT | EPOLLERR | EPOLLHUP;

@@ -89,7 +89,9 @@ export class SendQueue {
 }
 
 /** Layout of an entry, whose first field is the descriptor. `native/poller.c` uses the same one. */
-const [LENGTH, RESULT, FIELDS] = [1, 2, 3];
+const LENGTH = 1;
+const RESULT = 2;
+const FIELDS = 3;
 /** Linux grants every TCP socket this much send buffer, even under memory pressure (`tcp_wmem`). */
 const WRITE_BYTES_MAX = 4_096;
 /** Larger groups save no more CPU time. */

@@ -13,7 +13,9 @@ export function reportLostClaim(
   previous: TableRow["row"] | null,
 ): void {
   if (table !== "hostnames" || previous === null || row === null) return;
-  const [port, before, after] = [String(key[0]), previous["app_id"], row["app_id"]];
+  const port = String(key[0]);
+  const before = previous["app_id"];
+  const after = row["app_id"];
   if (!isPortClaim(port) || !after || after === before) return;
   const text =
     `port ${port} has passed from the app ${String(before)} to ${String(after)}; if both have` +

@@ -49,7 +49,8 @@ export class BusiestApps {
 
   async #score(apps: readonly string[], nowMs: number): Promise<void> {
     const decay = 0.5 ** (Math.max(0, nowMs - this.#sampledAtMs) / HALF_LIFE_MS);
-    const [activities, scores] = [new Float64Array(apps.length), new Float64Array(apps.length)];
+    const activities = new Float64Array(apps.length);
+    const scores = new Float64Array(apps.length);
     const counters = new Float64Array(APP.fields);
     for (const [row, app] of apps.entries()) {
       const activity = (activities[row] = activityOf(this.#reader.read(app, counters)));
@@ -57,7 +58,9 @@ export class BusiestApps {
       scores[row] = app === UNATTRIBUTED ? -1 : (this.#scores[row] ?? 0) * decay + recent;
       if (row % APPS_PER_SLICE === APPS_PER_SLICE - 1) await nextIteration();
     }
-    [this.#activities, this.#scores, this.#sampledAtMs] = [activities, scores, nowMs];
+    this.#activities = activities;
+    this.#scores = scores;
+    this.#sampledAtMs = nowMs;
   }
 
   #choose(apps: readonly string[]): ReadonlySet<string> {
@@ -100,7 +103,8 @@ export class BusiestApps {
       (other[at] as number) += Math.max(0, increase);
     }
     other[APP.inFlight] = rest[APP.inFlight] as number;
-    [this.#chosen, this.#rest] = [countersByApp, rest];
+    this.#chosen = countersByApp;
+    this.#rest = rest;
     return { countersByApp, other: other.slice() };
   }
 }

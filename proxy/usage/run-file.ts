@@ -83,8 +83,11 @@ export class RunFile {
     const saved = this.#saved;
     const { columns } = this.#set;
     const { length } = columns;
-    const [totals, increases]: [Entry, Entry] = [[], []];
-    let [text, entries, work] = ["", 0, 0];
+    const totals: Entry = [];
+    const increases: Entry = [];
+    let text = "";
+    let entries = 0;
+    let work = 0;
     for (const [app, row] of this.#reader.apps()) {
       // An app that has appeared since this save began is left to the next one.
       if (row * length + length > saved.length) break;

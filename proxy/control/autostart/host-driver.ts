@@ -135,7 +135,8 @@ export class HostDriver {
 
   /** Omits the edges that are removed or gone, which cannot respond to a poll and would block every stop. */
   #listEdges(): (readonly [name: string, actorId: ActorId])[] {
-    const [{ expiry }, isRemovedByName] = [this.#options, blockedNamesOf(this.#removals.all)];
+    const { expiry } = this.#options;
+    const isRemovedByName = blockedNamesOf(this.#removals.all);
     return [...this.#actorByEdge, ...this.#uplinkEdges, ...(expiry?.unlistedEdges ?? [])].filter(
       ([name, actorId]) => isRemovedByName.get(name) !== true && expiry?.isGone(actorId) !== true,
     );

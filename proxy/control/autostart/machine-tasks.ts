@@ -32,7 +32,8 @@ export async function runTask(task: Task, context: TaskContext): Promise<TaskRes
   const sinceMs = performance.now();
   const signal = AbortSignal.timeout(config.timeout_ms);
   const action = task === "stop" ? "stop" : "start";
-  const [machine, hook] = [context.machine(), hookOf(config, action)];
+  const machine = context.machine();
+  const hook = hookOf(config, action);
   if (machine === undefined || hook === undefined) return "failed";
   const ids = { machine: machine.id, app: machine.appId };
   let failure = await runHook(hook, { action, ...ids, node: machine.nodeId }, signal);

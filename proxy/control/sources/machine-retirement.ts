@@ -74,7 +74,9 @@ export class MachineRetirement {
     }
     const oldByApp = Map.groupBy(old, ({ appId }) => appId);
     const exposed = this.#findUnapproved(pass.declarations);
-    const [weakened, switched, delayed] = [new Set<string>(), new Set<string>(), new Set<string>()];
+    const weakened = new Set<string>();
+    const switched = new Set<string>();
+    const delayed = new Set<string>();
     const declared = pass.machines.map(({ document }) => document as MachineDocument);
     const origins = [...old, ...declared].filter(({ services }) => services[0]?.serverName);
     for (const { document } of pass.apps) {

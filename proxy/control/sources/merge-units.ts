@@ -19,7 +19,8 @@ export function mergeUnits(
     for (const declaration of declarations.get(unit) ?? []) {
       if (declaration.isReserved === true) continue;
       const key = objectKey(declaration.kind, declaration.document.id);
-      const [one, other] = [{ ...declaration, unit }, wanted.get(key)];
+      const one = { ...declaration, unit };
+      const other = wanted.get(key);
       const claim = publisher.origins.get(key)?.claim;
       if (other === undefined) wanted.set(key, one);
       else if (other.digest !== one.digest) {

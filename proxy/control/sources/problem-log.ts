@@ -13,7 +13,8 @@ export class ProblemLog {
 
   /** `problems` contains all current problems. */
   update(problems: ReadonlySet<string>): void {
-    const [source, log] = [this.#source, this.#log];
+    const source = this.#source;
+    const log = this.#log;
     const fresh = [...problems].filter((problem) => !this.#logged.has(problem));
     const more = fresh.length - LOGGED_MAX;
     for (const problem of fresh.toSpliced(

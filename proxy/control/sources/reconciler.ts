@@ -211,7 +211,8 @@ export class Reconciler {
 
   async #pass(): Promise<void> {
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
-    const [units, declared] = [this.#units, new Map(this.#declarations)];
+    const units = this.#units;
+    const declared = new Map(this.#declarations);
     const updates = this.#updates;
     const unread = this.#unread && (await this.#appliedFiles.select(this.#unread, declared));
     const state = this.#describeSource(declared);
@@ -495,7 +496,8 @@ export class Reconciler {
   }
 
   async #verify(wanted: Wanted): Promise<void> {
-    const [{ kind, digest }, { id }] = [wanted, wanted.document];
+    const { kind, digest } = wanted;
+    const { id } = wanted.document;
     const { publisher } = this.#options;
     const key = objectKey(kind, id);
     await this.#attempt({ key, digest, label: `${key} could not be read` }, async () => {

@@ -185,7 +185,8 @@ async function readHandover(
   },
 ): Promise<AppHandover> {
   const { source, worker, reconciler, publisher } = running;
-  const [startedNs, deadlineMs] = [process.hrtime.bigint(), performance.now() + SCAN_WAIT_MS];
+  const startedNs = process.hrtime.bigint();
+  const deadlineMs = performance.now() + SCAN_WAIT_MS;
   const isCurrent = (): boolean =>
     source !== "files" || ((worker?.scannedNs ?? 0n) > startedNs && reconciler.isCurrent);
   while (!isCurrent() && performance.now() < deadlineMs) await sleep(SCAN_POLL_MS);

@@ -97,7 +97,9 @@ export class UnitSet {
       [...addresses],
     ]);
     if (summary === this.#reported && this.#changed.size + this.#warnings.length === 0) return null;
-    [this.#reported, this.#changed, this.#warnings] = [summary, new Map(), []];
+    this.#reported = summary;
+    this.#changed = new Map();
+    this.#warnings = [];
     return update;
   }
 }

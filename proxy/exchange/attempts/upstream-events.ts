@@ -207,7 +207,8 @@ export class UpstreamEvents implements UpstreamOwner {
   /** A rule's shorter timeout does not count against a machine, or any rule could eject an app's machines. */
   #machineTimedOut(failure: AttemptFailure, limit: "responseHeadMs" | "stalledBodyMs"): void {
     const { policy } = this.#exchange.record;
-    const [ms, usualMs] = [policy[limit], (policy.original ?? policy)[limit]];
+    const ms = policy[limit];
+    const usualMs = (policy.original ?? policy)[limit];
     if (ms === usualMs) return this.#exchange.failAttempt(failure);
     const outcome = ms < usualMs ? "aborted" : failure.outcome;
     this.#exchange.failAttempt({ ...failure, outcome }, `routing rule timeout = ${ms}`);

@@ -196,7 +196,8 @@ export class Subrequest implements ExchangeClient, ConnectionOfEngine {
 
 /** Unlike `trim`, keeps the byte 0xA0, with which a UTF-8 character can end. */
 function withoutSpace(value: string): string {
-  let [start, end] = [0, value.length];
+  let start = 0;
+  let end = value.length;
   while (start < end && value.charCodeAt(start) <= SPACE) start += 1;
   while (end > start && value.charCodeAt(end - 1) <= SPACE) end -= 1;
   return value.slice(start, end);

@@ -80,7 +80,8 @@ export class StoredSender {
     const { responseSlab, writer } = parts;
     const body = this.#body;
     const start = this.#nextChunk;
-    let [end, length] = [start, 0];
+    let end = start;
+    let length = 0;
     while (end < body.length && length + (body[end] as Buffer).length <= STORED_WRITE_BYTES_MAX)
       length += (body[end++] as Buffer).length;
     this.#nextChunk = end;

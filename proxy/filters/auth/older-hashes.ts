@@ -47,7 +47,8 @@ function shaCrypt(algorithm: string, password: Buffer, salt: Buffer, rounds: num
     rounds,
   });
   // Each group has one byte from each third of the digest, and the two variants rotate them differently.
-  const [third, rotation] = [Math.floor(last.length / 3), algorithm === "sha256" ? 2 : 1];
+  const third = Math.floor(last.length / 3);
+  const rotation = algorithm === "sha256" ? 2 : 1;
   const groups = Array.from({ length: third }, (_, at) =>
     [2, 1, 0].map((part) => last.readUInt8(at + ((part + at * rotation) % 3) * third)),
   );

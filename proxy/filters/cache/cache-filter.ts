@@ -176,7 +176,10 @@ function waitFor(request: RequestView, pending: PendingResponse, context: string
     hasTimedOut: false,
     context,
   };
-  if (waits.context !== context) [waits.context, waits.left] = [context, WAITS_MAX];
+  if (waits.context !== context) {
+    waits.context = context;
+    waits.left = WAITS_MAX;
+  }
   request.set(WAITS, waits);
   const event = pending.join().then((outcome) => {
     if (outcome !== "varies") waits.left = outcome === "retry" ? waits.left - 1 : 0;

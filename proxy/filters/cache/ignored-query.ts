@@ -55,7 +55,8 @@ export function restoreInRedirect(request: RequestView, sent: string): void {
     const [location, other] = response.editedValues("location");
     if (location === undefined || other !== undefined || !isWithinSite(location, host)) return;
     const [, url = "", fragment = ""] = /^([^#]*)(.*)$/s.exec(location) ?? [];
-    const [kept, present] = [new Set(parametersOf(sent)), parametersOf(url)];
+    const kept = new Set(parametersOf(sent));
+    const present = parametersOf(url);
     if (!kept.isSubsetOf(new Set(present))) return;
     const taken = new Set(present.map(nameOf));
     const lost = parametersOf(upstreamTarget).filter(

@@ -55,7 +55,8 @@ export const computedHeaders = defineFilter({
         if (ofRequest.length > 0 && request.peer.isEdge !== true)
           setHeaders(request, expand(ofRequest, request));
         if (ofResponse.length > 0 && isFirstEdge) {
-          const [app, headers] = [request.app, expand(ofResponse, request)];
+          const app = request.app;
+          const headers = expand(ofResponse, request);
           request.pinResponseEdit((response) => {
             if (request.app === app) setHeaders(response, headers);
           });

@@ -62,7 +62,8 @@ function admissionOf(settings: SettingsOf<typeof SETTINGS>): ((address: string) 
   const allowed = new NetworkSet(allow ?? ["0.0.0.0/0", "::/0"]);
   const denied = new NetworkSet(deny);
   // A connection's requests tend to follow each other. An unknown address is "", which is in no set.
-  let [lastAddress, lastResult] = ["", false];
+  let lastAddress = "";
+  let lastResult = false;
   return (address) => {
     if (address !== lastAddress) lastResult = allowed.has(address) && !denied.has(address);
     lastAddress = address;

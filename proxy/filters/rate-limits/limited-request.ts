@@ -17,7 +17,8 @@ export class LimitedRequest {
   /** Another app's rule may have rewritten the path, and a replay can restore it, so both paths count. */
   mayBeWithin(prefix: LimitPrefix): boolean {
     if (this.#paths === null) {
-      const [ofClient, ofUpstream] = [this.parsed.path, pathOf(this.#upstream.upstreamTarget)];
+      const ofClient = this.parsed.path;
+      const ofUpstream = pathOf(this.#upstream.upstreamTarget);
       const paths = ofClient === ofUpstream ? [ofClient] : [ofClient, ofUpstream];
       this.#paths = paths.map((path) => new LimitedPath(path));
     }

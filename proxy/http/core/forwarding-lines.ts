@@ -249,7 +249,8 @@ function putPort(
 ): void {
   const { source, base } = out;
   const { listener } = kept.peer;
-  let [start, end] = [base + target.portStart, base + target.hostEnd];
+  let start = base + target.portStart;
+  let end = base + target.hostEnd;
   if (kept.host >= 0) {
     const range = valueRange(base, lines, kept.host);
     end = range.start;

@@ -71,7 +71,9 @@ const { other: OTHER, xForwardedOther: X_FORWARDED_OTHER } = NAME;
 const PREFIX = X_FORWARDED;
 
 /** An entry is `[next entry of the slot, or 0 | length | ID | the name's words]`. */
-const [LENGTH, ID, WORDS] = [1, 2, 3];
+const LENGTH = 1;
+const ID = 2;
+const WORDS = 3;
 const entries = [0];
 const FIRST_ENTRIES = new Uint16Array(256);
 for (const [text, id] of KNOWN_NAMES) {

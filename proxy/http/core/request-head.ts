@@ -263,7 +263,8 @@ export class RequestHead {
    * balancer.
    */
   #deservesResponse(bytes: Uint8Array, base: number): boolean {
-    const [start, end] = [base + this.lineStart, base + this.methodEnd];
+    const start = base + this.lineStart;
+    const end = base + this.methodEnd;
     return methodOf(bytes, start, end) !== METHOD.other || textOf(bytes, start, end) === "PROXY";
   }
 

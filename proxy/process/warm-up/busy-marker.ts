@@ -29,7 +29,8 @@ export function markWhileBusy(
   const check = (): void => {
     const before = last;
     const { user, system } = process.cpuUsage(lastCpu);
-    [last, lastCpu] = [countRequests(), process.cpuUsage()];
+    last = countRequests();
+    lastCpu = process.cpuUsage();
     if (isWriting || last - before < (BUSY_PER_SECOND * CHECK_MS) / 1_000) return;
     const share = (user + system) / 1_000 / CHECK_MS / availableParallelism();
     isWriting = true;

@@ -79,7 +79,8 @@ export class RelayDialer implements HostDialer {
 
   dial(upstream: Upstream, options: DialOptions, events: HostDial): void {
     const host = upstream.via as Via;
-    const [hop, peers] = [this.firstHopOf(upstream), this.#peers];
+    const hop = this.firstHopOf(upstream);
+    const peers = this.#peers;
     if (hop === null && !isOutboundService(host, upstream.machineId))
       return events.onFailure("RELAY_FORBIDDEN");
     if (hop !== null && host.name === this.#ownName) {

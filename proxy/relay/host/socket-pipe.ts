@@ -47,7 +47,8 @@ export class SocketPipe {
   }
 
   #start(): void {
-    const [edge, service] = [this.#edge, this.#service];
+    const edge = this.#edge;
+    const service = this.#service;
     this.#isConnected = true;
     this.#shortcut = SocketBridge.between(edge, service, SHORTCUT_OWNER);
     edge.divertTo = (bytes) => this.#copy(bytes, edge, service);

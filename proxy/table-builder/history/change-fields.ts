@@ -64,7 +64,8 @@ export function settingFields(before: string, after: string): Field[] {
 
 /** Lists the ranges that left and entered one row of the block list. */
 export function blockListFields(before: string, after: string): Field[] {
-  const [old, now] = [new Set(rangesOfColumn(before)), new Set(rangesOfColumn(after))];
+  const old = new Set(rangesOfColumn(before));
+  const now = new Set(rangesOfColumn(after));
   return fieldOf("ranges", [...old.difference(now)].join(" "), [...now.difference(old)].join(" "));
 }
 

@@ -100,7 +100,8 @@ export class ChangeRecorder {
   }
 
   batchApplied(): void {
-    const [pending, added] = [this.#pending, this.#new];
+    const pending = this.#pending;
+    const added = this.#new;
     if (pending === null || (pending.length === 0 && added === null)) return;
     const nowMs = this.#options.nowMs();
     this.#pending = [];

@@ -41,7 +41,8 @@ export class HistoryLog {
   /** Returns the new entry's ID. */
   add(entry: NewEntry, id = this.#lastId + 1): number {
     const { time, app, kind } = entry;
-    const [group, json] = [groupOf(entry), JSON.stringify(entry)];
+    const group = groupOf(entry);
+    const json = JSON.stringify(entry);
     const stored: Stored = { id, time, app, isBulk: kind === "bulk", group, json };
     const members = this.#groups.getOrInsertComputed(group, () => new Set()).add(stored);
     if (members.size > this.#shareOf(group)) this.#oversized.add(members);

@@ -27,7 +27,8 @@ export async function findDifferences(
 ): Promise<Buffer | null> {
   const records: Uint8Array[] = [];
   const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
-  let [start, bytes] = [saved.start, 0];
+  let start = saved.start;
+  let bytes = 0;
   for (const [index, part] of parts.entries()) {
     const savedLength = saved.lengths[index] ?? 0;
     for (let at = 0; at < part.length; at += CHUNK_BYTES) {

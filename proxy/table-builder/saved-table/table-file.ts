@@ -63,7 +63,8 @@ export async function saveTableImage(
   take: () => (SavedTable & { readonly image: TableImage }) | null,
   whileFrozen: <Value>(work: () => Promise<Value>) => Promise<Value> = (work) => work(),
 ): Promise<number> {
-  let [stillMs, isWritten] = [0, false];
+  let stillMs = 0;
+  let isWritten = false;
   const write = async (file: FileHandle): Promise<boolean> => {
     const sinceMs = performance.now();
     const finish = await whileFrozen(async () => {

@@ -14,7 +14,8 @@ import { LocalTargets } from "../../../relay/host/local-targets.ts";
 export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = {
   name: "checks",
   start({ config, mode, replica, log, metrics, stateFolder, resources }) {
-    const [{ path }, { node }] = [config.db, config.replica];
+    const { path } = config.db;
+    const { node } = config.replica;
     if (hasCopiedName(config)) {
       const text = `the clone at ${replica.gossipAddress} still has the original's name ${node}, so it runs no sources, health checks, relay or autostart`;
       listCondition(log, "node-name-copied", text);

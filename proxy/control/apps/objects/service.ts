@@ -56,7 +56,8 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     const { config, replica, log, find, resources } = context;
     const { store, direct, versions } = replica;
     resources.defer(closeSettingsThreads);
-    const [routing, dns] = [config.routing, config.sources.dns];
+    const routing = config.routing;
+    const dns = config.sources.dns;
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
     const drains = openDrains(context);
     resources.defer(() => drains.close());

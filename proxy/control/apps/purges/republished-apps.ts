@@ -29,7 +29,9 @@ export async function watchRepublishedApps(
     async readKeys(keys) {
       const lengths = await readLengths(store, keys);
       for (const [id] of JSON.parse(keys) as [string][]) {
-        const [app, before, length] = [appOfRow(id), lengthByRow.get(id), lengths.get(id)];
+        const app = appOfRow(id);
+        const before = lengthByRow.get(id);
+        const length = lengths.get(id);
         if (app !== null && length !== undefined && length !== before)
           outbox.send({ kind: "purges", purges: [{ app, kind: "all", value: "" }] });
         if (length === undefined) lengthByRow.delete(id);

@@ -18,7 +18,8 @@ export const PURGES_SERVICE: ControlService<PurgeState> = {
   async start(context) {
     const { config, mode, replica, log, resources } = context;
     const { direct, store } = replica;
-    const [allEdges, hosts] = [cacheEdgeList(store), context.find(ABSENT_HOSTS_ROLE)?.hosts];
+    const allEdges = cacheEdgeList(store);
+    const hosts = context.find(ABSENT_HOSTS_ROLE)?.hosts;
     const isGone = (actorId: ActorId): boolean => hosts?.isGone(actorId) === true;
     const listEdges: ListEdges = async () =>
       (await allEdges()).filter(({ actorId }) => !isGone(actorId));

@@ -79,7 +79,8 @@ export class AppCounts {
   }
 
   #rangeOf(app: Buffer): Range {
-    let [low, high] = [0, this.#ranges.length];
+    let low = 0;
+    let high = this.#ranges.length;
     while (high - low > 1) {
       const middle = (low + high) >> 1;
       if ((this.#ranges[middle] as Range).first.compare(app) <= 0) low = middle;

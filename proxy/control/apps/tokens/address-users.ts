@@ -62,7 +62,8 @@ function isRelayed(targets: LocalTargets, place: Place): boolean {
 /** Returns `LIKE` patterns for the last part of an address, which match all of its spellings and few others. */
 function patternsOf(host: string): string[] {
   const value = BigInt(addressValue(host) ?? 0);
-  const [octet, group] = [value & 0xffn, value & 0xffffn];
+  const octet = value & 0xffn;
+  const group = value & 0xffffn;
   return [`%.${octet}:%`, `%.${octet}]%`, group === 0n ? "%]%" : `%${group.toString(16)}]%`];
 }
 

@@ -128,7 +128,8 @@ export class ApiTokens {
         (isProtectedByApp.get(token.app) ?? this.#protectedKeys.has(keyOf(token)));
       const keys = new Set(this.#stored.filter(isProtected).map(keyOf));
       if (this.#areKeysSaved && keys.symmetricDifference(this.#protectedKeys).size === 0) return;
-      [this.#protectedKeys, this.#areKeysSaved] = [keys, false];
+      this.#protectedKeys = keys;
+      this.#areKeysSaved = false;
       const text = `${JSON.stringify([...keys])}\n`;
       await writeAtomically(this.#path + PROTECTED_SUFFIX, text, { durable: true, mode: 0o600 });
       this.#areKeysSaved = true;

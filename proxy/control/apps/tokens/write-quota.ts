@@ -33,7 +33,8 @@ export function chargeForSettings(backend: ObjectBackend, grant: AppGrant): Obje
   ): Promise<Result> => {
     const before = await column();
     const result = await write();
-    const [after, budget] = [await column(), BUDGETS.get(grant)];
+    const after = await column();
+    const budget = BUDGETS.get(grant);
     const extra =
       after === before && !isPatch ? 0 : Math.floor(after.length / CHARACTERS_PER_WRITE);
     if (budget !== undefined) BUDGETS.set(grant, { ...budget, left: budget.left - extra });

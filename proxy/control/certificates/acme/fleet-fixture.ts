@@ -19,7 +19,9 @@ import type {
 } from "./core/types.ts";
 
 /** Milliseconds in a minute, an hour and a day. */
-export const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
+export const MINUTE = 60_000;
+export const HOUR = 3_600_000;
+export const DAY = 86_400_000;
 
 type Field = Exclude<keyof HostnameFacts, "hostname" | "app">;
 type SimOrder = OrderTask & { readonly edge: string; readonly atMs: number };

@@ -44,7 +44,8 @@ export async function readFacts(
     parseRecord(kind, values.get(`${kind} ${name}`));
   /** Returns `off` for a name that is not published, and null if it leaves `tls` to the default. */
   const tlsOf = (name: string): string | null => {
-    const [app, tls] = [values.get(`app ${name}`), record("tls", name)];
+    const app = values.get(`app ${name}`);
+    const tls = record("tls", name);
     // With passthrough, the machine has the certificate and receives the TLS-ALPN challenges.
     const { service } = readHostname({
       app_id: app ?? "",

@@ -26,7 +26,8 @@ export function useIssuers() {
   const find = async <Found>(lookup: (challenges: Challenges) => Promise<Found | null>) =>
     (await Promise.all([...served].map(lookup))).find((found) => found !== null);
   const httpServer = createServer(({ headers, url = "" }, response) => {
-    const [hostname, token] = [headers.host?.split(":")[0] ?? "", url.split("/").at(-1) ?? ""];
+    const hostname = headers.host?.split(":")[0] ?? "";
+    const token = url.split("/").at(-1) ?? "";
     void find((one) => one.httpResponse(hostname, token)).then((text) =>
       response.writeHead(text ? 200 : 404).end(text),
     );

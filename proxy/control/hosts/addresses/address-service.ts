@@ -148,7 +148,8 @@ export class AddressService {
   }
 
   async #read(): Promise<void> {
-    const [changes, before] = [this.#changes, this.#displacements];
+    const changes = this.#changes;
+    const before = this.#displacements;
     if (changes === this.#readChanges) return;
     this.#displacements = await this.#store.readAll();
     this.#readChanges = changes;
@@ -170,10 +171,12 @@ export class AddressService {
   #findAbsences(live: ReadonlySet<string>): Map<string, Absence> {
     const { replica, config } = this.#context;
     const { members, hosts, book } = this.#view;
-    const [absences, upAtMs] = [new Map<string, Absence>(), new Map<string, number>()];
+    const absences = new Map<string, Absence>();
+    const upAtMs = new Map<string, number>();
     const nowMs = performance.now();
     for (const host of [...members.keys(), ...hosts]) {
-      const [actorId, lease] = [members.get(host)?.actorId, book.holders.get(host)];
+      const actorId = members.get(host)?.actorId;
+      const lease = book.holders.get(host);
       const isUp =
         actorId === undefined
           ? lease?.isUp === true && live.has(lease.member)
@@ -279,8 +282,10 @@ export class AddressService {
 
 const TICK_MS = 500;
 /** Reviews of one displaced host by all members together, if it is up and if it is down. */
-const [REVIEWS_PER_TICK, CLEANUPS_PER_TICK] = [1, 0.2];
+const REVIEWS_PER_TICK = 1;
+const CLEANUPS_PER_TICK = 0.2;
 const REVIEWS_MAX = 64;
 /** Longest usual time from the death of a member, or of a restricted host, until it is declared down. */
-const [DETECTION_MS, LEASE_DETECTION_MS] = [60_000, 10_000];
+const DETECTION_MS = 60_000;
+const LEASE_DETECTION_MS = 10_000;
 const SHOWN_MAX = 3;

@@ -18,7 +18,9 @@ export class HostReporter {
   #reported = "";
 
   constructor(context: ControlContext, view: ClusterView, store: AddressStore) {
-    [this.#context, this.#view, this.#store] = [context, view, store];
+    this.#context = context;
+    this.#view = view;
+    this.#store = store;
     this.#vanished = new VanishedHosts({
       goneAfterMs: context.config.replica.gone_after_secs * 1_000,
       targetsOf: (host) => this.#targetsOf(host),
@@ -29,7 +31,8 @@ export class HostReporter {
   /** Reports any change immediately, and resolves when the probes that were due have finished. */
   async update(absences: ReadonlyMap<string, Absence>): Promise<void> {
     const nowMs = performance.now();
-    const [down, vanished] = [[...absences.keys()], this.#vanished.list(absences, nowMs)];
+    const down = [...absences.keys()];
+    const vanished = this.#vanished.list(absences, nowMs);
     const state = JSON.stringify([down, vanished]);
     if (state !== this.#reported) {
       const members = this.#view.members.values().flatMap(({ name, address }) => {

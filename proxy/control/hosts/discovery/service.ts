@@ -6,7 +6,8 @@ import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 export const DISCOVERY_SERVICE: ControlService = {
   name: "discovery",
   async start(context) {
-    const [uplink, enrollment] = [context.find(UPLINK_SERVICE), context.find(ENROLLMENT_SERVICE)];
+    const uplink = context.find(UPLINK_SERVICE);
+    const enrollment = context.find(ENROLLMENT_SERVICE);
     if (uplink === null && context.config.gossip.standalone) return null;
     const { MemberSearch } = await import("./member-search.ts");
     const { recordMembers } = await import("./member-recorder.ts");

@@ -93,7 +93,8 @@ export type HostList = z.infer<typeof hostList>;
 /** Returns a list as it is sent. */
 export function encodeHostList(list: HostList): z.input<typeof hostList> {
   const hosts = list.hosts.slice(-HOSTS_MAX);
-  const [sent, removed] = [new Set(hosts.map(({ id }) => id)), new Set(list.removed)];
+  const sent = new Set(hosts.map(({ id }) => id));
+  const removed = new Set(list.removed);
   return {
     hosts,
     removed: [...removed.difference(sent), ...removed.intersection(sent)].slice(-HOSTS_MAX),

@@ -35,7 +35,8 @@ export const ENROLLMENT_SERVICE: ControlService<Enrollment> = {
         return [...enrollment.signers];
       };
     }
-    const [uplink, restricted] = [find(UPLINK_SERVICE), find(RESTRICTED_HOSTS_SERVICE)];
+    const uplink = find(UPLINK_SERVICE);
+    const restricted = find(RESTRICTED_HOSTS_SERVICE);
     if (uplink !== null) uplink.onSigners = (addresses) => enrollment.meetSigners(addresses);
     if (restricted !== null) restricted.listSigners = () => enrollment.signers;
     await enrollment.start();

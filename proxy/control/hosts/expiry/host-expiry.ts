@@ -156,7 +156,8 @@ export class HostExpiry {
 
   #tick(): void {
     const { replica, goneAfterMs } = this.#options;
-    const [live, nowMs] = [this.#live(), performance.now()];
+    const live = this.#live();
+    const nowMs = performance.now();
     this.#ticks += 1;
     this.#screen.tick();
     for (const name of this.#wantedSinceMs.keys())

@@ -90,7 +90,8 @@ export class HostTable {
       else this.#rows.set(String(id), { kind: String(kind), actorId: String(actorId) });
       return;
     }
-    const [{ nodeId: name, actorId: writer }, column] = [registration, String(address ?? "")];
+    const { nodeId: name, actorId: writer } = registration;
+    const column = String(address ?? "");
     const byActor = this.registrations.getOrInsert(name, new Map());
     if (kind === null) byActor.delete(writer);
     else byActor.set(writer, readRegistration(column));

@@ -27,7 +27,8 @@ export async function startExpiry(context: ControlContext): Promise<Expiry> {
   const { config, mode, cluster, stateFolder, replica, resources, log } = context;
   const removals = new RemovalStore(stateFolder);
   resources.defer(() => removals.close());
-  let [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
+  let isBlockedByName = blockedNamesOf(removals.all);
+  let removedKeys = removals.keys;
   const hosts = new HostExpiry({
     replica,
     node: config.replica.node,
@@ -45,7 +46,8 @@ export async function startExpiry(context: ControlContext): Promise<Expiry> {
   await hosts.start();
   resources.defer(() => hosts.stop());
   removals.watch(config, () => {
-    [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
+    isBlockedByName = blockedNamesOf(removals.all);
+    removedKeys = removals.keys;
   });
   const isRemoved = (pin: string): boolean => removedKeys.has(pin);
   const isPredecessor = await watchPredecessors(config, hosts, isRemoved);

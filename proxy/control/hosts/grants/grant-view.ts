@@ -107,7 +107,8 @@ export class GrantView {
     this.#memberByIp = members;
     this.#grantByRowId = new Map();
     for (const row of rows) {
-      const [id, { column }] = [grantRowId(row), row];
+      const id = grantRowId(row);
+      const { column } = row;
       const known = before.get(id);
       hasChanged ||= known?.column !== column;
       this.#grantByRowId.set(

@@ -75,7 +75,8 @@ export class Grants {
    */
   async admit(identity: RestrictedIdentity): Promise<string | null> {
     const key = { kind: "identity", name: identity.name } as const;
-    const [stored, column] = [await readGrantRow(this.replica, key), identityColumn(identity)];
+    const stored = await readGrantRow(this.replica, key);
+    const column = identityColumn(identity);
     const obstacle = await (stored === column
       ? this.#nameObstacle(key.name)
       : this.obstacleTo(identity));

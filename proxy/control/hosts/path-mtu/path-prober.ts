@@ -99,7 +99,8 @@ export class PathProber {
       path.largeMisses = isClear ? 0 : path.largeMisses + 1;
       path.smallHits = isClear ? 0 : path.smallHits + responses.length;
     }
-    [this.#probed, this.#responses] = [[], []];
+    this.#probed = [];
+    this.#responses = [];
     this.#pending.clear();
   }
 

@@ -54,7 +54,8 @@ export async function readCluster(
   if (detail === "none") return { hosts: [], owners: [], identities: [] };
   const rows = await readNodes(replica.store);
   const live = new Set([replica.actorId, ...replica.direct.members()]);
-  const [leases, identities] = [new LeaseBook(), new Set<string>()];
+  const leases = new LeaseBook();
+  const identities = new Set<string>();
   for (const [id = "", , , , column = ""] of rows) {
     const registration = idToRegistration(id);
     if (registration === null) continue;

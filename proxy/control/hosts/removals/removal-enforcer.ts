@@ -131,7 +131,8 @@ export class RemovalEnforcer {
 
   #enforce(): void {
     const { replica, log } = this.#context;
-    const [before, { all, keys }] = [this.#removedKeys, this.#store];
+    const before = this.#removedKeys;
+    const { all, keys } = this.#store;
     this.#removedKeys = keys;
     replica.revokeKeys(keys);
     this.#gossip.update(all);

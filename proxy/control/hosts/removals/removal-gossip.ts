@@ -49,7 +49,8 @@ export class RemovalGossip {
   /** Sets the host's removals and forwards the new ones. Also call it when CAs change or removals expire. */
   update(removals: readonly Removal[]): void {
     const { direct, authorities, nowMs } = this.#options;
-    const [trusted, before] = [authorities(), this.#shared];
+    const trusted = authorities();
+    const before = this.#shared;
     this.#shared = new Map();
     this.#digest = Buffer.alloc(BUCKETS * HASH_BYTES);
     // The copy with the most signatures comes last and wins, because it reaches the most clusters.
@@ -90,13 +91,15 @@ export class RemovalGossip {
 
   /** Handles a member's message. A malformed one is ignored. */
   receive(sender: ActorId, message: Uint8Array): void {
-    const [kind, body] = [message[0], message.subarray(1)];
+    const kind = message[0];
+    const body = message.subarray(1);
     if (kind === REMOVAL) return void this.accept(body);
     if ((kind !== DIGEST && kind !== DIGEST_RESPONSE) || body.length !== this.#digest.length)
       return;
     if (this.#digest.equals(body)) return;
     const missing = [...this.#shared].filter(([id]) => {
-      const [from, to] = [bucketOf(id) * HASH_BYTES, (bucketOf(id) + 1) * HASH_BYTES];
+      const from = bucketOf(id) * HASH_BYTES;
+      const to = (bucketOf(id) + 1) * HASH_BYTES;
       return this.#digest.compare(body, from, to, from, to) !== 0;
     });
     for (const [, removal] of this.#options.prng.sample(missing, this.#budget))
@@ -132,7 +135,9 @@ function bucketOf(statementId: string): number {
   return Number.parseInt(statementId.slice(0, 2), 16) % BUCKETS;
 }
 
-const [REMOVAL, DIGEST, DIGEST_RESPONSE] = [0, 1, 2];
+const REMOVAL = 0;
+const DIGEST = 1;
+const DIGEST_RESPONSE = 2;
 /** Each bucket's hash is the XOR of its statement IDs. All of them fit into one direct message. */
 const BUCKETS = 64;
 const HASH_BYTES = 8;

@@ -25,7 +25,8 @@ export class SimulatedHost implements Disposable {
   constructor({ member, ca, credentials, localAddress, hello, onMessage }: SimulatedHostOptions) {
     const { promise, resolve } = Promise.withResolvers<boolean>();
     this.accepted = promise;
-    const [cert, key] = [credentials.certificatePem, credentials.keyPem];
+    const cert = credentials.certificatePem;
+    const key = credentials.keyPem;
     const route = { ...splitHostPort(member), localAddress };
     this.socket = connect({ ...route, ca, cert, key, ALPNProtocols: [UPLINK_PROTOCOL] });
     for (const event of ["error", "close"]) this.socket.on(event, () => resolve(false));

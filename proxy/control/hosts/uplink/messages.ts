@@ -122,7 +122,8 @@ export const DRAINS_MAX = 16;
 /** A message costs one unit of the host's allowance, and another for each of these many bytes. */
 export const BYTES_PER_UNIT = 256;
 /** Maximum number of a host's source problems that its member shows, and the maximum length of each. */
-export const [PROBLEMS_MAX, PROBLEM_LENGTH_MAX] = [5, 400];
+export const PROBLEMS_MAX = 5;
+export const PROBLEM_LENGTH_MAX = 400;
 
 /** Returns a copy that has only the known fields, or null if the message is malformed or unknown. */
 export function readHostMessage(value: unknown): HostMessage | null {

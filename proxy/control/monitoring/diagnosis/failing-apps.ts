@@ -92,11 +92,14 @@ function advance(app: TrackedApp, totals: ResponseCounts, nowMs: number): void {
   // The counters omit requests from other regions, and all requests if usage is disabled.
   const errors = Math.max(totals.errors - app.totals.errors, app.sampled);
   const successes = totals.successes - app.totals.successes;
-  if (errors > 0) [app.failedMs, app.hasSucceededSince] = [nowMs, false];
-  else if (successes > 0) app.hasSucceededSince = true;
+  if (errors > 0) {
+    app.failedMs = nowMs;
+    app.hasSucceededSince = false;
+  } else if (successes > 0) app.hasSucceededSince = true;
   app.errors = app.errors * DECAY + errors;
   app.successes = app.successes * DECAY + successes;
-  [app.totals, app.sampled] = [totals, 0];
+  app.totals = totals;
+  app.sampled = 0;
 }
 
 /** Only 2xx is a success, because the edge sends redirects and denials even while an app is down. */

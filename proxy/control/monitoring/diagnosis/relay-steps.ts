@@ -29,7 +29,8 @@ export async function probeThroughRelay(
   peers?.close();
   const host = relay ? `${name} at ${placeText(relay)}` : await describeSession(stateFolder, name);
   const place = `${machine} at ${placeText(address)}`;
-  const [ofHost, ofService] = [HOST_FAILURES[code ?? ""], SERVICE_FAILURES[code ?? ""]];
+  const ofHost = HOST_FAILURES[code ?? ""];
+  const ofService = SERVICE_FAILURES[code ?? ""];
   if (ofHost) return [failed("relay", `the relay of ${host} ${ofHost[0]}`, ofHost[1])];
   const failure = await handshake;
   const problem = failure ? ([failure.text, tlsRemedyOf(failure)] as const) : ofService;

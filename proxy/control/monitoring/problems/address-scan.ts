@@ -103,7 +103,8 @@ export class AddressScan {
           row.map(String);
         const place = parseAddress(text);
         if (place === null || state !== "started" || isFromKubernetes({ id: app })) continue;
-        const [ip, hostIp] = [place.host, parseAddress(gossip)?.host ?? ""];
+        const ip = place.host;
+        const hostIp = parseAddress(gossip)?.host ?? "";
         const isTls = protocol === "tls" || httpProtocolOf(protocol)?.isTls === true;
         yield { machine, app, host, hostIp, ip, address: joinHostPort(ip, place.port), isTls };
       }

@@ -59,7 +59,9 @@ export class ProblemExchange {
   setOwn(problems: readonly Problem[]): boolean {
     const digest = problems.length === 0 ? "" : hash("sha1", JSON.stringify(problems), "base64url");
     if (digest === this.#digest) return false;
-    [this.#own, this.#digest, this.#clearingsLeft] = [problems, digest, CLEARINGS];
+    this.#own = problems;
+    this.#digest = digest;
+    this.#clearingsLeft = CLEARINGS;
     return true;
   }
 

@@ -140,8 +140,10 @@ export class SettingWatch {
         stored.set(app, findings.slice(0, APP_FINDINGS_MAX));
       else this.#isTruncated = true;
     }
-    if (this.#isTruncated && stored.size < LISTED_MAX)
-      [this.#cursor, this.#isTruncated] = ["", false];
+    if (this.#isTruncated && stored.size < LISTED_MAX) {
+      this.#cursor = "";
+      this.#isTruncated = false;
+    }
   }
 
   /** Watches a table whose keys start with the key of a row of `parent`. */

@@ -59,9 +59,13 @@ export class RequestStore {
 
   /** Among groups of equal size, returns the one that has been unchanged for the longest. */
   #largestGroup(): string {
-    let [largest, size] = ["", 0];
+    let largest = "";
+    let size = 0;
     for (const [group, { length }] of this.#requestsByGroup) {
-      if (length > size) [largest, size] = [group, length];
+      if (length > size) {
+        largest = group;
+        size = length;
+      }
     }
     return largest;
   }

@@ -17,7 +17,8 @@ export const USAGE_SERVICE: ControlService<UsageState> = {
     const { config, cluster, log } = context;
     const plan = context.shared.usage;
     if (cluster === "global" || plan === undefined) return { loadBackend: null };
-    const [appsMax, deletedApps] = [config.usage.metrics_apps_max, deletedAppsOf(context)];
+    const appsMax = config.usage.metrics_apps_max;
+    const deletedApps = deletedAppsOf(context);
     return { loadBackend: openUsage({ plan, appsMax, deletedApps }, log) };
   },
 };

@@ -126,7 +126,8 @@ export class DockerEngine {
   async imageLabels(of: Container): Promise<Readonly<Record<string, string>> | null> {
     const found = await this.#get(`/images/${encodeURIComponent(of.Image)}/json`, image);
     if (found !== null) return found.Config?.Labels ?? {};
-    const [tag, digest] = [of.Config.Image, of.ImageManifestDescriptor?.digest];
+    const tag = of.Config.Image;
+    const digest = of.ImageManifestDescriptor?.digest;
     if (!tag || !digest) return null;
     const tagged = await this.#get(`/images/${encodeURIComponent(tag)}/json?manifests=1`, image);
     // With several platforms, the labels could be those of another platform.

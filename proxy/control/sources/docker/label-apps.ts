@@ -156,7 +156,8 @@ export class LabelApps {
     const reason = obstacle ?? "another container of the app sets another value; stop one of them";
     const active = app.definers.filter(({ isActive }) => isActive);
     for (const one of reason === "" ? [] : active) {
-      const [rules, others] = [unmetRules(one, actual.values), unmetSettings(one, actual.values)];
+      const rules = unmetRules(one, actual.values);
+      const others = unmetSettings(one, actual.values);
       const names = (rules.length > 0 ? rules : others).join(", ");
       const effect = rules.length > 0 ? "is not published" : "runs with other settings";
       if (names === "") continue;

@@ -84,7 +84,8 @@ export class CaSecret {
 
   async #merge(): Promise<boolean> {
     const secret = await this.#object.read();
-    const [stored, own] = [unflatten(secret?.data ?? {}), await readKeys(this.#path)];
+    const stored = unflatten(secret?.data ?? {});
+    const own = await readKeys(this.#path);
     if (secret === null && !own.has(GLOBAL)) return false;
     const listed = secret === null ? NO_HOSTS : this.#validate(secret, stored, own);
     const keys = new Map([...own, ...stored]);

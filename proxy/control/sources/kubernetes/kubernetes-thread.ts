@@ -67,7 +67,10 @@ parentPort?.on("message", (message: ToThread) => {
   else if (message.type === "isolation") isIsolated = message.isIsolated;
   else {
     if (message.type === "synced") isSynced = true;
-    else [isStopping, isLeaving] = [true, message.isLeaving];
+    else {
+      isStopping = true;
+      isLeaving = message.isLeaving;
+    }
     waking.abort();
   }
 });

@@ -106,7 +106,10 @@ export class ObjectWriter {
     const audit = this.#audit ?? this.#runAudit();
     this.#audit = null;
     if ((await audit.next()).done !== true) this.#audit = audit;
-    else [this.#hasAudited, this.#auditDueMs] = [true, nowMs + AUDIT_PERIOD_MS];
+    else {
+      this.#hasAudited = true;
+      this.#auditDueMs = nowMs + AUDIT_PERIOD_MS;
+    }
     return true;
   }
 

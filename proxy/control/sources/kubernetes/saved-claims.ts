@@ -46,7 +46,8 @@ export class SavedClaims {
         const binaryData = { [FILE]: content.toString("base64") };
         await this.#object.write({ ...(await this.#object.read()), binaryData });
       }
-      [this.#saved, this.problem] = [held, null];
+      this.#saved = held;
+      this.problem = null;
     } catch (error) {
       const effect = "so an edit while no edge holds the Lease can take another namespace's name";
       this.problem = `cannot write the ConfigMap ${this.#key}, ${effect}: ${errorText(error)}`;

@@ -17,7 +17,8 @@ export const KUBERNETES_SERVICE: ControlService = {
     const onChecked = (): void => context.reportEndpointsChecked?.();
     const { kubernetes, host_address: address } = config.sources;
     const { node, region } = config.replica;
-    const [objects, board] = [find(OBJECTS_SERVICE), find(PROBLEMS_SERVICE)];
+    const objects = find(OBJECTS_SERVICE);
+    const board = find(PROBLEMS_SERVICE);
     const certificates = find(CERTIFICATES_SERVICE)?.store;
     if (!kubernetes) return null;
     const { LostPeers } = await import("./lost-peers.ts");
@@ -67,7 +68,8 @@ export const KUBERNETES_SERVICE: ControlService = {
       metrics,
     });
     const stopping = new AbortController();
-    const [key, caDirectory] = [kubernetes.ca_secret_name, config.signer?.ca_dir];
+    const key = kubernetes.ca_secret_name;
+    const caDirectory = config.signer?.ca_dir;
     if (key !== undefined && caDirectory !== undefined) {
       const { keepCaSecret } = await import("./ca-secret-keeper.ts");
       void keepCaSecret({ config: kubernetes, key, caDirectory, board, log }, stopping.signal);

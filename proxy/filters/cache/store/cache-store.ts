@@ -97,7 +97,8 @@ export class CacheStore {
     this.#parts.pins.lease(id);
     if (table.versionOf(id) !== version) return false;
     const partition = table.get(id, RECORD.partition);
-    const [since, until] = [table.get(id, RECORD.purgeSerial), log.serialOf(partition)];
+    const since = table.get(id, RECORD.purgeSerial);
+    const until = log.serialOf(partition);
     if (since !== until) {
       if (log.covers(partition, entry, { since, until })) {
         this.shared.remove(id, version, false);
@@ -127,7 +128,8 @@ export class CacheStore {
   /** Returns true for at most one thread per interval. */
   claimRefresh({ id }: Entry, intervalMs: number): boolean {
     const { records } = this.shared.table.memory;
-    const [at, nowTick] = [id * RECORD_WORDS + RECORD.refreshedAtTick, this.#nowTick()];
+    const at = id * RECORD_WORDS + RECORD.refreshedAtTick;
+    const nowTick = this.#nowTick();
     const last = Atomics.load(records, at);
     if (last !== 0 && ((nowTick - last) | 0) * TICK_MS < intervalMs) return false;
     return Atomics.compareExchange(records, at, last, nowTick) === last;
@@ -216,7 +218,8 @@ export class CacheStore {
   #viewsOf(id: number, start: number, end: number): Buffer[] {
     const { nextBlocks } = this.shared.table.memory;
     const views: Buffer[] = [];
-    let [from, to] = [0, 0];
+    let from = 0;
+    let to = 0;
     for (let block = id, at = 0; at < end; at += BLOCK_BYTES, block = nextBlocks[block] as number) {
       const first = block * BLOCK_BYTES + Math.max(0, start - at);
       const last = block * BLOCK_BYTES + Math.min(BLOCK_BYTES, end - at);

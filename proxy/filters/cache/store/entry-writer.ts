@@ -66,7 +66,9 @@ export class EntryWriter {
 
   /** Publishes the entry. Returns false if it has been purged since its fetch began. */
   commit(): boolean {
-    const [id, record, { shared }] = [this.#id, this.#record, this.#parts];
+    const id = this.#id;
+    const record = this.#record;
+    const { shared } = this.#parts;
     if (id === 0) return false;
     const { log, table } = shared;
     const partition = table.get(id, RECORD.partition);

@@ -28,7 +28,9 @@ export class HashChains {
   }
 
   add(id: number, hash: number): void {
-    const [table, field, next] = [this.#table, this.#field, this.first(hash)];
+    const table = this.#table;
+    const field = this.#field;
+    const next = this.first(hash);
     table.set(id, field, hash);
     table.set(id, field + NEXT, next);
     table.set(id, field + PREVIOUS, 0);
@@ -37,7 +39,9 @@ export class HashChains {
   }
 
   remove(id: number): void {
-    const [table, field, next] = [this.#table, this.#field, this.next(id)];
+    const table = this.#table;
+    const field = this.#field;
+    const next = this.next(id);
     const previous = table.get(id, field + PREVIOUS);
     if (previous === 0) Atomics.store(this.#buckets, this.#bucketOf(table.get(id, field)), next);
     else table.set(previous, field + NEXT, next);
@@ -53,4 +57,5 @@ export class HashChains {
   }
 }
 
-const [NEXT, PREVIOUS] = [1, 2];
+const NEXT = 1;
+const PREVIOUS = 2;

@@ -71,7 +71,8 @@ export class PurgeLog {
     if (this.#hasForgotten(partition, since)) return true;
     const { url, upstreamTarget } = response;
     const targets = [...new Set([url.slice(url.indexOf("/")), upstreamTarget])];
-    const [tags, paths] = [new Set(response.tags), targets.map((target) => tagOf(target))];
+    const tags = new Set(response.tags);
+    const paths = targets.map((target) => tagOf(target));
     let prefixes: Int32Array[] | undefined;
     for (let serial = since + 1; serial <= until; serial += 1) {
       const block = table.word(partition, this.#fieldOf(serial));
@@ -94,7 +95,8 @@ export class PurgeLog {
   }
 
   #allocate(partition: number, serial: number): number {
-    const [table, field] = [this.#table, this.#fieldOf(serial)];
+    const table = this.#table;
+    const field = this.#fieldOf(serial);
     if (table.word(partition, field) === 0 && this.#eviction.makeSpace(partition, 1)) {
       table.grow(partition, 1);
       table.setWord(partition, field, table.get(partition, RECORD.lastBlock));
@@ -132,7 +134,8 @@ function prefixHashesOf(text: string): Int32Array {
 /** Number of purges that an app's log holds, which exceeds the targets of a burst at the default rate. */
 export const PURGES_MAX = 32_768;
 const PURGES_PER_BLOCK = BLOCK_BYTES / 8;
-const [TAG, PATH] = [-1, -2];
+const TAG = -1;
+const PATH = -2;
 /** A longer prefix is shortened, which purges more. */
 const PREFIX_LENGTH_MAX = 1_024;
 const TAGS_MAX = 1_000;

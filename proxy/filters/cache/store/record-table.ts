@@ -180,7 +180,8 @@ export class RecordTable {
   }
 
   #unlink(id: number): void {
-    const [owner, segment] = [this.#listOwnerOf(id), this.get(id, RECORD.segment)];
+    const owner = this.#listOwnerOf(id);
+    const segment = this.get(id, RECORD.segment);
     const [older, newer] = [this.get(id, RECORD.older), this.get(id, RECORD.newer)];
     if (older === 0) this.setWord(owner, PARTITION.oldest + segment, newer);
     else this.set(older, RECORD.newer, newer);

@@ -18,7 +18,8 @@ export function beginFetch(store: CacheStore, fetch: Fetch): (bytes: number) => 
   const { app, url, tag = "", key = "" } = fetch;
   const ticket = store.shared.ticketFor(app, url);
   const text = fetch.text?.() ?? url;
-  const [tags, upstreamTarget] = [tagHashesOf([tag]) ?? [], url.slice(url.indexOf("/"))];
+  const tags = tagHashesOf([tag]) ?? [];
+  const upstreamTarget = url.slice(url.indexOf("/"));
   const identity = { app, revision: "", url, upstreamTarget, key, varyId: "", tags };
   const head = { status: 200, lines: `etag: ${text}\r\n`, freshness: FRESHNESS, receivedAtMs: 0 };
   return (bytes) => {

@@ -43,7 +43,8 @@ parentPort?.postMessage("ready");
 setInterval(() => undefined, 60_000);
 
 function step(slot: number): void {
-  const [app, url] = [`app${slot % 3}`, `h/${slot}/`];
+  const app = `app${slot % 3}`;
+  const url = `h/${slot}/`;
   const purgedAt = Atomics.load(counters, slot);
   const action = random.below(20);
   if (action === 0) {

@@ -74,7 +74,8 @@ async function checkHostnames(
 
 /** Returns the names in rules that match none of an app's hostnames. Either side can be a wildcard. */
 export function unmatched(named: readonly string[], own: readonly string[]): string[] {
-  const [exact, wildcards] = [new Set(own), new Set(own.flatMap(patternsCovering))];
+  const exact = new Set(own);
+  const wildcards = new Set(own.flatMap(patternsCovering));
   return named.filter(
     (name) => !wildcards.has(name) && !matchersOf(name).some((one) => exact.has(one)),
   );

@@ -215,7 +215,8 @@ async function requestRenewal<Response>(
   const known = [...(await currentSigners(config)), ...(config.renewal?.signers ?? [])];
   const certificatePem = await readFile(files.client, "utf8");
   const client = { certificatePem, keyPem: await readFile(files.clientKey, "utf8") };
-  const [own, trusted] = [new X509Certificate(certificatePem), certificatesIn(files.authorities)];
+  const own = new X509Certificate(certificatePem);
+  const trusted = certificatesIn(files.authorities);
   const authority = issuerOf(own, trusted) ?? voucherOf(own, trusted);
   if (authority === undefined) {
     const text = `${files.client} was not issued by a CA in ${files.authorities}`;
@@ -256,10 +257,8 @@ async function install(
   // The CAs come first, so that the host always trusts the issuer of its own certificates.
   const parts: (keyof Credentials)[] = ["authorities"];
   for (const side of ["server", "client"] as const) {
-    const [current, next] = [
-      await readCertificate(files[side]),
-      new X509Certificate(credentials[side]),
-    ];
+    const current = await readCertificate(files[side]);
+    const next = new X509Certificate(credentials[side]);
     const issuer = issuerOf(next, authorities);
     if (issuer === undefined || !next.publicKey.equals(current.publicKey)) {
       const text = `the signer's certificate does not match the key of ${files[side]}`;

@@ -22,7 +22,8 @@ export async function installRestricted(
   { force = false, ...clock }: RenewalClock & { readonly force?: boolean },
 ): Promise<string[]> {
   const { ca_file, cert_file } = uplink;
-  const [current, next] = [await readCertificate(cert_file), new X509Certificate(response.client)];
+  const current = await readCertificate(cert_file);
+  const next = new X509Certificate(response.client);
   const voucher = voucherOf(next, certificatesAmong(readPemBlocks(response.authorities)));
   if (voucher === undefined || !next.publicKey.equals(current.publicKey)) {
     const text = `the signer's certificate does not match the key of ${cert_file}`;

@@ -119,7 +119,8 @@ export class HostRegistry {
     const fresh = statements.filter(({ expiresAtMs }) => expiresAtMs > nowMs);
     if (fresh.length === 0) return;
     const list = await this.list();
-    const [recorded, removed] = [new Set(list.hosts.map(({ id }) => id)), new Set(list.removed)];
+    const recorded = new Set(list.hosts.map(({ id }) => id));
+    const removed = new Set(list.removed);
     const stored = new Set(list.statements.map(statementIdOf));
     for (const one of fresh) {
       const [id = ""] = one.keys;

@@ -42,7 +42,8 @@ export class RemovalIssuer {
     for (const one of new Set([region, ...statements.flatMap(({ host }) => host?.region ?? [])])) {
       authorityByRegion.set(one, (await this.#directory.ofRegion(one))?.current);
     }
-    const [before, signed] = [this.#signedByRegion.get(region), new Map<string, Removal>()];
+    const before = this.#signedByRegion.get(region);
+    const signed = new Map<string, Removal>();
     for (const { host, statement } of statements) {
       const origin = host && authorityByRegion.get(host.region);
       const onTheWay = global === undefined ? [] : [origin, global];

@@ -166,7 +166,8 @@ export class ResponseIssuer {
     const { name, region, pool = null } = host;
     const authorities = await this.authoritiesOf(region);
     const identity = { name, region, pool, ip: ipOfHost(host) };
-    const [key, terms] = [publicKeyOf(host.cluster), this.#termsOf(host, authorities)];
+    const key = publicKeyOf(host.cluster);
+    const terms = this.#termsOf(host, authorities);
     return {
       authorities: bundleOf(authorities),
       client: await issueRestrictedCertificate(authorities.current, key, identity, terms),
@@ -196,7 +197,8 @@ export class ResponseIssuer {
     authorities: ClusterAuthorities,
   ): Promise<Credentials> {
     const { current } = authorities;
-    const [key, terms] = [publicKeyOf(membership), this.#termsOf(host, authorities)];
+    const key = publicKeyOf(membership);
+    const terms = this.#termsOf(host, authorities);
     const identity = { type: "url", value: hostUriOf(host) } as const;
     const ip = { type: "ip", value: splitHostPort(membership.address).host } as const;
     return {

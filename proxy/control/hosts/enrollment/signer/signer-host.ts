@@ -99,7 +99,8 @@ export class SignerHost {
 
   async #keepSurveying(signal: AbortSignal): Promise<void> {
     const { census } = this.#signer;
-    const [alarm, sweeper] = [new Alarm(), new Sweeper(this.#signer)];
+    const alarm = new Alarm();
+    const sweeper = new Sweeper(this.#signer);
     for (let round = 0; census !== null && !signal.aborted; round++) {
       try {
         await this.#signer.importReceived();

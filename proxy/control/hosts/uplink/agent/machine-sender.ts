@@ -159,7 +159,8 @@ export class MachineSender {
       const ids = await store.select("SELECT id FROM patina_machines", []);
       if (link !== this.#link) return true;
       for (const id of [...ids.map(String), ...this.rejections.keys()]) this.#unsent.add(id);
-      [this.#listing, this.#unlisted] = ["sending", this.#unsent.size];
+      this.#listing = "sending";
+      this.#unlisted = this.#unsent.size;
     }
     // Machines that keep changing must not delay the end of the list.
     if (this.#listing === "sending" && this.#unlisted <= 0) {

@@ -66,15 +66,18 @@ export class UplinkStatus {
     this.#report();
     if (link === null) return;
     this.isRemoved = false;
-    [this.#failure, this.#failures] = [null, new Repeats()];
-    const [{ address }, member] = [link, link.offer?.member];
+    this.#failure = null;
+    this.#failures = new Repeats();
+    const { address } = link;
+    const member = link.offer?.member;
     const text = `connected to the member ${member} at ${address}`;
     this.#options.log.info?.("uplink-connected", text, { member, address });
   }
 
   /** A member's rejection or a stalled handshake explains more than another member's network error, so it is kept for a while. */
   failed(failure: LinkFailure): void {
-    const [before, atMs] = [this.#failure, performance.now()];
+    const before = this.#failure;
+    const atMs = performance.now();
     // The host may be searching for a better member than its current one.
     if (this.#link !== null && failure.address !== this.#link.address) return;
     this.isRemoved ||= failure.isRejection && failure.reason === REMOVED_TEXT;

@@ -38,9 +38,10 @@ export class HostPresence {
     const fresh = { isDown: null, rttMs: null, probeMs: null, failedProbes: 0 };
     const presence = this.#byHost.getOrInsert(host, fresh);
     const outputs: PresenceOutput[] = [];
-    if (!lease.isUp || members.isUp(lease.member))
-      [presence.probeMs, presence.failedProbes] = [null, 0];
-    else if (nowMs >= (presence.probeMs ??= nowMs + PROBE_MS) && this.#probes < PROBES_MAX) {
+    if (!lease.isUp || members.isUp(lease.member)) {
+      presence.probeMs = null;
+      presence.failedProbes = 0;
+    } else if (nowMs >= (presence.probeMs ??= nowMs + PROBE_MS) && this.#probes < PROBES_MAX) {
       presence.probeMs = nowMs + PROBE_MS;
       this.#probes += 1;
       outputs.push({ kind: "probe", host });

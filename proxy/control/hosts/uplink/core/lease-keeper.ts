@@ -43,7 +43,8 @@ export class LeaseKeeper {
   /** The lease to write, or null if the stored one is current. */
   get unwritten(): Lease | null {
     const { book, host, self } = this.#options;
-    const [wanted, stored] = [this.#lease, book.get(host, self)];
+    const wanted = this.#lease;
+    const stored = book.get(host, self);
     return wanted && (stored === undefined || printLease(stored) !== printLease(wanted))
       ? wanted
       : null;
@@ -58,7 +59,8 @@ export class LeaseKeeper {
     { instance, isCertified, isResuming }: Omit<Hello, "rttMs">,
     nowMs: number,
   ): string | null {
-    const [{ book, host, self, isMemberUp }, holder] = [this.#options, this.#holder()];
+    const { book, host, self, isMemberUp } = this.#options;
+    const holder = this.#holder();
     if (holder === undefined || holder.instance === instance) return null;
     // An agent at the certified address takes priority, so that a copy cannot use the gap of its restart.
     if (isCertified && !holder.isCertified) return null;
@@ -75,7 +77,8 @@ export class LeaseKeeper {
   /** Handles a host's hello. An accepted connection replaces the current one. */
   open(hello: Hello, nowMs: number): Admission {
     const { instance, isCertified, rttMs } = hello;
-    const [{ book, host, self }, holder] = [this.#options, this.#holder()];
+    const { book, host, self } = this.#options;
+    const holder = this.#holder();
     const member = this.rivalOf(hello, nowMs);
     if (member !== null) return { kind: "duplicate", member };
     if (holder?.member === self && holder.isUp && holder.instance === instance) {
@@ -96,7 +99,9 @@ export class LeaseKeeper {
       this.#openedMs = nowMs;
       this.#rtt = { leastMs: Infinity, samples: 0, samplesDue: FIRST_SAMPLES };
     }
-    [this.#isConnected, this.#silentTicks, this.#ticksSincePong] = [true, 0, 0];
+    this.#isConnected = true;
+    this.#silentTicks = 0;
+    this.#ticksSincePong = 0;
     return { kind: "accepted" };
   }
 
@@ -132,7 +137,8 @@ export class LeaseKeeper {
   /** Compares the lease with the stored ones. Returns true if another member has taken over the host. */
   leasesChanged(): boolean {
     const { book, host, self } = this.#options;
-    const [holder, own] = [book.holders.get(host), this.#lease];
+    const holder = book.holders.get(host);
+    const own = this.#lease;
     if (holder === undefined) {
       // An expiry's deletes are read one by one, so this member's former lease can briefly be the holder.
       if (!this.#isConnected) this.forget();
@@ -144,8 +150,10 @@ export class LeaseKeeper {
       return true;
     }
     // The row is from before this member's restart, or a peer has returned it after a restore.
-    if (own === null && holder.isUp) [this.#lease, this.#silentTicks] = [holder, 0];
-    else if (own !== null && holder.epoch > own.epoch)
+    if (own === null && holder.isUp) {
+      this.#lease = holder;
+      this.#silentTicks = 0;
+    } else if (own !== null && holder.epoch > own.epoch)
       this.#lease = { ...own, epoch: holder.epoch };
     return false;
   }

@@ -92,7 +92,8 @@ export class MemberChoice implements StateMachine<ChoiceInput, ChoiceOutput> {
   }
 
   #offered({ link, isNear, isImpaired }: Offer & { link: number }, nowMs: number): void {
-    const [attempt, before] = [this.#attempts.get(link), this.#current];
+    const attempt = this.#attempts.get(link);
+    const before = this.#current;
     if (attempt === undefined) return;
     this.#attempts.delete(link);
     if (before !== null && rankOf({ isNear, isImpaired }) <= rankOf(before)) {
@@ -153,7 +154,8 @@ export class MemberChoice implements StateMachine<ChoiceInput, ChoiceOutput> {
   }
 
   #startRound(nowMs: number): void {
-    const [current, redirect] = [this.#current, this.#redirect];
+    const current = this.#current;
+    const redirect = this.#redirect;
     const candidates = this.#candidates().filter(({ address }) => address !== redirect);
     const fresh = candidates.filter(({ address }) => !this.#failed.includes(address));
     const failed = this.#failed.filter((one) => candidates.some(({ address }) => address === one));

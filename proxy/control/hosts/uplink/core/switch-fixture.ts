@@ -91,7 +91,8 @@ export class SimMember {
 
   kill(): void {
     if (this.session) this.session.connection.isCut = true;
-    [this.isUp, this.session] = [false, null];
+    this.isUp = false;
+    this.session = null;
   }
 
   restart(): void {
@@ -192,7 +193,8 @@ export class SimMember {
   }
 
   #writeMachine({ id, machine, mayInsert, mayUpdate }: MirrorWrite): HostedOutcome {
-    const [stored, wanted] = [this.contents(), machine?.updatedAtMs];
+    const stored = this.contents();
+    const wanted = machine?.updatedAtMs;
     const keys = [id, `${id}/web`].filter((key) => stored[key] !== wanted);
     if (keys.length === 0) return "unchanged";
     const outcome = machine === null ? "deleted" : id in stored ? "updated" : "inserted";

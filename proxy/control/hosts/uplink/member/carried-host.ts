@@ -141,7 +141,8 @@ export class CarriedHost {
 
   /** Ends the session, if there is one. With `isFinal`, the host is also declared down. */
   close(reason: string, { isFinal = false } = {}): void {
-    const [session, host] = [this.session, this.#name];
+    const session = this.session;
+    const host = this.#name;
     this.session = null;
     this.#keeper.closed({ isFinal });
     void this.#write();
@@ -198,7 +199,9 @@ export class CarriedHost {
 
   /** Starts the next operation on the store. The lease is first, because it stops the previous member. */
   #nextStep(): Promise<void> | null {
-    const [{ replica, view }, host, session] = [this.#parts, this.#name, this.session];
+    const { replica, view } = this.#parts;
+    const host = this.#name;
+    const session = this.session;
     const lacksRow = session !== null && !view.hosts.has(host) && !view.members.has(host);
     const lease = lacksRow ? this.#keeper.lease : this.#keeper.unwritten;
     if (lease !== null && lease !== this.#writtenLease) return this.#writeLease(lease);
@@ -219,7 +222,8 @@ export class CarriedHost {
   }
 
   #writeLease(lease: Lease): Promise<void> {
-    const [{ replica, log }, host] = [this.#parts, this.#name];
+    const { replica, log } = this.#parts;
+    const host = this.#name;
     const identity = this.session?.options.identity;
     this.#writtenLease = lease;
     const node = identity && {
@@ -252,7 +256,8 @@ export class CarriedHost {
       isOutboundOnly(connection.identity) ||
       isAtCertifiedAddress(connection) ||
       view.book.holders.get(this.#name)?.isCertified !== true;
-    const [before, atMs] = [this.#duplicate, performance.now()];
+    const before = this.#duplicate;
+    const atMs = performance.now();
     this.#duplicate = {
       from,
       mayBeOriginal,
@@ -292,7 +297,8 @@ export class CarriedHost {
 /** About 200 typical machines or 100 KiB per second, which takes a member a few percent of a core. */
 const UNITS_PER_SECOND = 400;
 /** A copy retries every 2 s, whereas a restarted agent is rejected at most briefly. */
-const [COPY_MIN_MS, COPY_MS] = [3_000, 15_000];
+const COPY_MIN_MS = 3_000;
+const COPY_MS = 15_000;
 /** A copy has the original's key and data, and behind NAT also its address. */
 const MAY_BE_COPY =
   "the agent in service may be the copy; check which one is connected with patina status on both";

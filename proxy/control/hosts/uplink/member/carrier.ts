@@ -70,7 +70,8 @@ export class Carrier {
     const host = this.#authenticate(certificate);
     if (!host.ok) return this.#reject({ socket, frames }, host.error);
     const connection = { socket, frames, certificate, identity: host.value };
-    const [nonce, sentMs] = [randomUUID(), performance.now()];
+    const nonce = randomUUID();
+    const sentMs = performance.now();
     onReadable = () => {
       const frame = frames.read();
       if (frame === null) return;

@@ -14,7 +14,8 @@ export const RESTRICTED_HOSTS_SERVICE: ControlService<RestrictedHosts> = {
   needsMembership: true,
   describe: () => import("./operations.ts"),
   async start(context) {
-    const [grants, objects] = [context.find(GRANTS_SERVICE), context.find(OBJECTS_SERVICE)];
+    const grants = context.find(GRANTS_SERVICE);
+    const objects = context.find(OBJECTS_SERVICE);
     if (grants === null || objects === null || context.config.gossip.standalone) return null;
     const { RestrictedHosts } = await import("./restricted-hosts.ts");
     const hosts = new RestrictedHosts(context, {

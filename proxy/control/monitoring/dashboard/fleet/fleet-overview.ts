@@ -146,7 +146,8 @@ function quantileOf(
   let rank = share * sum(counts);
   if (rank === 0) return null;
   for (const [at, upperMs] of boundsMs.entries()) {
-    const [count, lowerMs] = [counts[at] ?? 0, boundsMs[at - 1] ?? 0];
+    const count = counts[at] ?? 0;
+    const lowerMs = boundsMs[at - 1] ?? 0;
     if (rank <= count) return round(lowerMs + ((upperMs - lowerMs) * rank) / count);
     rank -= count;
   }

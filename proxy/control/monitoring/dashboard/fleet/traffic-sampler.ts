@@ -54,7 +54,8 @@ export class TrafficSampler {
 
   /** Ends a step. Call it when the clock reaches a multiple of `STEP_MS`. */
   sample(nowMs: number): void {
-    const [before, now] = [this.#last, this.#read(nowMs)];
+    const before = this.#last;
+    const now = this.#read(nowMs);
     const step = Math.round(nowMs / STEP_MS);
     if (step === this.#points.at(-1)?.step) return;
     this.#last = now;

@@ -170,7 +170,8 @@ function findIngressTarget(model: Model, url: URL): Result<Target, string> | nul
   if (listeners.some(({ isIngress }) => !isIngress))
     return failure(`a Gateway also serves ${hostname}; name the auth Service instead`);
   const candidates = serving.flatMap((ingress) => {
-    const [id, createdAt] = [keyOf(ingress.metadata), ingress.metadata.creationTimestamp ?? ""];
+    const id = keyOf(ingress.metadata);
+    const createdAt = ingress.metadata.creationTimestamp ?? "";
     return (ingress.spec.rules ?? [])
       .flatMap(({ host, http }) => (host === hostname ? (http?.paths ?? []) : []))
       .map(({ path = "/", ...entry }) => ({ ...entry, path, ingress, id, createdAt }))

@@ -145,7 +145,8 @@ export class Backends {
     const sinceMs = new Map(used.map(({ ip }) => [ip, before?.sinceMs.get(ip) ?? nowMs]));
     this.#published.set(key, { sinceMs, lastUsedMs, attached });
 
-    const [app, { region, digest }] = [backendAppId(model, key), model.settings];
+    const app = backendAppId(model, key);
+    const { region, digest } = model.settings;
     const suffix = digest(`${region} ${key}`);
     const machineAt = (id: string, host: string, target: number): Output => {
       const services = [{ name: "web", address: joinHostPort(host, target), protocol }];
@@ -251,7 +252,8 @@ function servingEndpoints({ inputs }: Model, service: Service, { name = "" }: Po
     const port = ports?.find((one) => (one.name ?? "") === name)?.port;
     if (addressType !== family || port === undefined) continue;
     for (const { addresses, conditions = {} } of endpoints ?? []) {
-      const [[ip], { ready: isReady = true, serving = isReady }] = [addresses, conditions];
+      const [ip] = addresses;
+      const { ready: isReady = true, serving = isReady } = conditions;
       if (ip !== undefined && (isReady || serving) && byIp.get(ip)?.isReady !== true)
         byIp.set(ip, { ip, port, isReady });
     }

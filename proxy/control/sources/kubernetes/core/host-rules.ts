@@ -23,10 +23,12 @@ export function rankLocations(rules: readonly Rule[]): Rule[] {
   const paths = [...new Set(rules.flatMap(({ location }) => location ?? []))];
   paths.sort((one, other) => one.length - other.length || compareText(one, other));
   const ranks = new Map<string | undefined, number>();
-  let [previous, rank] = ["", 0];
+  let previous = "";
+  let rank = 0;
   for (const path of paths) {
     const isDisjoint = path.length === previous.length && /^[a-z0-9/_-]*$/.test(previous + path);
-    [previous, rank] = [path, Math.max(path.length, isDisjoint ? rank : rank + 1)];
+    previous = path;
+    rank = Math.max(path.length, isDisjoint ? rank : rank + 1);
     ranks.set(path, Math.min(rank, RANK_MAX));
   }
   return rules.map(({ location, ...rule }) => {

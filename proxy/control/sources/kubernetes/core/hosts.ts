@@ -116,7 +116,8 @@ function setsBodySize({ attachment: { appSettings = {} } }: PlacedRoute): boolea
 /** Returns the listeners that receive the requests for the first of `names`, by key. */
 function selectListeners(model: Model, names: readonly string[]): Map<string, ActiveListener> {
   const selected = new Map<string, ActiveListener>();
-  const [withGateway, withAny] = [new Set<string>(), new Set<string>()];
+  const withGateway = new Set<string>();
+  const withAny = new Set<string>();
   const socketOf = ({ address, scheme }: ActiveListener): string => `${address} ${scheme}`;
   for (const name of names) {
     // An Ingress adds to the routes of a wider Gateway listener, as an HTTPRoute would.
@@ -139,7 +140,8 @@ function place(
   names: readonly string[],
   selected: ReadonlyMap<string, ActiveListener>,
 ): PlacedRoute {
-  const [rules, widened]: [Rule[], Rule[]] = [[], []];
+  const rules: Rule[] = [];
+  const widened: Rule[] = [];
   const parts: AttachedRules[] = [];
   for (const part of attachment.parts) {
     for (const { hostnames, sockets } of scopesOf(part.bindings, names, selected)) {

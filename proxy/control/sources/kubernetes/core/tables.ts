@@ -148,7 +148,8 @@ export function isSame(one: unknown, other: unknown): boolean {
     if (!Array.isArray(one) || !Array.isArray(other) || one.length !== other.length) return false;
     return one.every((item, at) => isSame(item, other[at]));
   }
-  const [left, right] = [one as Record<string, unknown>, other as Record<string, unknown>];
+  const left = one as Record<string, unknown>;
+  const right = other as Record<string, unknown>;
   return (
     Object.keys(left).every((key) => isSame(left[key], right[key])) &&
     Object.keys(right).every((key) => right[key] === undefined || Object.hasOwn(left, key))

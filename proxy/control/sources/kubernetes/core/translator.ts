@@ -184,8 +184,12 @@ export class Translator {
     this.#backends.terminating.clear();
     const awaited = Array.from(this.#backends.awaited, ([key, one]) => ({ key, ...one }));
     this.#backends.awaited.clear();
-    const [outputs, statuses, warnings] = [this.#outputs, this.#statuses, this.#warnings];
-    [this.#outputs, this.#statuses, this.#warnings] = [new Map(), new Map(), new Map()];
+    const outputs = this.#outputs;
+    const statuses = this.#statuses;
+    const warnings = this.#warnings;
+    this.#outputs = new Map();
+    this.#statuses = new Map();
+    this.#warnings = new Map();
     return { outputs, statuses, warnings, terminating, awaited, taskCount };
   }
 
@@ -241,7 +245,8 @@ export class Translator {
   }
 
   #readFrontend(id: string): boolean {
-    const [model, [kind, key]] = [this.#model, splitId(id)];
+    const model = this.#model;
+    const [kind, key] = splitId(id);
     const gateway = kind === "Gateway" ? model.inputs.Gateway.get(key) : undefined;
     const ingress = kind === "Ingress" ? model.inputs.Ingress.get(key) : undefined;
     model.requests.set(
@@ -252,7 +257,8 @@ export class Translator {
   }
 
   #translateRoute(id: string): boolean {
-    const [model, [kind, key]] = [this.#model, splitId(id)];
+    const model = this.#model;
+    const [kind, key] = splitId(id);
     const ingress = kind === "Ingress" ? model.inputs.Ingress.get(key) : undefined;
     const route = kind === "Ingress" ? undefined : model.inputs[kind as RouteKind].get(key);
     const result = route

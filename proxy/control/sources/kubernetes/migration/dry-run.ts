@@ -83,7 +83,8 @@ function opaqueSecretsOf(ingresses: readonly Ingress[]): Map<string, Record<stri
 }
 
 function portsByService(model: Model): Map<string, Port[]> {
-  const [byKey, ingresses] = [new Map<string, Port[]>(), model.inputs.Ingress.all()];
+  const byKey = new Map<string, Port[]>();
+  const ingresses = model.inputs.Ingress.all();
   const namespaces = new Set(ingresses.map(({ metadata }) => metadata.namespace));
   for (const ingress of ingresses) {
     for (const { key, port } of backendsOf(ingress)) {

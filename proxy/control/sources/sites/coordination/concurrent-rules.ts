@@ -34,7 +34,8 @@ export async function hasUnseenRule(
   publisher: Publisher,
   { app }: SiteDefinition,
 ): Promise<boolean> {
-  const [{ backend, origins }, { id }] = [publisher, app.document];
+  const { backend, origins } = publisher;
+  const { id } = app.document;
   if (origins.get(objectKey("apps", id))?.claim?.digest !== app.digest) return false;
   const stored = await backend.get("apps", id);
   // The host's write has deleted the record of each rule that it removed.

@@ -47,7 +47,8 @@ export function arcBetween(
   from: Point,
   to: Point,
 ): { path: string; middle: Point; degrees: number } {
-  const [dx, dy] = [to.x - from.x, to.y - from.y];
+  const dx = to.x - from.x;
+  const dy = to.y - from.y;
   const bend = dx >= 0 ? 0.24 : -0.1;
   const control = { x: from.x + dx / 2 + dy * bend, y: from.y + dy / 2 - dx * bend };
   return {
@@ -71,7 +72,8 @@ export class LabelPlacer {
    */
   place({ x, y }: Point, text: string, distance: number, prefersSide = false): Point | null {
     const width = text.length * CHARACTER_WIDTH;
-    const [dx, dy] = [distance + width / 2, distance + LINE_HEIGHT / 2];
+    const dx = distance + width / 2;
+    const dy = distance + LINE_HEIGHT / 2;
     const vertical = [dy, -dy].map((offset) => ({ x, y: y + offset }));
     const sides = [dx, -dx].map((offset) => ({ x: x + offset, y }));
     const centre = (prefersSide ? [...sides, ...vertical] : [...vertical, ...sides]).find(

@@ -22,7 +22,9 @@ import { useResource } from "../data/resource.ts";
 import type { ViewProps } from "./view.ts";
 
 export function Explain({ query, whoami }: ViewProps): ComponentChildren {
-  const [url, method, client] = [query.get("url"), query.get("method"), query.get("client")];
+  const url = query.get("url");
+  const method = query.get("method");
+  const client = query.get("client");
   const header = query.getAll("header");
   const path = url ? pathOf(["explain"], { url, method, client, header }) : null;
   const explanation = useResource<RouteExplanation>(path);

@@ -65,7 +65,9 @@ export class IngressRules {
   }
 
   plan(host: string, { paths, source, isRedirect = false }: Site): Planned[] {
-    const [model, main, annotations] = [this.#model, this.#ingress, this.#annotations];
+    const model = this.#model;
+    const main = this.#ingress;
+    const annotations = this.#annotations;
     if (isRedirect) {
       const rules = [{ fields: { redirect: { host: source, status: 308 } } }];
       return [{ rules, label: host, kind: "usual" }];
@@ -77,7 +79,8 @@ export class IngressRules {
     );
     const ofHost = this.#factsOf(source);
     const planned = paths.flatMap((entry, at): Planned[] => {
-      const [label, facts] = [`${host}${entry.path ?? "/"}`, ofHost.paths[at] as PathFacts];
+      const label = `${host}${entry.path ?? "/"}`;
+      const facts = ofHost.paths[at] as PathFacts;
       const { replacedBy: other } = facts;
       // An alias does not have the paths of other namespaces.
       if (other && (host === source || other.namespace === namespace)) {
@@ -115,9 +118,12 @@ export class IngressRules {
     site: Site,
     planned: readonly Planned[],
   ): Omit<AttachedRules, "bindings"> & { redirects: Rule[] } {
-    const [facts, own] = [this.#factsOf(site.source), this.#annotations.obstacle];
+    const facts = this.#factsOf(site.source);
+    const own = this.#annotations.obstacle;
     const obstacles = { usual: own ?? facts.obstacle, acme: own, disabled: NEEDS_SETTING };
-    const [rules, widened, redirected]: [Rule[], Rule[], Rule[]] = [[], [], []];
+    const rules: Rule[] = [];
+    const widened: Rule[] = [];
+    const redirected: Rule[] = [];
     for (const { rules: written, label, kind, location, isStrict = false } of planned) {
       const converted = this.converter.convert(written, () => label, obstacles[kind]);
       const located = converted.rules.map((rule) => ({ ...rule, location }));
@@ -178,7 +184,8 @@ export class IngressRules {
   /** As in ingress-nginx, the `tls` entry may be in another Ingress for the same host. */
   #redirectsToHttps(host: string, { source, isRedirect = false }: Site): boolean {
     if (this.#redirects !== "with TLS") return this.#redirects === "always";
-    const [model, ingress] = [this.#model, this.#ingress];
+    const model = this.#model;
+    const ingress = this.#ingress;
     const { ports, hasNginxAnnotations, defaultCertificate } = model.settings;
     if (ports.https === null) return false;
     if (hasTls(ingress, host)) return true;

@@ -83,7 +83,8 @@ export class Annotations {
       this.#isEnabled &&
       OWN_PROTECTIONS.some((name) => restrictsInNginx(name, this.get(name) ?? ""));
     for (const [key, written] of Object.entries(this.#all)) {
-      const [isNginx, value] = [key.startsWith(NGINX_PREFIX), written.trim()];
+      const isNginx = key.startsWith(NGINX_PREFIX);
+      const value = written.trim();
       const name = isNginx ? key.slice(NGINX_PREFIX.length) : key;
       if (!CONTROLLER_ANNOTATION.test(key) || value === "" || isForeignRedirect(key, value))
         continue;

@@ -89,7 +89,8 @@ function findCanary(model: Model, { main, host, entry }: Place) {
     (one) => one.metadata.namespace === main.metadata.namespace,
   );
   const usable = group.flatMap((ingress) => {
-    const [id, own] = [`Ingress ${keyOf(ingress.metadata)}`, findEntry(ingress, host, entry)];
+    const id = `Ingress ${keyOf(ingress.metadata)}`;
+    const own = findEntry(ingress, host, entry);
     if (own === undefined || model.frontends.get(id) === undefined) return [];
     if (findObstacle(model, main, ingress, own) !== undefined) return [];
     const createdAt = ingress.metadata.creationTimestamp ?? "";
@@ -125,7 +126,8 @@ function readCanary({ settings }: Model, annotations: Annotations): Canary {
     else annotations.ignore(annotation, read.error);
   };
   const addExact = (kind: "header" | "cookie", name: string, text: string, isChosen = true) => {
-    const [written, match] = [{ [name]: text }, [{ name, value: text }]];
+    const written = { [name]: text };
+    const match = [{ name, value: text }];
     add(`canary-by-${kind}`, { [`${kind}s`]: written }, { [`${kind}s`]: match }, isChosen);
   };
   if (header !== undefined && value !== undefined) addExact("header", header, value);

@@ -62,7 +62,8 @@ interface Options extends PathFacts {
 
 export function locate(entry: IngressPath, options: Options): Locations {
   const { isEnabled, hasRegex, protection, isInProtectedPath, overlapsProtection } = options;
-  const [path, isExact] = [entry.path || "/", entry.pathType === "Exact"];
+  const path = entry.path || "/";
+  const isExact = entry.pathType === "Exact";
   if (path === "/" && options.isRewritten)
     return { matches: [regexMatch("(?i)^/", Number(isExact))] };
   if (path === "/" && !isExact) return { matches: [{ path: { value: path } }] };
@@ -105,7 +106,8 @@ function regexMatch(source: string, rank: number): RouteMatch {
 
 function locateExpression(entry: IngressPath, options: Options): Locations {
   const { isEnabled, isExpression, isException, types } = options;
-  const [path, { pathType }] = [entry.path || "/", entry];
+  const path = entry.path || "/";
+  const { pathType } = entry;
   const ordered = (source: string): Locations => ({
     matches: [regexMatch(source, path.length)],
     isOrdered: true,
@@ -125,7 +127,8 @@ function locateExpression(entry: IngressPath, options: Options): Locations {
 
 function locateLiteral({ path: written, pathType }: IngressPath, options: Options): Locations {
   const { isEnabled, isInProtectedPath, hasBarePath, types } = options;
-  const [path, isExact] = [written || "/", pathType === "Exact"];
+  const path = written || "/";
+  const isExact = pathType === "Exact";
   // Patina would normalize such a path to a wider one.
   if (options.isException && /[%;]|\/\//.test(path))
     return { matches: [regexMatch(strictSource(path, pathType), path.length)] };

@@ -36,7 +36,8 @@ export class PathTranslator {
   }
 
   translate(entry: IngressPath, facts: PathFacts): TranslatedPath {
-    const [path, isAcme] = [entry.path || "/", isAcmePath(entry)];
+    const path = entry.path || "/";
+    const isAcme = isAcmePath(entry);
     const target = isAcme || this.#target === path ? undefined : this.#target;
     const { matches, isOrdered, redirected, note } = locate(entry, {
       ...facts,

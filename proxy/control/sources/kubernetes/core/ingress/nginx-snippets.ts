@@ -19,7 +19,8 @@ export function parseSnippet(
 ): Result<HeaderDirective[], string> {
   if (text.length > LENGTH_MAX) return failure(`it has more than ${LENGTH_MAX} characters`);
   const found: HeaderDirective[] = [];
-  let [words, length] = [[] as string[], 0];
+  let words = [] as string[];
+  let length = 0;
   for (const [token, double, single, bare] of text.matchAll(TOKEN)) {
     length += token.length;
     const word = double ?? single ?? bare;

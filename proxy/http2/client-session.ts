@@ -283,6 +283,18 @@ export class ClientSession
     if (schedule?.isHolding === false) this.#drainStreams();
   }
 
+  /**
+   * Chromium retries a request only once after a 421, and may use a spare connection that is as old as the
+   * first. If this is the connection's only request, the GOAWAY therefore rejects it, which causes another retry.
+   */
+  leaveForRetry(): void {
+    if (this.#isChromium && this.#requestCount === 1 && this.#state === "open") {
+      this.session.holdStreams();
+      this.#heldAfterId = 0;
+    }
+    this.leave();
+  }
+
   /** Like `leave`, but waits for a safe moment if the client may be Chromium. */
   #retire(): void {
     if (this.#state !== "open") return;

@@ -42,6 +42,8 @@ export interface StreamConnection {
   tunnelOpened(): void;
   /** Sends GOAWAY and stops accepting new streams. */
   leave(): void;
+  /** Replaces `leave` when no machine has seen the current request, and it needs another connection. */
+  leaveForRetry?(): void;
   /** Called when a stream's deadline changes. */
   deadlineMoved(deadlineMs: number): void;
 }
@@ -148,7 +150,9 @@ export class ClientStream
   }
 
   retireConnection(): void {
-    if (this.#stream.retriesElsewhere !== true) this.#connection.leave();
+    const connection = this.#connection;
+    if (connection.leaveForRetry !== undefined) connection.leaveForRetry();
+    else if (this.#stream.retriesElsewhere !== true) connection.leave();
   }
 
   onDeadline(nowMs: number): void {

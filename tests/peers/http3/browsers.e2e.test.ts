@@ -1,6 +1,9 @@
 /** Runs the scenarios of `browser-page.js` in real browsers, over HTTP/2 and over HTTP/3. */
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
+import { pipeline } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { hashSync } from "bcryptjs";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
@@ -170,6 +173,39 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
     stack.move();
     return browser;
   }
+
+  test("chromium sends its certificate although a spare connection is older than the setting", async () => {
+    const machine = new BrowserMachine();
+    const hostname = hostnameOf("site", 2);
+    const loaded = Promise.withResolvers<void>();
+    const handshakes: Promise<unknown>[] = [];
+    let count = 0;
+    // A navigation opens two connections. Chromium keeps the second if its handshake finishes late.
+    await using line = createServer(async (socket) => {
+      const upstream = connect(edge.port, "127.0.0.1");
+      const closed = once(socket, "close").catch(() => "reset");
+      if ((count += 1) === 2) {
+        const finished = once(upstream, "data").then(() => once(socket, "data"));
+        upstream.pause();
+        handshakes.push(Promise.race([finished, closed]).catch(() => "reset"));
+        await loaded.promise;
+      }
+      await Promise.allSettled([pipeline(socket, upstream), pipeline(upstream, socket)]);
+    });
+    await once(line.listen(0, "127.0.0.1"), "listening");
+    edge.listener = (request, response) => void machine.respond(request, response);
+    await edge.publish(hostname, { http3: false });
+    await using browser = await startBrowser("chromium", {
+      caFile: certificates.files("ca").cert_file,
+      client: certificates.files("client"),
+      hostnames: [hostname],
+    });
+    await browser.open(`https://${hostname}:${(line.address() as AddressInfo).port}/open/page`);
+    loaded.resolve();
+    await Promise.all(handshakes);
+    await edge.publish(hostname, { http3: false, client_certificates: certificates.authority });
+    expect(await browser.evaluate(`identify("site")`)).toBe("200 certificate");
+  });
 
   test.each([2, 3])(
     "chromium loses and repeats no request of a busy page during an upgrade over HTTP/%i",

@@ -56,7 +56,8 @@ function fill({ connection }: Store, machines: number): void {
 function measurePass({ collector }: Store, changedPercent: number): Sample {
   const sizeOf = (message: CollectionMessage) =>
     encodeSyncMessage({ kind: "collection", message }).length;
-  let [requests, bytes] = [0, 0];
+  let requests = 0;
+  let bytes = 0;
   const before = process.cpuUsage();
   collector.resumeAudit();
   for (

@@ -176,7 +176,8 @@ async function measureHandshakes(
   seconds: number,
   nextName: () => string,
 ): Promise<{ perSecond: number; cpuUs: number }> {
-  const [startMs, cpuBeforeMs] = [performance.now(), cpuTimeMs(host.pid)];
+  const startMs = performance.now();
+  const cpuBeforeMs = cpuTimeMs(host.pid);
   let count = 0;
   const client = async (): Promise<void> => {
     for (; performance.now() - startMs < seconds * 1000; count++) await handshake(port, nextName());

@@ -69,7 +69,8 @@ export const bench: Bench = combineSections({
 
 async function* measureChanges(context: BenchContext): AsyncIterable<Sample> {
   const cluster = await LocalCluster.create(context);
-  const [sightings, edges] = [new TableUpdates(), ["edge-1", "edge-2", "edge-3"]];
+  const sightings = new TableUpdates();
+  const edges = ["edge-1", "edge-2", "edge-3"];
   // Like the members' write rate limit, that of restricted hosts is too low for this benchmark.
   const config = { restricted_hosts: { rows_per_second: 100_000 } };
   const unreachable = { restricted_hosts: { accept: false } };
@@ -119,7 +120,8 @@ async function* measureIdle(context: BenchContext): AsyncIterable<Sample> {
   await member.ready();
   await publishApp(member);
   const measure = async (): Promise<number> => {
-    const [beforeMs, startMs] = [cpuTimeMs(member.pid), performance.now()];
+    const beforeMs = cpuTimeMs(member.pid);
+    const startMs = performance.now();
     await sleep(IDLE_MS);
     return (100 * (cpuTimeMs(member.pid) - beforeMs)) / (performance.now() - startMs);
   };
@@ -200,7 +202,8 @@ async function* measureKill(context: BenchContext): AsyncIterable<Sample> {
     };
     const switching = untilTrue(isPublished, POLL_PACE).then(() => performance.now() - killedMs);
     const changing = host.put(`machines/after-${run}`, { app: "hello", state: "stopped" });
-    let [sent, failed] = [0, 0];
+    let sent = 0;
+    let failed = 0;
     for (; performance.now() < killedMs + KILL_MS; sent++) {
       if (!(await isServed().catch(() => false))) failed += 1;
       await sleep(2);

@@ -44,7 +44,8 @@ export class DiskState {
 
   get fault(): DiskFault | null {
     const code = Atomics.load(this.#slots, FAULT);
-    const [kind, directory] = [DISK_FAULTS[(code & 0xff) - 1], this.directories[code >> 8]];
+    const kind = DISK_FAULTS[(code & 0xff) - 1];
+    const directory = this.directories[code >> 8];
     return kind === undefined || directory === undefined ? null : { kind, directory };
   }
 

@@ -58,12 +58,14 @@ async function readRows(url: string): Promise<string[] | null> {
 }
 
 function translate(frame: StackFrame, [header = "[]", ...rows]: readonly string[]): StackFrame {
-  let [source, line] = [0, 0];
+  let source = 0;
+  let line = 0;
   for (const [index, row] of rows.slice(0, frame.line).entries()) {
     for (const entry of row === "" ? [] : row.split(" ")) {
       const [column = 0, sourceStep = 0, lineStep = 0] = entry.split(",").map(Number);
       if (index + 1 === frame.line && column >= frame.column) break;
-      [source, line] = [source + sourceStep, line + lineStep];
+      source = source + sourceStep;
+      line = line + lineStep;
     }
   }
   const url = (JSON.parse(header) as string[])[source];

@@ -102,7 +102,8 @@ async function deploy(proxy: ProxyName, app: App, stack: DisposableStack): Promi
 async function runScenario(scenario: Scenario): Promise<void> {
   using stack = new DisposableStack();
   const contenders = await Promise.all(plan.proxies.map((one) => prepare(one, scenario, stack)));
-  const [startAtMs, startUnixMs] = [performance.now() + LEAD_MS, Date.now() + LEAD_MS];
+  const startAtMs = performance.now() + LEAD_MS;
+  const startUnixMs = Date.now() + LEAD_MS;
   await Promise.all(sites.values().map((site) => site.begin(startUnixMs)));
   const arrivals = drawArrivals(scenario, createPrng([plan.seed, crc32(scenario.name)]));
   const clientsByProxy = contenders.map(({ clients }) => clients);

@@ -70,7 +70,8 @@ export class Site {
   async startMachines(scenario: Scenario): Promise<Machine[]> {
     return await Promise.all(
       scenario.machines.map(async (spec) => {
-        const [host, port] = [this.#workerByRttMs.get(spec.rttMs)!, this.allocatePort()];
+        const host = this.#workerByRttMs.get(spec.rttMs)!;
+        const port = this.allocatePort();
         await sendCommand(host, { kind: "listen", scenario, spec, port });
         return { ...spec, host, port };
       }),

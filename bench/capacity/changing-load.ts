@@ -71,7 +71,8 @@ export class ChangingLoad {
     await sleep(Math.max(0, startMs + seconds * 1_000 - performance.now()));
     await waitUntil(() => changes.pending === 0);
     const { completed, retried, overdue, lastFailure, ...report } = await this.#load.pause();
-    const [cpuMs, elapsedMs] = [readCpuMs(), performance.now() - startMs];
+    const cpuMs = readCpuMs();
+    const elapsedMs = performance.now() - startMs;
     const lateChanges = changes.abandon();
     if (lateChanges > 0) context.note(`Traffic failed to follow ${lateChanges} changes in time.`);
     const failed = before.failed + report.failed + this.#failedProbes;

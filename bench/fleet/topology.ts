@@ -45,7 +45,8 @@ export function roundTripMs(one: Region, other: Region): number {
 
 /** Returns the positions of an app's machines. The first is in the app's home region. */
 export function placementsOf(app: number): Placement[] {
-  const [home, next] = [REGIONS[app % 3]!, REGIONS[(app + 1) % 3]!];
+  const home = REGIONS[app % 3]!;
+  const next = REGIONS[(app + 1) % 3]!;
   const isInOneRegion = Math.floor(app / 3) % 2 === 0;
   const second = isInOneRegion ? home : next;
   return [

@@ -141,7 +141,8 @@ export class TokenLoad {
       }
     };
     await Promise.all([work.finally(() => finished.abort()), deploy()]);
-    const [median, slowest] = [percentile(timesMs, 0.5), Math.max(...timesMs)];
+    const median = percentile(timesMs, 0.5);
+    const slowest = Math.max(...timesMs);
     this.#context.progress(`${name}: ${median.toFixed(1)}, at most ${slowest.toFixed(1)} ms`);
     return timesMs;
   }

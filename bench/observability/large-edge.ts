@@ -85,7 +85,8 @@ function fill(path: string, { apps, machines, address }: EdgeSize): void {
     .all();
   const numbers = (count: number) =>
     `WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < ${count})`;
-  const [app, machine] = ["printf('shop-%08d', i)", "printf('%014x', i)"];
+  const app = "printf('shop-%08d', i)";
+  const machine = "printf('%014x', i)";
   database.exec(`
     PRAGMA synchronous = OFF;
     PRAGMA cache_size = -65536;

@@ -168,7 +168,8 @@ async function measureOutage(): Promise<Results> {
 
 /** Drops all packets of the old address. That is the worst case, because neither end receives a reset. */
 async function measureAddressChange(): Promise<Results> {
-  const [next, gateway] = ["10.0.200.1", home.ip.replace(/2$/, "1")];
+  const next = "10.0.200.1";
+  const gateway = home.ip.replace(/2$/, "1");
   await new Namespace("lab1-router").ip([`route add ${next} via ${home.ip}`]);
   await home.namespace.ip([
     `address add ${next} dev wan`,

@@ -140,7 +140,9 @@ export class Http2 implements Protocol {
   }
 
   #handleFrame(bytes: Buffer): void {
-    const [type, flags, id] = [bytes.readUInt8(3), bytes.readUInt8(4), bytes.readUInt32BE(5)];
+    const type = bytes.readUInt8(3);
+    const flags = bytes.readUInt8(4);
+    const id = bytes.readUInt32BE(5);
     const payload = bytes.subarray(FRAME_HEAD_BYTES);
     const stream = this.#streams.get(id);
     if ((type === HEADERS || type === DATA) && stream !== undefined) {
@@ -194,6 +196,14 @@ const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
 const FRAME_HEAD_BYTES = 9;
 /** The lowest default among the proxies. */
 const STREAMS_MAX = 100;
-const [DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE] = [0, 1, 3, 4, 6, 7, 8];
-const [END_STREAM, ACK, END_HEADERS] = [1, 1, 4];
+const DATA = 0;
+const HEADERS = 1;
+const RST_STREAM = 3;
+const SETTINGS = 4;
+const PING = 6;
+const GOAWAY = 7;
+const WINDOW_UPDATE = 8;
+const END_STREAM = 1;
+const ACK = 1;
+const END_HEADERS = 4;
 const REFUSED_STREAM = 7;

@@ -47,7 +47,8 @@ export function createZipf(apps: number): (uniform: number) => number {
   let total = 0;
   const sums = Float64Array.from({ length: apps }, (_, app) => (total += 1 / (app + 1)));
   return (uniform) => {
-    let [low, high] = [0, apps - 1];
+    let low = 0;
+    let high = apps - 1;
     while (low < high) {
       const middle = (low + high) >> 1;
       if ((sums[middle] as number) > uniform * total) high = middle;

@@ -51,7 +51,8 @@ class Connection implements FrameHandler {
   #isWriting = false;
 
   constructor() {
-    const [host, ALPNProtocols] = ["127.0.0.1", ["h2"]];
+    const host = "127.0.0.1";
+    const ALPNProtocols = ["h2"];
     this.#socket = connect({
       host,
       port: spec.port,

@@ -27,7 +27,8 @@ interface Row {
 export function describeComparison(overview: Blocks): string {
   const stacks = COMPARED_NAMES.map((name) => STACK_LABELS[name]);
   const rows = COMPARISONS.flatMap(([scenario, quantity]): Row[] => {
-    const [{ label }, { name, unit }] = [SCENARIOS[scenario], QUANTITIES[quantity]];
+    const { label } = SCENARIOS[scenario];
+    const { name, unit } = QUANTITIES[quantity];
     const figures = stacks.map((stack) =>
       readFigure(overview, { id: "fleet", row: [label, stack], column: COLUMNS[quantity] }),
     );

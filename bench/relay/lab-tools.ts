@@ -12,7 +12,8 @@ import { childrenOf } from "../support/process-figures.ts";
 export type Load = Readonly<Record<"rate" | "count", number>>;
 
 export async function createHost(network: Network, name: HostName): Promise<Host> {
-  const [attachment, directory] = [await network.attach(name), join(SANDBOX_DIRECTORY, name)];
+  const attachment = await network.attach(name);
+  const directory = join(SANDBOX_DIRECTORY, name);
   return new Host({ name, attachment, directory, hasGlobalCluster: false });
 }
 
@@ -24,7 +25,8 @@ export async function supervisorOf({ namespace }: Host): Promise<number> {
 
 /** Returns the request's duration in milliseconds. Rejects unless the status is 200. */
 export async function timeRequest(client: Pool, app: string, path = "/"): Promise<number> {
-  const [startMs, headers] = [performance.now(), { host: `${app}.test` }];
+  const startMs = performance.now();
+  const headers = { host: `${app}.test` };
   const { statusCode, body } = await client.request({ method: "GET", path, headers });
   await body.arrayBuffer();
   if (statusCode !== 200) throw new Error(`${app} responded with ${statusCode}`);
@@ -58,7 +60,8 @@ export async function timeDownload(
     headers,
   });
   if (statusCode !== 200) throw new Error(`the download has the status ${statusCode}`);
-  let [bytes, endMs] = [0, 0];
+  let bytes = 0;
+  let endMs = 0;
   const stop = (): void => void (endMs = performance.now());
   void end.then(stop, stop);
   for await (const chunk of body) {

@@ -151,7 +151,8 @@ async function countBurstFailures(mode: Mode): Promise<number> {
 
 /** Returns the slowest request of one app while another app on its host opens a burst of connections. */
 async function measureNeighbour(mode: Mode): Promise<number> {
-  let [pending, slowestMs] = [NEIGHBOUR_BURST, 0];
+  let pending = NEIGHBOUR_BURST;
+  let slowestMs = 0;
   const burst = Array.from({ length: pending }, async () => {
     await request(`${mode}-closing-ams`, "/", burstPool);
     pending -= 1;

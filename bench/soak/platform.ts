@@ -62,7 +62,8 @@ export async function startPlatform(context: BenchContext): Promise<SoakPlatform
   await enableCollection(edge);
   let workers = 0;
   const startWorker = async (): Promise<Host> => {
-    const [name, config] = [`worker-${++workers}`, hostConfig("near")];
+    const name = `worker-${++workers}`;
+    const config = hostConfig("near");
     const host = await cluster.start({
       name,
       kind: "agent",

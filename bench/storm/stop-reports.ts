@@ -108,7 +108,8 @@ export class StopReports {
     ];
     const move = [[SET_ADDRESS, [this.#stage.addressOf(started), nameOf(app)]]];
     const pending = [this.#transact(kind === "stop" ? stop : move)];
-    let [lastOldMs, firstNewMs] = [0, Number.POSITIVE_INFINITY];
+    let lastOldMs = 0;
+    let firstNewMs = Number.POSITIVE_INFINITY;
     const probe = async (client: Client, sentMs: number): Promise<void> => {
       if ((await this.#probe(client, app)) === started) firstNewMs = Math.min(firstNewMs, sentMs);
       else lastOldMs = performance.now() - startMs;

@@ -66,7 +66,9 @@ export class StormHost {
 
   #move(version: number): ColumnChange[] {
     const pk = this.#serviceKeys[version % MACHINES] as Uint8Array;
-    const [table, colVersion, cl] = ["services", version, 1];
+    const table = "services";
+    const colVersion = version;
+    const cl = 1;
     return [
       { table, pk, cid: "address", val: addressOf(version), colVersion, seq: 0, cl },
       { table, pk, cid: "updated_at", val: BigInt(version), colVersion, seq: 1, cl },

@@ -91,7 +91,8 @@ function measureRows(
   machines: number,
   rowsOf: (machine: number) => readonly RowChange[],
 ): number {
-  let [us, count] = [0, 0];
+  let us = 0;
+  let count = 0;
   for (let from = 0; from < MACHINES; from += machines) {
     const rows = Array.from({ length: machines }, (_, at) =>
       rowsOf(((from + at) * STEP) % MACHINES),

@@ -41,7 +41,8 @@ export function permissionWarnings(
 /** Returns a replica's world-readable files and directories as shell words. */
 function openFiles(config: PatinaConfig, stateFolder: string): string[] {
   const { path, subscriptions_path } = config.db;
-  const [folder, name] = [dirname(path), basename(path)];
+  const folder = dirname(path);
+  const name = basename(path);
   // Matches `patina.db-wal` and `patina.db.run`, but not `patina.db2`.
   const isOfDatabase = (other: string): boolean =>
     other.startsWith(name) && /^(?:$|[-.])/.test(other.slice(name.length));

@@ -222,7 +222,8 @@ function processesOf(sizes: Sizes): Record<"edge" | "standby" | "warmUp", number
   const threads = sizes["proxy.threads"] - 1;
   const bytesOf = ({ first, further }: typeof EDGE): number => first + threads * further;
   const standbys = Math.sign(sizes["watchdog.standby_ms"]);
-  const [edge, standby] = [bytesOf(EDGE), standbys * bytesOf(STANDBY)];
+  const edge = bytesOf(EDGE);
+  const standby = standbys * bytesOf(STANDBY);
   const warmUp = sizes["proxy.warm_up"] * ((1 + standbys) * bytesOf(WARM) - edge - standby);
   return { edge, standby, warmUp };
 }

@@ -102,7 +102,8 @@ export class ConsulSync {
     const known = isFull ? await this.#read() : (this.#known ?? new Map());
     const statements: ConsulStatement[] = [];
     const next = new Map<ConsulTable, Known>();
-    let [upserted, deleted] = [0, 0];
+    let upserted = 0;
+    let deleted = 0;
     for (const [at, table] of CONSUL_TABLES.entries()) {
       const { rowById, hasSource } = known.get(table) ?? NOTHING;
       const answer = answers[at] ?? { rows: [], isFiltered: true, isAnonymous: false };

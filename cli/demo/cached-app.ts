@@ -10,7 +10,8 @@ export async function cacheAndPurge(
   platform: Platform,
   pops: readonly string[],
 ): Promise<{ facts: string[]; faults: string[] }> {
-  const [facts, faults]: [string[], string[]] = [[], []];
+  const facts: string[] = [];
+  const faults: string[] = [];
   const getPage = (pop: string) => get(platform.host(pop).httpPort);
   await publish(platform);
   const editionByPop = new Map<string, unknown>();

@@ -15,7 +15,8 @@ export async function releaseCanary(
   pop: string,
 ): Promise<{ facts: string[]; faults: string[] }> {
   const url = `http://${loopback(platform.host(pop).httpPort)}/`;
-  const [facts, faults]: [string[], string[]] = [[], []];
+  const facts: string[] = [];
+  const faults: string[] = [];
   await publish(platform);
   for (const { percent, expected } of STAGES) {
     const to = [{ version: "v2", weight: percent }, { weight: 100 - percent }];

@@ -39,7 +39,8 @@ export function overflowStep(platform: Platform) {
 
 async function sendSpike(platform: Platform): Promise<{ facts: string[]; faults: string[] }> {
   await publish(platform);
-  const [facts, faults]: [string[], string[]] = [[], []];
+  const facts: string[] = [];
+  const faults: string[] = [];
   const origin = `http://${loopback(platform.host(POP).httpPort)}`;
   const traffic = new Traffic({
     pop: POP,

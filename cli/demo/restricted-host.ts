@@ -45,7 +45,8 @@ async function confineRestrictedHost(
   };
   if (!(await eventually(isRouted, () => true)))
     return { facts: [], faults: [`${pop} did not return a response from ${id}`] };
-  const [facts, faults]: [string[], string[]] = [[`${pop} -> ${id} on ${host}`], []];
+  const facts: string[] = [`${pop} -> ${id} on ${host}`];
+  const faults: string[] = [];
   const attempts = [
     ["a machine for hello", "machines/intruder", { ...machine, app: "hello" }],
     ["the hostname of hello", `hostnames/${platform.hostname}`, { app: "blog" }],

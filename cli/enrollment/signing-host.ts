@@ -39,7 +39,8 @@ export async function openSigningHost(options: GlobalOptions): Promise<SigningHo
   const directory = new CaDirectory(ca_dir);
   await directory.root();
   requireOwner(ca_dir);
-  const [hosts, tokens] = [new HostRegistry(ca_dir), new TokenStore(ca_dir)];
+  const hosts = new HostRegistry(ca_dir);
+  const tokens = new TokenStore(ca_dir);
   const { region, node } = replica;
   const quic = { backend: config.gossip.quic_backend, addonPath: http3AddonPath() };
   const stateFolder = stateFolderOf(config);

@@ -18,11 +18,13 @@ export function foldColumns(rows: readonly (readonly string[])[], width = output
     const indent = " ".repeat(Math.max(0, line.search(/\S/)) + INDENT);
     const cells = (rows[at] ?? []).map((cell) => visibleText(cell).trim()).filter(Boolean);
     // Keep the alignment of the values that fit on the first line.
-    let [end, count] = [0, 0];
+    let end = 0;
+    let count = 0;
     for (const cell of cells) {
       const next = line.indexOf(cell, end) + cell.length;
       if (next > width) break;
-      [end, count] = [next, count + 1];
+      end = next;
+      count = count + 1;
     }
     const lines: string[] = [];
     const room = width - indent.length;

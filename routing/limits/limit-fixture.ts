@@ -69,9 +69,13 @@ export class SimEdges {
    * in-flight requests at the machine.
    */
   run(durationMs: number): { peak: number; mean: number } {
-    let [peak, sum] = [0, 0];
-    for (const edge of this.edges)
-      [edge.served, edge.starvedMs, edge.busyAtMs] = [0, 0, this.nowMs];
+    let peak = 0;
+    let sum = 0;
+    for (const edge of this.edges) {
+      edge.served = 0;
+      edge.starvedMs = 0;
+      edge.busyAtMs = this.nowMs;
+    }
     for (const endMs = this.nowMs + durationMs; this.nowMs < endMs; this.nowMs += STEP_MS) {
       for (const { atMs, sender, to, payload } of this.#network) {
         if (atMs <= this.nowMs) to.core?.handle({ kind: "received", sender, payload }, this.nowMs);

@@ -106,8 +106,11 @@ function flagsOf({ isSkipping, isWaiting, isDraining }: Usage): number {
 }
 
 function readReport(reader: ByteReader): Report {
-  const [service, ack] = [reader.u53le(), reader.u53le()];
-  const [ticket, load, claim] = [reader.u32le(), reader.u32le(), reader.u32le()];
+  const service = reader.u53le();
+  const ack = reader.u53le();
+  const ticket = reader.u32le();
+  const load = reader.u32le();
+  const claim = reader.u32le();
   const flags = reader.u8();
   const has = (flag: number): boolean => (flags & flag) !== 0;
   const usage = {

@@ -20,7 +20,9 @@ export function shareRateLimits({ direct, rates, nowMs, metrics }: RateDriverOpt
   const evictions = metrics.counter("patina_rate_limit_evictions_total");
   const counter = (result: string) =>
     metrics.counter("patina_rate_limit_messages_total", { result });
-  const [sent, received, malformed] = [counter("sent"), counter("received"), counter("malformed")];
+  const sent = counter("sent");
+  const received = counter("received");
+  const malformed = counter("malformed");
   table.onEviction = () => evictions.add();
   let isStopped = false;
 

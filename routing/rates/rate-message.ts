@@ -40,7 +40,8 @@ export function decodeRateMessage(bytes: Uint8Array): Result<RateMessage, string
   const reports: RateReport[] = [];
   while (reader.failure === null && reader.remaining > 0) {
     const key = { appLow: word(), appHigh: word(), low: word(), high: word() };
-    const [capacityMs, usedMs] = [reader.f64le(), reader.f64le()];
+    const capacityMs = reader.f64le();
+    const usedMs = reader.f64le();
     if (!(capacityMs > 0 && capacityMs <= CAPACITY_MS_MAX && usedMs >= 0)) reader.fail("bad-time");
     reports.push({ ...key, capacityMs, usedMs });
   }

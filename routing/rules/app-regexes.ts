@@ -145,7 +145,8 @@ export class AppRegexes {
       if (subject.part !== "headers") this.passes = Math.max(this.passes, passes);
     }
     for (const [at, use] of uses.entries()) {
-      const [{ path, source: found, rewrite }, regex] = [use, this.regexOf(use)];
+      const { path, source: found, rewrite } = use;
+      const regex = this.regexOf(use);
       if (rewrite !== undefined)
         regex.hasBoundedRewrite &&= yield* regex.prepareRewrite(parse(use), rewrite, budget);
       if (!regex.isBounded) this.problem ??= { path, found, allowed: SMALLER_AUTOMATON };

@@ -19,7 +19,8 @@ export function* listReadings({ key, forwarded }: NormalPath, pacer: Pacer): Tas
     for (const [pattern, replacement] of STEPS)
       addNew(spellings, spelling.replace(pattern, replacement));
   }
-  const [readings, isDecoded] = [[key], !/%(?:3B|25)/.test(first)];
+  const readings = [key];
+  const isDecoded = !/%(?:3B|25)/.test(first);
   for (const one of spellings)
     addNew(readings, isDecoded ? one : one.replace(/%3B/g, ";").replace(/%25/g, "%"));
   return readings;

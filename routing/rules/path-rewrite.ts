@@ -27,7 +27,8 @@ export function expandRewrite(template: string, textOf: (group: number) => strin
  */
 export function keyOffsetsOf(forwarded: string): number[] {
   const offsets: number[] = [];
-  let [isInParameter, followsSlash] = [false, false];
+  let isInParameter = false;
+  let followsSlash = false;
   const codes = charCodesOf(forwarded);
   for (let at = 0, end = forwarded.length; at < end; at += codes[at] === PERCENT ? 3 : 1) {
     const digits =
@@ -42,5 +43,8 @@ export function keyOffsetsOf(forwarded: string): number[] {
   return offsets;
 }
 
-const [PERCENT, SLASH, SEMICOLON] = [0x25, 0x2f, 0x3b];
-const [DIGITS_2F, DIGITS_5C] = [0x3246, 0x3543];
+const PERCENT = 0x25;
+const SLASH = 0x2f;
+const SEMICOLON = 0x3b;
+const DIGITS_2F = 0x3246;
+const DIGITS_5C = 0x3543;

@@ -42,7 +42,8 @@ export class PathTree<Value> {
 
   /** Returns the number of nodes that do not sort after `directory`. */
   #countUpTo(directory: string): number {
-    let [low, high] = [0, this.#nodes.length];
+    let low = 0;
+    let high = this.#nodes.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if ((this.#nodes[middle] as PathNode<Value>).directory <= directory) low = middle + 1;

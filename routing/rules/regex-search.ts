@@ -204,7 +204,8 @@ export class RegexSearch {
   }
 
   *#matchSeparately(scanned: Scan, regex: RuleRegex): Task<number> {
-    const [{ texts }, { streamed, isBounded }] = [scanned, regex];
+    const { texts } = scanned;
+    const { streamed, isBounded } = regex;
     if (regex.subject.part === "path") {
       const length = texts.reduce((sum, text) => sum + text.length, 0);
       if (!isBounded && this.#charge(length >> 3)) yield;

@@ -181,4 +181,6 @@ function parametersOf(search: string): string[] {
 }
 
 const SHARED = { name: "parsed request" };
-const [SPACE, SEMICOLON, EQUALS] = [0x20, 0x3b, 0x3d];
+const SPACE = 0x20;
+const SEMICOLON = 0x3b;
+const EQUALS = 0x3d;

@@ -36,7 +36,9 @@ type StreamChange = readonly [RowChange, StreamNumber];
 function changes(): fc.Arbitrary<StreamChange> {
   const rare = fc.tuple(fc.nat(2), id("text", 1_000), fc.nat(80));
   const local = rare.chain(([index, text, latitude]) => {
-    const [node, app, machine] = [`n${index}`, `a${index}`, `m${index}`];
+    const node = `n${index}`;
+    const app = `a${index}`;
+    const machine = `m${index}`;
     const version = { machine_id: machine, ...VERSION_ROW, status: text };
     const place = { region: text, latitude, longitude: latitude };
     return fc.constantFrom(

@@ -68,7 +68,8 @@ function* startsIn(
       continue;
     const origin = maps.bundled.findEntry(token.originalLine, token.originalColumn);
     if (!("originalLine" in origin)) continue;
-    const [source, line] = [origin.originalSource, origin.originalLine + 1];
+    const source = origin.originalSource;
+    const line = origin.originalLine + 1;
     if (source !== last?.source || line !== last.line) yield (last = { column, source, line });
   }
 }

@@ -38,7 +38,8 @@ export async function connectShopper(
   stack: TestStack,
   edge: { readonly port: number },
 ): Promise<Shopper> {
-  const [http1, http2] = [await stack.client(edge), await http2Client(stack, edge)];
+  const http1 = await stack.client(edge);
+  const http2 = await http2Client(stack, edge);
   return async (label) => {
     const cookie = `session=${SECRET_MARK}-${label}`;
     const body = cookie.repeat(300);

@@ -146,7 +146,8 @@ export function serviceErrors({ hasStatus }: { readonly hasStatus: boolean }) {
 
 /** Replaces the table with this name in a document. */
 export function withTable(document: string, name: string): string {
-  const [start, end] = [`<!-- table: ${name} -->`, "<!-- end of table -->"];
+  const start = `<!-- table: ${name} -->`;
+  const end = "<!-- end of table -->";
   const from = document.indexOf(start);
   const to = document.indexOf(end, from);
   if (from === -1 || to === -1) throw new Error(`the document has no table ${name}`);
@@ -252,7 +253,8 @@ function keysOfShape(shape: Readonly<Record<string, z.core.$ZodType>>, table: st
 /** Describes a range, omitting the usual bounds: a day for durations, and a minimum of 0 or 1. */
 function rangeOf(schema: z.core.$ZodType, key: string): string {
   if (!(schema instanceof z.ZodNumber)) return "";
-  const [least, most] = [schema.minValue ?? 0, schema.maxValue ?? Infinity];
+  const least = schema.minValue ?? 0;
+  const most = schema.maxValue ?? Infinity;
   const text = (bound: number): string => `${bound}${readable(key, String(bound))}`;
   const hasMost = most < Number.MAX_SAFE_INTEGER && most !== DAY_MS;
   if (hasMost) return `From ${text(least)} to ${text(most)}.`;

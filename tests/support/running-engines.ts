@@ -10,7 +10,8 @@ const running = new Map<unknown, string>();
 
 Object.assign(globalThis, {
   setInterval(...args: Parameters<typeof start>) {
-    const [timer, { stack = "" }] = [start(...args), new Error("an engine was created")];
+    const timer = start(...args);
+    const { stack = "" } = new Error("an engine was created");
     if (stack.includes("/data-plane/engine.ts")) running.set(timer, stack);
     return timer;
   },

@@ -69,7 +69,8 @@ export class DiskProbe {
       if (performance.now() - sinceMs >= SLOW_MS) this.#slowAtMs = performance.now();
       if (kind !== null) fault ??= { kind, directory };
     }
-    [this.#pending, this.#idleMs] = [null, 0];
+    this.#pending = null;
+    this.#idleMs = 0;
     this.#report(fault);
   }
 

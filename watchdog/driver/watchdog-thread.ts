@@ -238,7 +238,8 @@ class WatchdogThread implements HealthSource {
 
   #reportStartup(): void {
     if (this.#startup === null) return;
-    const [reading, nowMs] = [this.#readStartup(), performance.now()];
+    const reading = this.#readStartup();
+    const nowMs = performance.now();
     const report = this.#startup.observe(reading, nowMs);
     if (report === null) return;
     this.#sendToSupervisor(startupLine(report));
@@ -304,7 +305,8 @@ class WatchdogThread implements HealthSource {
     const isNeeded = loops.some(({ thread }, at) => {
       return thread !== null && thread.state !== "runnable" && this.#detector.misses(at) > 0;
     });
-    const [before, after] = [this.#lastWaits, isNeeded ? starvedMsByThread(process.pid) : null];
+    const before = this.#lastWaits;
+    const after = isNeeded ? starvedMsByThread(process.pid) : null;
     this.#lastWaits = after;
     return before === null || after === null ? 0 : longestWaitMs(before, after);
   }

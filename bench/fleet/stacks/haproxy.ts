@@ -21,7 +21,8 @@ export async function startHaproxy(testbed: Testbed): Promise<Stack> {
     },
   });
   for (const region of REGIONS) {
-    const [edge, socket] = [testbed.edge(region), socketOf(region)];
+    const edge = testbed.edge(region);
+    const socket = socketOf(region);
     const { hosts, backends } = routesOf(testbed, region);
     const map = writeHostFile(edge, "hosts.map", hosts);
     const values = { ip: edge.ip, managementIp: edge.managementIp, socket, map, backends };

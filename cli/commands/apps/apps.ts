@@ -102,10 +102,8 @@ export async function set(
     // The API merges a field with the stored ones, so concurrent changes of other fields are not lost.
     const isField = path.key !== null && APP_SETTINGS.readerOf(path.name).isMap !== true;
     const name = isField ? `${path.name}.${path.key}` : path.name;
-    const [before, value] = [
-      settings[name],
-      isField ? readField(path, text) : readValue(path, text),
-    ];
+    const before = settings[name];
+    const value = isField ? readField(path, text) : readValue(path, text);
     settings[name] = isObject(before) && isObject(value) ? { ...before, ...value } : value;
     for (const [key, one] of partsOf(name, value)) {
       const isRepeated = given.has(key) && !isDeepStrictEqual(given.get(key), one);

@@ -57,7 +57,8 @@ export function loadFiles(
   node?: string,
   environment?: Environment,
 ): ObjectFiles {
-  const [errors, warnings]: [string[], string[]] = [[], []];
+  const errors: string[] = [];
+  const warnings: string[] = [];
   const found = new Map<string, Found>();
   const backendsBySite = new Map<string | undefined, { file: string; ids: string }>();
   let isBlank = true;

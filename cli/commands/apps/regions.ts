@@ -83,7 +83,8 @@ export async function remove(
     region,
     (await query(ALL_REGIONS, options)).map(([one]) => String(one)),
   );
-  const [api, owner] = [globalApiTarget(options), ownerOf(name)];
+  const api = globalApiTarget(options);
+  const owner = ownerOf(name);
   const edges = await query([EDGES, [name]], options);
   const membership = (await adminRequest("Status", { ...options, global: true })) as Membership;
   const obstacle = removalObstacle(name, edges, membership);

@@ -82,7 +82,8 @@ function isWithin(path: string, commands: string): boolean {
 
 const CONFIG = ["--config", "--global"];
 const API = ["--api-addr", "--api-ca"];
-const [DATABASE, ADMIN] = ["--db-path", "--admin-path"];
+const DATABASE = "--db-path";
+const ADMIN = "--admin-path";
 const EVERYTHING = [...CONFIG, ...API, DATABASE, ADMIN];
 
 /** Commands that read the config only to find the API or the admin socket. */

@@ -174,7 +174,8 @@ async function restorePlain(
   options: RestoreOptions,
 ): Promise<Restored> {
   const { path, ...rest } = plan;
-  const [own, of] = [ownClusterId(plan.insteadOf, options), lastClusterIdAt(path)];
+  const own = ownClusterId(plan.insteadOf, options);
+  const of = lastClusterIdAt(path);
   if (own !== null && of !== null) {
     assertSameCluster({ text: path, manifest: { clusterId: of } }, own);
   }

@@ -21,7 +21,8 @@ export async function republishObjects(saved: SavedObjects, api: ApiOptions): Pr
     );
   const records = await publishCertificates(saved, api);
   print(`published ${records} of ${saved.certificates.length} certificate records`);
-  let [checks, failures] = [0, 0];
+  let checks = 0;
+  let failures = 0;
   for (const [id, entries] of Map.groupBy(saved.checks, ({ machine }) => machine)) {
     try {
       checks += await publishChecks(

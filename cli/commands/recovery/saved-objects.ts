@@ -110,7 +110,8 @@ function readGrants(database: Database.Database): SavedObjects["grants"] {
     .prepare<[string], { id: string; settings: string }>(sql)
     .all(`${GRANT_PREFIX}*`);
   return rows.flatMap(({ id, settings }) => {
-    const [key, grant] = [grantKeyOf(id), parseGrant(settings)];
+    const key = grantKeyOf(id);
+    const grant = parseGrant(settings);
     if ((key?.kind !== "host" && key?.kind !== "pool") || grant === null) return [];
     return [{ kind: key.kind, name: key.name, apps: grant.apps, networks: grant.networks }];
   });

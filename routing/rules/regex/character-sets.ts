@@ -18,7 +18,9 @@ export interface CharacterSet {
 
 /** The number of symbols: the bytes, and the three that follow. */
 export const SYMBOLS = 259;
-const [OTHER, KELVIN_SIGN, LONG_S] = [256, 257, 258];
+const OTHER = 256;
+const KELVIN_SIGN = 257;
+const LONG_S = 258;
 
 /** A text with one symbol for each character. The value `SYMBOLS` follows the last one. */
 export interface SymbolText {

@@ -190,7 +190,8 @@ function mergeRepeats(outer: Repeat): Repeat {
   while (inner.kind === "group" && inner.branches.length === 1 && inner.branches[0]?.length === 1)
     inner = inner.branches[0][0] as Term;
   if (inner.kind !== "repeat" || inner.min > 1 || inner.max === 0 || outer.max === 0) return outer;
-  const [min, max] = [inner.min * outer.min, inner.max * outer.max];
+  const min = inner.min * outer.min;
+  const max = inner.max * outer.max;
   return mergeRepeats({ ...outer, term: inner.term, min, max });
 }
 

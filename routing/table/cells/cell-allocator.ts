@@ -136,7 +136,8 @@ export class CellAllocator {
    * to its former addresses. Rarely, they include a slot of another machine whose ID has the same hash.
    */
   *releasedBy(machineId: string): Generator<number> {
-    const [hashes, hash] = [this.#releasedBy.subarray(0, this.#last + 1), hashOf(machineId)];
+    const hashes = this.#releasedBy.subarray(0, this.#last + 1);
+    const hash = hashOf(machineId);
     for (let cell = hashes.indexOf(hash); cell > 0; cell = hashes.indexOf(hash, cell + 1))
       yield cell;
   }

@@ -63,7 +63,8 @@ export class HostGrants {
 
   /** Returns why the grants of `host` do not cover one of its machines, or null if they do. */
   problemOf(machine: number, host: string): string | null {
-    const [access, row] = [this.accessOf(host), this.#rows.machines.row(machine)];
+    const access = this.accessOf(host);
+    const row = this.#rows.machines.row(machine);
     if (access === null || row?.nodeId !== host) {
       return `its ID belongs to the restricted host ${host}, whose rows have not all arrived`;
     }

@@ -178,7 +178,8 @@ export function isNarrowText({ words, bytes }: TableMemory, at: number, text: st
 /** Compares the strings at two offsets lexicographically. */
 export function compareTexts(memory: TableMemory, one: number, other: number): number {
   const { words, bytes } = memory;
-  const [head, otherHead] = [words[one + 1] as number, words[other + 1] as number];
+  const head = words[one + 1] as number;
+  const otherHead = words[other + 1] as number;
   if (((head | otherHead) & 1) === 1) {
     const [left, right] = [readText(memory, one), readText(memory, other)];
     return left < right ? -1 : Number(left > right);

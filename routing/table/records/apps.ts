@@ -255,7 +255,8 @@ export class Apps {
 
   /** Replaces one guard of an app. */
   #replaceGuard(guard: Guard, before: StoredColumn, after: StoredColumn): void {
-    const [{ appId }, guards] = [guard, this.#countsOf(guard)];
+    const { appId } = guard;
+    const guards = this.#countsOf(guard);
     const stored = this.#stored(this.find(appId));
     const rulesBefore = this.#rulesOf(appId, stored).join();
     guards.add(appId, after, 1);

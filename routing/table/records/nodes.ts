@@ -25,7 +25,8 @@ export function coordinatesOf(words: Int32Array, node: number): Coordinates | nu
   if (node === 0) return null;
   for (let at = 0; at < 4; at += 1)
     DEGREE_WORDS[at] = loadAcquire(words, node + NODE.latitude + at);
-  const [latitude, longitude] = [DEGREES[0] as number, DEGREES[1] as number];
+  const latitude = DEGREES[0] as number;
+  const longitude = DEGREES[1] as number;
   return Number.isNaN(latitude + longitude) ? null : { latitude, longitude };
 }
 

@@ -27,7 +27,9 @@ let three: TestHost;
 export function describeCorrosionMetrics(clusterOf: () => Cluster): void {
   beforeAll(async () => {
     cluster = clusterOf();
-    [one, two, three] = [cluster.host("one"), cluster.host("two"), cluster.host("three")];
+    one = cluster.host("one");
+    two = cluster.host("two");
+    three = cluster.host("three");
     for (const host of [one, two, three]) {
       await until(
         "the host has two other members",

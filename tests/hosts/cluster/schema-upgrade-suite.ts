@@ -40,11 +40,9 @@ export function describeSchemaUpgrade(clusterOf: () => Cluster): void {
     "a cluster's schema is upgraded replica by replica under traffic",
     async () => {
       const cluster = clusterOf();
-      const [first, second, third] = [
-        cluster.host("one"),
-        cluster.host("two"),
-        cluster.host("three"),
-      ];
+      const first = cluster.host("one");
+      const second = cluster.host("two");
+      const third = cluster.host("three");
       writers.push(...[first, second, third].map((host) => new Writer(host)));
       for (const writer of writers) writer.resume();
       await traffic();

@@ -17,7 +17,9 @@ let hosts: readonly TestHost[];
 export function describeTlsRotation(clusterOf: () => Cluster): void {
   test("every rotation step is idempotent, and fails if a member has not finished the previous step", async () => {
     const cluster = clusterOf();
-    const [one, two, three] = [cluster.host("one"), cluster.host("two"), cluster.host("three")];
+    const one = cluster.host("one");
+    const two = cluster.host("two");
+    const three = cluster.host("three");
     hosts = [one, two, three];
     ca = join(cluster.folder, "ca");
     mkdirSync(ca);

@@ -109,7 +109,8 @@ export function describeGlobalReplica(given: () => Given): void {
     "the global database is backed up and restored while the edge runs",
     async () => {
       const { edge, publishElsewhere } = given();
-      const [before, regional] = [await globalActor(), (await edge.status()).actor];
+      const before = await globalActor();
+      const regional = (await edge.status()).actor;
       const file = join(edge.folder, "global.checkpoint");
       await patina("--global", "backup", file);
       const from = edge.log.length;

@@ -110,9 +110,11 @@ export function describeHealthChecks(
       for (const { asked } of [plain, secure]) {
         expect(new Set(asked)).toEqual(new Set(["/grpc.health.v1.Health/Check shop.Cart"]));
       }
-      [plain.answer, secure.answer] = ["not serving", "error"];
+      plain.answer = "not serving";
+      secure.answer = "error";
       await statusIs("grpc", { alive: "critical", secure: "critical" });
-      [plain.answer, secure.answer] = ["serving", "serving"];
+      plain.answer = "serving";
+      secure.answer = "serving";
       await statusIs("grpc", { alive: "passing", secure: "passing" });
       plain.answer = "nothing";
       document.checks[0]!["timeout"] = "200ms";
@@ -136,7 +138,9 @@ export function describeHealthChecks(
     });
 
     test("a stopped machine turns critical, and neither stopped nor deleted machines are checked", async () => {
-      const [stopped, deleted, other] = [await startWeb(), await startWeb(), await startWeb()];
+      const stopped = await startWeb();
+      const deleted = await startWeb();
+      const other = await startWeb();
       const document = machine("stopped", stopped.port, { type: "http" });
       await publish("stopped", document);
       await publish("deleted", machine("deleted", deleted.port, { type: "http" }));

@@ -53,7 +53,9 @@ const staged = Promise.withResolvers<void>();
 const table = new RoutingTable({ standpoint: { region: config.replica.region } });
 const control = new ControlPlane();
 const audit = { finished: 0, fatalStep: "" };
-let [epoch, isStopping, hasSynced] = [0, false, false];
+let epoch = 0;
+let isStopping = false;
+let hasSynced = false;
 void synced.promise.then(() => (hasSynced = true));
 
 const store = await startStore({

@@ -152,7 +152,8 @@ export class Host {
       execArgv: [],
       stdio: ["ignore", "ignore", "pipe", "ipc"],
     });
-    [this.#child, this.#expectsExit] = [child, false];
+    this.#child = child;
+    this.#expectsExit = false;
     // The log is a pipe, because a full disk is simulated by a limit on the size of all files.
     child.stderr?.on("data", (bytes: Buffer) => appendFileSync(`${this.folder}.log`, bytes));
     child.on("message", (message: HostMessage) => {
@@ -162,7 +163,8 @@ export class Host {
     });
     this.#exited = once(child, "close");
     child.once("exit", (code, signal) => {
-      [this.#child, this.#isUp] = [null, false];
+      this.#child = null;
+      this.#isUp = false;
       for (const resolve of this.#replies.values()) resolve(null);
       this.#replies.clear();
       if (this.#expectsExit) return;

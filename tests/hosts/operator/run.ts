@@ -19,7 +19,8 @@ const seeds = values.seeds.split(",").flatMap((range) => {
   const [first = NaN, last = first] = range.split("-").map(Number);
   return Array.from({ length: last - first + 1 }, (_, at) => first + at);
 });
-const [jobs, limitMs] = [Number(values.jobs), Number(values.limit) * 1000];
+const jobs = Number(values.jobs);
+const limitMs = Number(values.limit) * 1000;
 const actions = values.actions?.split(",") as ActionName[] | undefined;
 if (
   seeds.length === 0 ||

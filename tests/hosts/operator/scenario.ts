@@ -34,7 +34,9 @@ interface ScenarioResult {
 export async function runScenario(options: ScenarioOptions): Promise<ScenarioResult> {
   const { seed, limitMs = LIMIT_MS } = options;
   const prng = createPrng(seed);
-  const [size, isOld, hasOwnerRule] = [2 + prng.below(2), prng.below(2) === 0, prng.below(4) === 0];
+  const size = 2 + prng.below(2);
+  const isOld = prng.below(2) === 0;
+  const hasOwnerRule = prng.below(4) === 0;
   const idleEpochs = 10 + prng.below(20);
   const actions = options.actions ?? prng.sample(Object.keys(ACTIONS) as ActionName[], 2);
   const folder = mkdtempSync(join(tmpdir(), `patina-operator-${seed}-`));

@@ -7,7 +7,8 @@ export type FleetLog = (source: string, line: string) => void;
 export function createFleetLog(seed: number): FleetLog {
   const directory = process.env["PATINA_LAB_LOGS"];
   if (directory === undefined) return () => undefined;
-  const [file, startMs] = [join(directory, `fleet-${seed}.log`), performance.now()];
+  const file = join(directory, `fleet-${seed}.log`);
+  const startMs = performance.now();
   mkdirSync(directory, { recursive: true });
   rmSync(file, { force: true });
   return (source, line) => {

@@ -12,7 +12,9 @@ import { createInterface } from "node:readline";
 import { Namespace, run } from "../lab/namespace.ts";
 import { assertInSandbox } from "../lab/sandbox.ts";
 
-export const [VISITOR_IP, PRIVATE_IP, BRIDGE_IP] = ["192.0.2.254", "10.0.0.5", "172.17.0.2"];
+export const VISITOR_IP = "192.0.2.254";
+export const PRIVATE_IP = "10.0.0.5";
+export const BRIDGE_IP = "172.17.0.2";
 
 export interface FirewallRule {
   readonly protocol: string;
@@ -44,7 +46,8 @@ export class Internet implements AsyncDisposable {
   /** Creates a host behind one-to-one NAT, whose firewall drops all new connections but `allowed`. */
   async addHost(publicIp: string, allowed: readonly FirewallRule[]): Promise<Namespace> {
     const name = `provider${publicIp.split(".").at(-1)}`;
-    const [gateway, host] = [new Namespace(name), new Namespace(`${name}-host`)];
+    const gateway = new Namespace(name);
+    const host = new Namespace(`${name}-host`);
     await ip([
       `netns add ${name}`,
       `netns add ${host.name}`,

@@ -66,7 +66,8 @@ async function startChromium(home: string, launch: Launch, options: BrowserOptio
     `--origin-to-force-quic-on=${options.hostnames.map((name) => `${name}:1`).join()}`,
   ];
   const { stdio } = launch("chromium", flags, ["ignore", "ignore", "ignore", "pipe", "pipe"]);
-  const [input, output] = [stdio[3] as Writable, stdio[4] as Readable];
+  const input = stdio[3] as Writable;
+  const output = stdio[4] as Readable;
   const calls = new Calls((text) => input.write(`${text}\0`));
   let partial = "";
   for (const pipe of [input, output]) pipe.on("error", (error) => calls.fail(error));

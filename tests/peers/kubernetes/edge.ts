@@ -81,10 +81,8 @@ export class Edge {
     const { spec } = await api.call<{ spec: { template: { spec: PodSpec } } }>(
       "/apis/apps/v1/namespaces/patina/daemonsets/patina",
     );
-    const [init, main] = [
-      spec.template.spec.initContainers.at(-1)!,
-      spec.template.spec.containers[0]!,
-    ];
+    const init = spec.template.spec.initContainers.at(-1)!;
+    const main = spec.template.spec.containers[0]!;
     const fields: Record<string, string> = {
       "spec.nodeName": this.#nodeName,
       "status.hostIP": this.ip,

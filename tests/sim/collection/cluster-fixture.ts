@@ -57,7 +57,8 @@ export class CollectingCluster {
   constructor(disks: Disks, seed = 1) {
     this.#disks = disks;
     this.seed = seed;
-    const [prng, faults] = [createPrng([seed, 1]), calmNetwork({ min: 2, max: 20 })];
+    const prng = createPrng([seed, 1]);
+    const faults = calmNetwork({ min: 2, max: 20 });
     this.network = new SimNetwork({
       queue: this.queue,
       prng,
@@ -117,11 +118,15 @@ export class CollectingCluster {
   converge(hosts = this.hosts.filter(({ driver }) => driver !== null)): Record<string, string> {
     const textOf = ({ disk }: Host): string =>
       JSON.stringify(Array.from(disk.rows(), String).toSorted());
-    let [agreed, sinceMs] = ["", 0];
+    let agreed = "";
+    let sinceMs = 0;
     this.until("all hosts have the same rows", () => {
       const texts = new Set(hosts.map(textOf));
       const [text = ""] = texts;
-      if (texts.size > 1 || text !== agreed) [agreed, sinceMs] = [text, this.queue.nowMs];
+      if (texts.size > 1 || text !== agreed) {
+        agreed = text;
+        sinceMs = this.queue.nowMs;
+      }
       return this.queue.nowMs - sinceMs >= RETENTION_MS;
     });
     assert.deepEqual(this.returned, [], `seed ${this.seed}`);

@@ -101,7 +101,8 @@ export function sqliteDisks(): Disks {
         backupDatabase({ source, target: path });
         return async (id) => {
           const restored = nextName();
-          const [target, identity] = [folder.options(restored).path, { actorId: id }];
+          const target = folder.options(restored).path;
+          const identity = { actorId: id };
           await restoreDatabase({
             source: { kind: "file", path },
             target,

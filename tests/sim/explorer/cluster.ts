@@ -77,10 +77,8 @@ export class Cluster {
   async perform(state: ClusterState, step: Step): Promise<ClusterState> {
     const [name] = step.hosts;
     const next = (disks: Disks, changes?: Partial<ClusterState>): ClusterState => {
-      const [steps, history] = [
-        [...state.steps, step],
-        [...state.history, disks],
-      ];
+      const steps = [...state.steps, step];
+      const history = [...state.history, disks];
       return { ...state, steps, history, age: state.age + 1, ...changes };
     };
     if (step.kind === "wipe" || step.kind === "rollback") {

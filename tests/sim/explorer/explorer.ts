@@ -35,7 +35,8 @@ export async function explore(
     { time: new VirtualTime(), folder, print: isVerbose ? print : undefined },
     options,
   );
-  let [failures, current] = [0, "the origin"];
+  let failures = 0;
+  let current = "the origin";
   const onExit = (): void => {
     print(`FAILED ${current}: the process has exited`);
     rmSync(folder, { recursive: true, force: true });

@@ -53,13 +53,15 @@ export class RunningHosts {
   /** Runs until no row has changed for `QUIET_MS` and `isDone` returns true, for at most `limitMs`. */
   async runUntilQuiet(limitMs: number, isDone = (): boolean => true): Promise<void> {
     const { time } = this.#environment;
-    let [positions, quietMs] = ["", 0];
+    let positions = "";
+    let quietMs = 0;
     for (let ranMs = 0; ranMs < limitMs; ranMs += POLL_MS) {
       await time.runUntil(() => false, POLL_MS);
       const hosts = [...this.#hosts.values()];
       const present = hosts.map(({ position }) => position).join();
       const isQuiet = present === positions && hosts.every(({ isWritable }) => isWritable);
-      [positions, quietMs] = [present, isQuiet ? quietMs + POLL_MS : 0];
+      positions = present;
+      quietMs = isQuiet ? quietMs + POLL_MS : 0;
       if (quietMs >= QUIET_MS && isDone()) break;
     }
     await this.#finishRestarts();
@@ -73,7 +75,8 @@ export class RunningHosts {
   /** Stops a host without notifying its peers, and returns its files. */
   async kill(name: HostName): Promise<Files> {
     await this.#finishRestarts();
-    const [host, files] = [this.host(name), this.copyFiles(name)];
+    const host = this.host(name);
+    const files = this.copyFiles(name);
     this.#network.detach(addressOf(name), false);
     this.#hosts.delete(name);
     await this.#environment.time.settle(host.stop({ leave: false }));
@@ -161,11 +164,9 @@ export class RunningHosts {
 
 /** Makes a server's stream drop snapshot requests, and all that it sends after its state and its clock. */
 function stallAfterHandshake(stream: BiStream): BiStream {
-  const [send, onFrame, finish] = [
-    stream.send.bind(stream),
-    stream.onFrame.bind(stream),
-    stream.finish.bind(stream),
-  ];
+  const send = stream.send.bind(stream);
+  const onFrame = stream.onFrame.bind(stream);
+  const finish = stream.finish.bind(stream);
   let sent = 0;
   const stalling: Pick<BiStream, "send" | "onFrame" | "finish"> = {
     send: async (frame) => (++sent > 2 ? undefined : send(frame)),

@@ -60,7 +60,8 @@ export function parseSteps(text: string): Step[] | null {
  */
 export function enumerate(prefix: readonly Step[], bound: Bound) {
   const terms = new Map<string, number>();
-  const [checked, expanded] = [new Set<string>(), new Set<string>()];
+  const checked = new Set<string>();
+  const expanded = new Set<string>();
   const sequences: Step[][] = [];
   let level = [[...prefix]];
   for (let length = 1; length <= bound.steps; length += 1) {

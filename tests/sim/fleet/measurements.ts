@@ -237,7 +237,8 @@ function startRate(
   counter: (host: FleetHost) => number,
 ): () => number {
   const total = (): number => hosts.reduce((sum, host) => sum + counter(host), 0);
-  const [before, startedMs] = [total(), queue.nowMs];
+  const before = total();
+  const startedMs = queue.nowMs;
   return () => ((total() - before) * 1_000) / hosts.length / (queue.nowMs - startedMs);
 }
 

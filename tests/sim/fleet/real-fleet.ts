@@ -104,7 +104,8 @@ async function measureSpread(hosts: readonly Host[]): Promise<number[]> {
   for (let at = 0; at < changes; at += 1) {
     const isDeletion = at % 3 === 2;
     const serial = isDeletion ? at - 2 : at;
-    const [host, id] = [hosts[serial % hosts.length]!, `machine-${serial}`];
+    const host = hosts[serial % hosts.length]!;
+    const id = `machine-${serial}`;
     const change = `${isDeletion ? "delete" : "update"} ${id}`;
     reportedMs.set(change, []);
     sentMs.set(change, performance.now());

@@ -1,6 +1,7 @@
 // @ts-check
 import { availableParallelism, totalmem } from "node:os";
 import { configDefaults, defineConfig } from "vitest/config";
+import { selectProjects } from "./scripts/dev/test-suites.js";
 import { compileCacheFolder } from "./scripts/setup/paths.js";
 import { pathWithPeers } from "./tests/support/peer-catalog.ts";
 import { IS_FULL } from "./tests/support/rounds.ts";
@@ -66,8 +67,8 @@ const INTEROP_PROJECT = {
 /** Memory for one worker and the cluster that its test may start. */
 const WORKER_BYTES = 3 * 2 ** 30;
 
-// The compile cache halves the load time of threads and processes that tests start. `patina dev`
-// also sets it.
+// The compile cache halves the load time of threads and processes that tests start. The npm
+// scripts also set it.
 process.env["NODE_COMPILE_CACHE"] ??= compileCacheFolder();
 // A view that outlives its shared buffer must fail a test. See proxy/sockets/poison.ts.
 process.env["PATINA_POISON_BUFFERS"] ??= "1";
@@ -79,7 +80,69 @@ process.env["PATH"] = pathWithPeers(process.env["PATH"]);
  *
  * Starting a process takes longer than running most test files, so files share processes. Only
  * `PLANES` and the `.e2e` files that are in none of the lists above get a process each.
+ * @type {({ extends: true, test: import("vitest/node").ProjectConfig } & import("./scripts/dev/test-suites.js").Project)[]}
  */
+const PROJECTS = [
+  {
+    extends: true,
+    test: {
+      name: "cores",
+      setupFiles: SETUP,
+      include: ["{cli,scripts,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts"],
+      exclude: [...configDefaults.exclude, SYSTEM, INTEROP, NETWORK, ...MOCKING],
+      isolate: false,
+    },
+  },
+  {
+    extends: true,
+    test: { name: "mocking", include: MOCKING, experimental: { viteModuleRunner: true } },
+  },
+  {
+    extends: true,
+    test: {
+      name: "main",
+      include: MAIN,
+      setupFiles: CLUSTER_SETUP,
+      // A checkout runs the sources, so these tests cover them even when the others use a bundle.
+      env: { PATINA_TEST_BUNDLE: "off" },
+    },
+  },
+  {
+    extends: true,
+    test: {
+      name: "parts",
+      include: PARTS,
+      exclude: [...configDefaults.exclude, ...MAIN, ...PLANES, ...MOCKING],
+      isolate: false,
+      setupFiles: PARTS_SETUP,
+    },
+  },
+  { extends: true, test: { name: "planes", include: PLANES, setupFiles: PARTS_SETUP } },
+  {
+    extends: true,
+    test: {
+      name: "node-sockets",
+      include: TLS,
+      isolate: false,
+      env: { PATINA_SOCKETS_ADDON: "off" },
+    },
+  },
+  {
+    extends: true,
+    test: { name: "clusters", include: CLUSTERS, setupFiles: CLUSTER_SETUP, isolate: false },
+  },
+  {
+    extends: true,
+    test: {
+      name: "system",
+      include: [SYSTEM],
+      setupFiles: CLUSTER_SETUP,
+      exclude: [...configDefaults.exclude, ...MAIN, ...PARTS, ...CLUSTERS, ...MOCKING],
+    },
+  },
+  ...(process.env["PATINA_TEST_INTEROP"] === "1" ? [INTEROP_PROJECT] : []),
+];
+
 export default defineConfig({
   test: {
     pool: "forks",
@@ -106,66 +169,10 @@ export default defineConfig({
       include: ["{cli,scripts,proxy,replica,routing,watchdog}/**/*.{ts,js}"],
       exclude: ["**/{testing,fixtures}/**", "**/*{fixture,conformance,.test,.d}.ts"],
     },
-    projects: [
-      {
-        extends: true,
-        test: {
-          name: "cores",
-          setupFiles: SETUP,
-          include: ["{cli,scripts,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts"],
-          exclude: [...configDefaults.exclude, SYSTEM, INTEROP, NETWORK, ...MOCKING],
-          isolate: false,
-        },
-      },
-      {
-        extends: true,
-        test: { name: "mocking", include: MOCKING, experimental: { viteModuleRunner: true } },
-      },
-      {
-        extends: true,
-        test: {
-          name: "main",
-          include: MAIN,
-          setupFiles: CLUSTER_SETUP,
-          // A checkout runs the sources, so these tests cover them even when the others use a bundle.
-          env: { PATINA_TEST_BUNDLE: "off" },
-        },
-      },
-      {
-        extends: true,
-        test: {
-          name: "parts",
-          include: PARTS,
-          exclude: [...configDefaults.exclude, ...MAIN, ...PLANES, ...MOCKING],
-          isolate: false,
-          setupFiles: PARTS_SETUP,
-        },
-      },
-      { extends: true, test: { name: "planes", include: PLANES, setupFiles: PARTS_SETUP } },
-      {
-        extends: true,
-        test: {
-          name: "node-sockets",
-          include: TLS,
-          isolate: false,
-          env: { PATINA_SOCKETS_ADDON: "off" },
-        },
-      },
-      {
-        extends: true,
-        test: { name: "clusters", include: CLUSTERS, setupFiles: CLUSTER_SETUP, isolate: false },
-      },
-      {
-        extends: true,
-        test: {
-          name: "system",
-          include: [SYSTEM],
-          setupFiles: CLUSTER_SETUP,
-          exclude: [...configDefaults.exclude, ...MAIN, ...PARTS, ...CLUSTERS, ...MOCKING],
-        },
-      },
-      ...(process.env["PATINA_TEST_INTEROP"] === "1" ? [INTEROP_PROJECT] : []),
-    ],
+    projects: selectProjects(PROJECTS, {
+      suite: process.env["PATINA_TEST_SUITE"],
+      args: process.argv.slice(2),
+    }),
   },
 });
 

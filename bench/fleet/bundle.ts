@@ -1,6 +1,6 @@
 /** Builds the bundled code of Patina's packages, so that the benchmark measures what users install. */
 import { execFile } from "node:child_process";
-import { rmSync } from "node:fs";
+import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { rootFolder } from "../../scripts/setup/paths.js";
@@ -19,7 +19,10 @@ export async function buildBundle(
     commit === undefined ? { code: rootFolder, env: {} } : await buildEarlierEdge(commit, stack);
   const bundle = join(code, `.test-bundle-fleet-${process.pid}`);
   stack.defer(() => rmSync(bundle, { recursive: true, force: true }));
-  const args = [pathInTree(code, "scripts/dev/dev.js"), "bundle", bundle];
+  // Commits up to 0.8 build the bundle with a subcommand.
+  const dispatcher = pathInTree(code, "scripts/dev/dev.js");
+  const script = join(code, "scripts/dev/test-bundle.js");
+  const args = existsSync(dispatcher) ? [dispatcher, "bundle", bundle] : [script, bundle];
   await promisify(execFile)(process.execPath, args, { env: { ...process.env, ...env } });
   return { ...env, PATINA_TEST_BUNDLE: bundle };
 }

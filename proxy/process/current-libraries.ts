@@ -60,4 +60,4 @@ export function requireCurrentLibraries(paths: LibraryPaths, env = process.env):
   }
 }
 
-const BUILT_NAME = /-[0-9a-f]{12}\.(?:so|dylib)$/;
+const BUILT_NAME = /-[0-9a-f]{12}\.so$/;

@@ -30,7 +30,7 @@ int setsockopt(int fd, int level, int name, const void *value, socklen_t length)
   if (child == 0) {
     dup2(ends[0], STDIN_FILENO);
     dup2(fd, STDOUT_FILENO);
-    execl(HELPER, HELPER, (char *)NULL);
+    execl(HELPER, HELPER, (char *)nullptr);
     _exit(errno);
   }
   close(ends[0]);

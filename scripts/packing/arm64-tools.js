@@ -21,7 +21,7 @@ export const SYSROOT = "/usr/aarch64-linux-gnu";
  * @param {string} folder
  */
 export async function writeCrossCompilers(folder) {
-  const { cargo, crossCc } = await findTools(CROSS_BUILD);
+  const { cargo, crossCc } = findTools(CROSS_BUILD);
   await ensureRustTarget();
   writeScript(join(folder, "cc"), `exec ${quote(crossCc)} "$@"`);
   writeScript(join(folder, "ar"), 'exec aarch64-linux-gnu-ar "$@"');
@@ -69,7 +69,7 @@ export async function ensureSteeringLibrary(folder) {
   const helper = join(folder, `steering-${sha256OfFile(source).slice(0, 12)}`);
   const library = `${helper}.so`;
   if (existsSync(library)) return library;
-  const { cc, crossCc } = await findTools(CROSS_BUILD);
+  const { cc, crossCc } = findTools(CROSS_BUILD);
   const flags = ["-shared", "-fPIC", `-DHELPER=${JSON.stringify(helper)}`];
   const hint = "On Debian, run `apt-get install libc6-dev libc6-dev-arm64-cross`.";
   await runTool(cc, [source, "-o", helper], { hint });

@@ -8,7 +8,7 @@ import { ensureBuilt } from "./crsqlite.js";
 import { ADDON_OFF } from "./paths.js";
 import { SetupError, printNote } from "./report.js";
 import { testGiven } from "./stamps.js";
-import { findCompiler } from "./tools.js";
+import { findTools } from "./tools.js";
 
 /**
  * @typedef {object} Addon
@@ -30,7 +30,7 @@ import { findCompiler } from "./tools.js";
 export async function ensureAddon(addon, nodePath) {
   const { variable } = addon;
   const given = process.env[variable];
-  if (given?.toLowerCase() === ADDON_OFF || process.platform !== "linux") return ADDON_OFF;
+  if (given?.toLowerCase() === ADDON_OFF) return ADDON_OFF;
   const built = addon.builtPath();
   const prove = async (/** @type {string} */ library) => {
     const args = ["-e", addon.proof, library];
@@ -61,8 +61,7 @@ export async function ensureAddon(addon, nodePath) {
 
 /** Returns the C compiler and the directory of Node's headers. Throws SetupError. @param {string} nodePath */
 export function findToolchain(nodePath) {
-  const cc = findCompiler();
-  if (cc === null) throw new SetupError("no C compiler was found.");
+  const { cc } = findTools({ what: "building it", tools: ["cc"], wayOut: null });
   const headers = join(dirname(nodePath), "..", "include", "node");
   if (!existsSync(join(headers, "openssl")))
     throw new SetupError(`Node's headers are missing from ${headers}.`);

@@ -1,6 +1,6 @@
 // @ts-check
 /**
- * Runs the tools that setup needs (npm, cargo, cc, apt-get) and captures their output for error
+ * Runs the tools that setup needs (npm, cargo, cc) and captures their output for error
  * messages. Each tool runs in its own process group, so an interrupted setup can kill it together
  * with its children.
  */

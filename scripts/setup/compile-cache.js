@@ -37,8 +37,8 @@ export async function fillCompileCache({ nodePath, isDev }) {
 
 /**
  * Returns true if the caller must fill the cache, because the directory is new or this checkout has
- * changed since it last filled it. A different checkout refills an existing cache only for `patina
- * dev` commands.
+ * changed since it last filled it. A different checkout refills an existing cache only for the
+ * development tools.
  * @param {{ folder: string, root: string, isDev: boolean }} options
  */
 export function claimFilling({ folder, root, isDev }) {

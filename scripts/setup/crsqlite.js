@@ -21,7 +21,6 @@ import {
 import { basename, dirname, join, resolve } from "node:path";
 import { findBundled } from "./carried.js";
 import { runCommand } from "./command.js";
-import { provideCrates } from "./crates.js";
 import { buildExtension, prepareSources } from "./crsqlite-recipe.js";
 import { withLock } from "./lock.js";
 import { printWaiting } from "./packages.js";
@@ -100,7 +99,7 @@ export async function testCrsqlite(nodePath, library) {
  * @param {string} nodePath
  */
 async function checkGiven(given, nodePath) {
-  const library = [given, `${given}.so`, `${given}.dylib`].find((path) => existsSync(path));
+  const library = [given, `${given}.so`].find((path) => existsSync(path));
   if (library === undefined) {
     throw new SetupError(`PATINA_CRSQLITE is set to ${given}, which does not exist.`);
   }
@@ -116,7 +115,7 @@ async function checkGiven(given, nodePath) {
  * @param {{ root: string, nodePath: string, output: string }} options
  */
 async function buildHere({ root, nodePath, output }) {
-  const { cargo, cc } = await findTools(CRSQLITE_BUILD);
+  const { cargo, cc } = findTools(CRSQLITE_BUILD);
   const folder = join(dirname(output), "sources");
   const sources = isPacked
     ? await unpackSources(dirname(output))
@@ -125,7 +124,7 @@ async function buildHere({ root, nodePath, output }) {
   await runStep("fetching cr-sqlite's Rust crates", async () => {
     prepareSources({ packageFolder: sources, target: folder });
     if (isPacked) addSqliteHeaders({ root, folder: join(folder, "src", "sqlite") });
-    await provideCrates({ folder, cargo });
+    await fetchCrates({ folder, cargo });
   });
   await runStep(`building cr-sqlite ${version}`, () =>
     buildExtension({ folder, output, cargo, cc, version }),
@@ -139,6 +138,23 @@ async function buildHere({ root, nodePath, output }) {
       { output: fault },
     );
   });
+}
+
+/**
+ * Downloads cr-sqlite's dependencies, so that cargo can build offline.
+ * @param {{ folder: string, cargo: string }} options `folder` contains the prepared sources.
+ */
+async function fetchCrates({ folder, cargo }) {
+  const cwd = join(folder, "rs", "bundle_static");
+  const env = { ...process.env, CARGO_NET_RETRY: "1", CARGO_HTTP_TIMEOUT: "10" };
+  const timeoutMs = FETCH_TIMEOUT_MS;
+  const { isOk, output } = await runCommand(cargo, ["fetch"], { cwd, env, timeoutMs });
+  if (isOk) return;
+  throw new SetupError(
+    "cargo could not fetch cr-sqlite's crates from the Rust registry (output above). Check the" +
+      " network, or set PATINA_CRSQLITE to a library built elsewhere.",
+    { output },
+  );
 }
 
 /** Extracts the package's copy of the sources, and returns their directory. @param {string} cwd */
@@ -203,6 +219,9 @@ export const CRSQLITE_BUILD = {
   tools: ["cargo", "cc"],
   wayOut: "set PATINA_CRSQLITE to a crsqlite library built elsewhere",
 };
+
+/** Timeout for `cargo fetch`. It normally takes seconds. */
+const FETCH_TIMEOUT_MS = 120_000;
 
 /** Timeout for the smoke test, which normally takes a second, in case the library hangs. */
 const TEST_TIMEOUT_MS = 30_000;

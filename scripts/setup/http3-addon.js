@@ -1,7 +1,7 @@
 // @ts-check
 /**
  * Locates or builds the native addon for HTTP/3 (`proxy/http3/native/`). Building it requires
- * Linux, a C compiler, Node's headers and the sources in `http3-sources.js`. Without the addon an
+ * GCC, Node's headers and the sources in `http3-sources.js`. Without the addon an
  * edge serves only TCP, so a failed build only prints a warning.
  */
 import { statSync, writeFileSync } from "node:fs";

@@ -111,7 +111,7 @@ const HEADER_FOLDERS = ["ngtcp2/lib/includes", "nghttp3/lib/includes", "ngtcp2/l
  * with the copy of ngtcp2 in some builds of Node. Assertions stay enabled, as in upstream's builds.
  */
 const FLAGS = [
-  "-std=gnu2x",
+  "-std=c23",
   "-fPIC",
   "-fvisibility=hidden",
   "-fstack-protector-strong",

@@ -80,8 +80,7 @@ export async function ensureArchive(source) {
 
 /**
  * Runs `cargo fetch`, which uses the operator's registry mirror and proxy settings, and returns its
- * output. The exit code is ignored, because an old cargo downloads the archive and then fails to
- * parse the crate's manifest.
+ * output. The exit code is ignored, because only the crate's own archive is needed.
  * @param {Source} source
  */
 async function download({ name, version, crateVersion }) {

@@ -7,28 +7,28 @@
 import { accessSync, constants } from "node:fs";
 import { join } from "node:path";
 import { exitAs, runForeground } from "./child.js";
-import { compileCacheFolder, isPacked, rootFolder } from "./paths.js";
-import { EXIT_SETUP_FAILED, EXIT_USAGE, SetupError, printFailure } from "./report.js";
+import { compileCacheFolder, rootFolder } from "./paths.js";
+import { EXIT_SETUP_FAILED, SetupError, printFailure } from "./report.js";
 import { ensureSetup } from "./setup.js";
 
 /**
  * @param {readonly string[]} args The arguments after `patina`.
  * @param {{ staysResident?: boolean }} [options] `staysResident` keeps the caller's process running.
  */
-export async function launch(args, { staysResident = false } = {}) {
-  const isDev = args[0] === "dev";
-  if (isDev && isPacked) {
-    process.stderr.write("patina: `dev` is available only in a source checkout\n");
-    process.exitCode = EXIT_USAGE;
-    return;
-  }
+export async function launch(args, options = {}) {
+  await runAfterSetup([join(rootFolder, "cli/cli.ts"), ...args], options);
+}
+
+/**
+ * Runs setup, and then the pinned Node with the paths of the native libraries in its environment.
+ * @param {readonly string[]} nodeArgs
+ * @param {{ isDev?: boolean, staysResident?: boolean }} options `isDev` also installs the development tools.
+ */
+export async function runAfterSetup(nodeArgs, { isDev = false, staysResident = false }) {
   try {
     const { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon } = await ensureSetup({
       isDev,
     });
-    const entry = isDev
-      ? join(rootFolder, "scripts", "dev", "dev.js")
-      : join(rootFolder, "cli/cli.ts");
     const env = {
       ...process.env,
       PATINA_CRSQLITE: crsqlite,
@@ -37,9 +37,9 @@ export async function launch(args, { staysResident = false } = {}) {
       PATINA_HTTP3_ADDON: http3Addon,
       NODE_COMPILE_CACHE: compileCacheFolder(),
     };
-    const nodeArgs = [entry, ...args.slice(isDev ? 1 : 0)];
-    // Node marks inherited sockets as close-on-exec. It has `execve` since version 22.15.
+    // Node marks inherited sockets as close-on-exec.
     if (!staysResident && socketCount(env) === 0 && isExecutable(nodePath)) {
+      // Node declares `execve` as optional only because Windows lacks it.
       process.execve?.(nodePath, [nodePath, ...nodeArgs], env);
     }
     exitAs(await startEntry(nodePath, nodeArgs, env));

@@ -10,7 +10,6 @@
  * acquired. An owner on another host cannot be looked up, so every owner refreshes the file's
  * modification time, and a remote lock that is not refreshed is stale.
  */
-import { execFileSync } from "node:child_process";
 import { linkSync, readFileSync, statSync, unlinkSync, utimesSync, writeFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { dirname } from "node:path";
@@ -171,15 +170,12 @@ let selfOwner = null;
 function processStartTime(pid) {
   if (pid <= 0) return null;
   try {
-    if (process.platform === "linux") {
-      const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-      // The command name in parentheses may contain spaces. The start time, field 22, is the 20th
-      // field after it.
-      const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-      if (fields[0] === "Z") return null;
-      return fields[19] ?? null;
-    }
-    return execFileSync("ps", ["-o", "lstart=", "-p", String(pid)], { encoding: "utf8" }).trim();
+    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
+    // The command name in parentheses may contain spaces. The start time, field 22, is the 20th
+    // field after it.
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    if (fields[0] === "Z") return null;
+    return fields[19] ?? null;
   } catch {
     return null;
   }

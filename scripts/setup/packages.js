@@ -97,9 +97,7 @@ function isInstalledByNpm(root, lockText) {
 async function install(root) {
   const npm = findOnPath("npm");
   if (npm === null) {
-    throw new SetupError(
-      "npm is missing. Install it (it comes with Node; on Debian: `apt-get install npm`).",
-    );
+    throw new SetupError("npm is missing. Install it with Node.");
   }
   const refusal = writeProblem(root);
   if (refusal !== null) {

@@ -11,14 +11,13 @@
 #include "sqlite3ext.h"
 SQLITE_EXTENSION_INIT3
 
-static int configure(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
-  (void)error, (void)api;
-  int result = sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DDL, 1, NULL);
-  return result == SQLITE_OK ? sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DML, 1, NULL) : result;
+static int configure(sqlite3 *db, char **, const sqlite3_api_routines *) {
+  int result = sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DDL, 1, nullptr);
+  return result == SQLITE_OK ? sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DML, 1, nullptr) : result;
 }
 
 /* Configures this connection, and every connection that the process opens later. */
 int accept_quoted_strings(sqlite3 *db) {
   int result = sqlite3_auto_extension((void (*)(void))configure);
-  return result == SQLITE_OK ? configure(db, NULL, NULL) : result;
+  return result == SQLITE_OK ? configure(db, nullptr, nullptr) : result;
 }

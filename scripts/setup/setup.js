@@ -29,6 +29,9 @@ import { ensureSocketsAddon } from "./sockets-addon.js";
 import { SQL_DEADLINE_BUILD, ensureSqlDeadline } from "./sql-deadline.js";
 import { requireTools } from "./tools.js";
 
+/** The oldest Node that can run setup. It matches `engines` in package.json. */
+const NODE_MIN = "26";
+
 /**
  * Runs any missing setup steps and returns the paths of Node and the native libraries. Throws
  * SetupError.
@@ -37,9 +40,13 @@ import { requireTools } from "./tools.js";
  * http3Addon: string }>}
  */
 export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
+  const { node } = process.versions;
+  if (!isVersionAtLeast(node, NODE_MIN)) {
+    throw new SetupError(`Patina needs Node ${NODE_MIN} or newer, but this is ${node}.`);
+  }
   const stopListening = endCleanlyOnSignal();
   try {
-    await requireTools(workAhead({ root, isDev }));
+    requireTools(workAhead({ root, isDev }));
     if (!isPacked) await ensurePackages({ root, isDev });
     const nodePath = pinnedNodePath(root);
     if (nodePath === null) {

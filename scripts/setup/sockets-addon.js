@@ -1,7 +1,7 @@
 // @ts-check
 /**
  * Locates or builds the native addon for sockets and TLS (`proxy/sockets/native/`). Building it
- * requires Linux, a C compiler and Node's headers. An edge also works without the addon, so a
+ * requires GCC and Node's headers. An edge also works without the addon, so a
  * failed build only prints a warning.
  */
 import { ensureAddon, findToolchain } from "./addons.js";
@@ -51,7 +51,7 @@ const ADDON = {
 
 /**
  * Compiler flags. `-z now` makes a missing Node symbol fail at load time instead of during a
- * request. `gnu2x` is the name for C23 that Debian 12's GCC also accepts.
+ * request.
  */
 const FLAGS =
-  "-O2 -std=gnu2x -fPIC -shared -fvisibility=hidden -fstack-protector-strong -Wl,-z,now".split(" ");
+  "-O2 -std=c23 -fPIC -shared -fvisibility=hidden -fstack-protector-strong -Wl,-z,now".split(" ");

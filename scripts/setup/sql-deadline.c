@@ -55,22 +55,21 @@ static sqlite3_int64 now_ms(void) {
   return (sqlite3_int64)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-static void *run_timer(void *unused) {
+static void *run_timer(void *) {
   const struct timespec tick = {0, 10 * 1000000};
-  (void)unused;
   for (;;) {
     pthread_mutex_lock(&lock);
     while (armed_count == 0 && !was_armed) pthread_cond_wait(&armed, &lock);
     was_armed = 0;
-    for (Watch *watch = watches; watch != NULL; watch = watch->next) {
+    for (Watch *watch = watches; watch != nullptr; watch = watch->next) {
       if (watch->deadline_ms == 0 || now_ms() < watch->deadline_ms) continue;
       watch->is_passed = 1;
       sqlite3_interrupt(watch->db);
     }
     pthread_mutex_unlock(&lock);
-    nanosleep(&tick, NULL);
+    nanosleep(&tick, nullptr);
   }
-  return NULL;
+  return nullptr;
 }
 
 /*
@@ -81,15 +80,14 @@ static int start_thread(void) {
   pthread_t thread;
   sigfillset(&all);
   pthread_sigmask(SIG_SETMASK, &all, &before);
-  has_thread = pthread_create(&thread, NULL, run_timer, NULL) == 0;
-  pthread_sigmask(SIG_SETMASK, &before, NULL);
+  has_thread = pthread_create(&thread, nullptr, run_timer, nullptr) == 0;
+  pthread_sigmask(SIG_SETMASK, &before, nullptr);
   return has_thread && pthread_detach(thread) == 0;
 }
 
-static void set_deadline(sqlite3_context *context, int count, sqlite3_value **values) {
+static void set_deadline(sqlite3_context *context, int, sqlite3_value **values) {
   Watch *watch = sqlite3_user_data(context);
   sqlite3_int64 ms = sqlite3_value_int64(values[0]);
-  (void)count;
   pthread_mutex_lock(&lock);
   sqlite3_result_int(context, watch->is_passed);
   armed_count += (ms > 0) - (watch->deadline_ms > 0);
@@ -102,13 +100,12 @@ static void set_deadline(sqlite3_context *context, int count, sqlite3_value **va
   pthread_mutex_unlock(&lock);
 }
 
-static void interrupt_writers(sqlite3_context *context, int count, sqlite3_value **values) {
+static void interrupt_writers(sqlite3_context *context, int, sqlite3_value **values) {
   const char *path = (const char *)sqlite3_value_text(values[0]);
   int found = 0;
-  (void)count;
   pthread_mutex_lock(&lock);
-  for (Watch *watch = watches; watch != NULL && path != NULL; watch = watch->next) {
-    if (watch->written == NULL || strcmp(watch->written, path) != 0) continue;
+  for (Watch *watch = watches; watch != nullptr && path != nullptr; watch = watch->next) {
+    if (watch->written == nullptr || strcmp(watch->written, path) != 0) continue;
     armed_count += watch->deadline_ms == 0;
     watch->deadline_ms = 1;
     found += 1;
@@ -136,15 +133,15 @@ static sqlite3 *take_abandoned(void) {
   Watch *watch;
   pthread_mutex_lock(&lock);
   watch = watches;
-  while (watch != NULL && !(watch->has_owner && pthread_equal(watch->owner, pthread_self())))
+  while (watch != nullptr && !(watch->has_owner && pthread_equal(watch->owner, pthread_self())))
     watch = watch->next;
-  if (watch != NULL) {
+  if (watch != nullptr) {
     armed_count -= watch->deadline_ms > 0;
     watch->deadline_ms = 0;
     watch->has_owner = 0;
   }
   pthread_mutex_unlock(&lock);
-  return watch == NULL ? NULL : watch->db;
+  return watch == nullptr ? nullptr : watch->db;
 }
 
 /*
@@ -155,16 +152,15 @@ static sqlite3 *take_abandoned(void) {
  * crsql_db_version is unregistered. They must not be finalized any other way: crsql_finalize()
  * misses one statement per table, which would then be freed twice.
  */
-static void close_abandoned(void *unused) {
+static void close_abandoned(void *) {
   sqlite3 *db;
-  (void)unused;
-  while ((db = take_abandoned()) != NULL) {
-    sqlite3_exec(db, "ROLLBACK", NULL, NULL, NULL);
-    sqlite3_commit_hook(db, NULL, NULL);
-    sqlite3_rollback_hook(db, NULL, NULL);
-    sqlite3_create_function_v2(db, "crsql_db_version", 0, SQLITE_UTF8, NULL, NULL, NULL, NULL, NULL);
+  while ((db = take_abandoned()) != nullptr) {
+    sqlite3_exec(db, "ROLLBACK", nullptr, nullptr, nullptr);
+    sqlite3_commit_hook(db, nullptr, nullptr);
+    sqlite3_rollback_hook(db, nullptr, nullptr);
+    sqlite3_create_function_v2(db, "crsql_db_version", 0, SQLITE_UTF8, nullptr, nullptr, nullptr, nullptr, nullptr);
     /* Skip the WAL checkpoint, because the parent thread is waiting for this one to exit. */
-    sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
+    sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, nullptr);
     sqlite3_close(db);
   }
 }
@@ -181,12 +177,11 @@ static void init_once(void) {
   keep_journals_in_memory();
 }
 
-__attribute__((visibility("default"))) int sqlite3_extension_init(
-    sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+[[gnu::visibility("default")]] int sqlite3_extension_init(
+    sqlite3 *db, char **, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
-  (void)error;
   Watch *watch = sqlite3_malloc(sizeof *watch);
-  if (watch == NULL) return SQLITE_NOMEM;
+  if (watch == nullptr) return SQLITE_NOMEM;
   *watch = (Watch){.db = db, .owner = pthread_self(), .has_owner = 1};
   if (!sqlite3_db_readonly(db, "main")) watch->written = sqlite3_db_filename(db, "main");
   pthread_once(&once, init_once);
@@ -196,10 +191,10 @@ __attribute__((visibility("default"))) int sqlite3_extension_init(
   watches = watch;
   pthread_mutex_unlock(&lock);
   int result = sqlite3_create_function_v2(db, "patina_deadline", 1, SQLITE_UTF8 | SQLITE_DIRECTONLY,
-                                          watch, set_deadline, NULL, NULL, forget);
+                                          watch, set_deadline, nullptr, nullptr, forget);
   if (result == SQLITE_OK)
     result = sqlite3_create_function_v2(db, "patina_interrupt", 1, SQLITE_UTF8 | SQLITE_DIRECTONLY,
-                                        NULL, interrupt_writers, NULL, NULL, NULL);
+                                        nullptr, interrupt_writers, nullptr, nullptr, nullptr);
   if (result == SQLITE_OK) result = accept_quoted_strings(db);
   /* Never unload the extension, because the timer thread keeps running its code. */
   return result == SQLITE_OK ? SQLITE_OK_LOAD_PERMANENTLY : result;

@@ -1,8 +1,8 @@
 // @ts-check
 /**
  * Locates or builds the SQL deadline extension (`sql-deadline.c`). In order of preference, it uses
- * PATINA_SQL_DEADLINE, a cached build, the bundled library, or a new build. Building requires a C
- * compiler and the SQLite headers from better-sqlite3.
+ * PATINA_SQL_DEADLINE, a cached build, the bundled library, or a new build. Building requires
+ * GCC and the SQLite headers from better-sqlite3.
  */
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
@@ -36,7 +36,7 @@ export async function ensureSqlDeadline({ root, nodePath }) {
     if (carried !== null) return carried;
   }
   await ensureBuilt(built, async (output) => {
-    const { cc } = await findTools(SQL_DEADLINE_BUILD);
+    const { cc } = findTools(SQL_DEADLINE_BUILD);
     await runStep("building the SQL deadline extension", () => build({ root, cc, output }));
     const fault = await prove(output);
     if (fault === null) return;
@@ -53,7 +53,7 @@ export async function ensureSqlDeadline({ root, nodePath }) {
 async function build({ root, cc, output }) {
   const headers = sqliteHeaders(root);
   const sources = SQL_DEADLINE_SOURCES.map((file) => join(rootFolder, "scripts", "setup", file));
-  const flags = ["-O2", "-std=c2x", "-fPIC", "-shared", "-fvisibility=hidden"];
+  const flags = ["-O2", "-std=c23", "-fPIC", "-shared", "-fvisibility=hidden"];
   const built = await runCommand(cc, [
     ...flags,
     `-I${headers}`,
@@ -65,7 +65,7 @@ async function build({ root, cc, output }) {
   if (built.isOk) return;
   throw new SetupError(
     "cc failed to build the SQL deadline extension (output above). Check that the C" +
-      " library's headers are installed (on Debian: `apt-get install gcc libc6-dev`), or" +
+      " library's headers are installed (on Debian: `apt-get install libc6-dev`), or" +
       ` ${SQL_DEADLINE_BUILD.wayOut}.`,
     { output: built.output },
   );

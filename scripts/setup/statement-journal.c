@@ -10,7 +10,7 @@
 #include "sqlite3ext.h"
 SQLITE_EXTENSION_INIT3
 
-#define MEMORY_BYTES (4 << 20)
+constexpr int MEMORY_BYTES = 4 << 20;
 
 typedef struct {
   sqlite3_file base;
@@ -30,14 +30,14 @@ static int in_memory(int length, sqlite3_int64 at) {
 
 static int open_rest(Journal *journal) {
   sqlite3_file *file = sqlite3_malloc(journal->vfs->szOsFile);
-  if (file == NULL) return SQLITE_IOERR_NOMEM;
+  if (file == nullptr) return SQLITE_IOERR_NOMEM;
   memset(file, 0, journal->vfs->szOsFile);
-  int result = open_file(journal->vfs, NULL, file, journal->flags, NULL);
+  int result = open_file(journal->vfs, nullptr, file, journal->flags, nullptr);
   if (result == SQLITE_OK) {
     journal->rest = file;
     return result;
   }
-  if (file->pMethods != NULL) file->pMethods->xClose(file);
+  if (file->pMethods != nullptr) file->pMethods->xClose(file);
   sqlite3_free(file);
   return result;
 }
@@ -46,7 +46,7 @@ static int write_journal(sqlite3_file *file, const void *bytes, int length, sqli
   Journal *journal = (Journal *)file;
   int first = in_memory(length, at), result = SQLITE_OK;
   if (first > 0) memcpy(journal->memory + at, bytes, first);
-  if (first < length && journal->rest == NULL) result = open_rest(journal);
+  if (first < length && journal->rest == nullptr) result = open_rest(journal);
   if (first < length && result == SQLITE_OK) {
     result = journal->rest->pMethods->xWrite(journal->rest, (const char *)bytes + first,
                                              length - first, at + first - MEMORY_BYTES);
@@ -79,14 +79,13 @@ static int size_of_journal(sqlite3_file *file, sqlite3_int64 *size) {
   return SQLITE_OK;
 }
 
-static int sync_journal(sqlite3_file *file, int flags) {
-  (void)file, (void)flags;
+static int sync_journal(sqlite3_file *, int) {
   return SQLITE_OK;
 }
 
 static int close_journal(sqlite3_file *file) {
   Journal *journal = (Journal *)file;
-  int result = journal->rest == NULL ? SQLITE_OK : journal->rest->pMethods->xClose(journal->rest);
+  int result = journal->rest == nullptr ? SQLITE_OK : journal->rest->pMethods->xClose(journal->rest);
   sqlite3_free(journal->rest);
   sqlite3_free(journal->memory);
   return result;
@@ -109,10 +108,10 @@ static const sqlite3_io_methods METHODS = {
 static int open_any(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *opened) {
   /* SQLite reads xOpen with a plain load. Without this fence, arm64 could still read a NULL open_file. */
   __atomic_thread_fence(__ATOMIC_ACQUIRE);
-  char *memory = (flags & SQLITE_OPEN_SUBJOURNAL) ? sqlite3_malloc(MEMORY_BYTES) : NULL;
-  if (memory == NULL) return open_file(vfs, name, file, flags, opened);
+  char *memory = (flags & SQLITE_OPEN_SUBJOURNAL) ? sqlite3_malloc(MEMORY_BYTES) : nullptr;
+  if (memory == nullptr) return open_file(vfs, name, file, flags, opened);
   *(Journal *)file = (Journal){{&METHODS}, .vfs = vfs, .flags = flags, .memory = memory};
-  if (opened != NULL) *opened = flags;
+  if (opened != nullptr) *opened = flags;
   return SQLITE_OK;
 }
 
@@ -121,8 +120,8 @@ static int open_any(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int 
  * once.
  */
 void keep_journals_in_memory(void) {
-  sqlite3_vfs *vfs = sqlite3_vfs_find(NULL);
-  if (vfs == NULL || vfs->szOsFile < (int)sizeof(Journal)) return;
+  sqlite3_vfs *vfs = sqlite3_vfs_find(nullptr);
+  if (vfs == nullptr || vfs->szOsFile < (int)sizeof(Journal)) return;
   open_file = vfs->xOpen;
   __atomic_store_n(&vfs->xOpen, open_any, __ATOMIC_RELEASE);
 }

@@ -1,10 +1,9 @@
 // @ts-check
-/**
- * Finds the tools that setup needs on PATH. When running as root on Debian, it installs missing
- * ones.
- */
-import { findOnPath, runCommand } from "./command.js";
-import { SetupError, runStep } from "./report.js";
+/** Finds the tools that setup needs on PATH, and reports those that are missing or too old. */
+import { spawnSync } from "node:child_process";
+import { findOnPath } from "./command.js";
+import { isVersionAtLeast } from "./paths.js";
+import { SetupError } from "./report.js";
 
 /** @typedef {"npm" | "cargo" | "cc" | "crossCc"} ToolName */
 
@@ -17,117 +16,89 @@ import { SetupError, runStep } from "./report.js";
  */
 
 /**
- * Returns the absolute paths of the tools for one step, after checking them with `requireTools`.
+ * @typedef {object} Tool
+ * @property {string} title
+ * @property {readonly string[]} commands The names to look for, in order of preference.
+ * @property {{ least: string, flag: string }} [version] The oldest accepted version, and the flag that
+ * prints the version.
+ */
+
+/**
+ * Returns the absolute paths of the tools for one step. Throws SetupError, like `requireTools`.
  * @template {ToolName} Name
  * @param {Work<Name>} work
- * @returns {Promise<Record<Name, string>>}
+ * @returns {Record<Name, string>}
  */
-export async function findTools(work) {
-  await requireTools([work]);
-  const found = work.tools.map((name) => [name, TOOLS[name].find()]);
+export function findTools(work) {
+  requireTools([work]);
+  const found = work.tools.map((name) => [name, findTool(TOOLS[name])]);
   return /** @type {Record<Name, string>} */ (Object.fromEntries(found));
 }
 
 /**
- * Checks that the tools for all steps are available, and installs missing compilers when running as
- * root on Debian. Throws one SetupError that lists all missing tools, how to install them, and the
- * alternatives.
+ * Throws one SetupError that lists the missing tools of all steps, and the alternatives.
  * @param {readonly Work<ToolName>[]} works
  */
-export async function requireTools(works) {
-  const lacking = lackingTools(works);
-  const aptGet = findOnPath("apt-get");
-  // Never install npm, because it must match the installed Node, which may not be Debian's.
-  if (lacking.length > 0 && !lacking.includes("npm") && aptGet && process.getuid?.() === 0) {
-    const packages = lacking.flatMap((name) => TOOLS[name].debian);
-    await runStep(`installing ${packages.join(", ")} with apt-get`, () =>
-      aptInstall(aptGet, packages),
-    );
-  }
-  const stillLacking = lackingTools(works);
-  if (stillLacking.length > 0) throw missingTools(stillLacking, works);
-}
-
-/** Returns the path of the C compiler, or null if there is none. Installs nothing. */
-export function findCompiler() {
-  return TOOLS.cc.find();
-}
-
-/** @param {readonly Work<ToolName>[]} works */
-function lackingTools(works) {
+export function requireTools(works) {
   const names = new Set(works.flatMap((work) => work.tools));
-  return [...names].filter((name) => TOOLS[name].find() === null);
-}
-
-const TOOLS = {
-  npm: {
-    what: "npm",
-    debian: ["npm"],
-    mac: "brew install node",
-    find: () => findOnPath("npm"),
-  },
-  cargo: {
-    what: "Rust 1.63 or newer (cargo)",
-    debian: ["cargo", "rustc"],
-    mac: "brew install rust",
-    find: () => findOnPath("cargo"),
-  },
-  cc: {
-    what: "a C compiler (cc)",
-    debian: ["gcc", "libc6-dev"],
-    mac: "xcode-select --install",
-    find: () => findOnPath("cc") ?? findOnPath("gcc") ?? findOnPath("clang"),
-  },
-  crossCc: {
-    what: "a C compiler for arm64 (aarch64-linux-gnu-gcc)",
-    debian: ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
-    mac: "use a Linux host",
-    find: () => findOnPath("aarch64-linux-gnu-gcc"),
-  },
-};
-
-/**
- * @param {string} aptGet
- * @param {readonly string[]} packages
- */
-async function aptInstall(aptGet, packages) {
-  const env = { ...process.env, DEBIAN_FRONTEND: "noninteractive" };
-  const args = ["install", "-y", "--no-install-recommends", ...packages];
-  let installed = await runCommand(aptGet, args, { env });
-  if (!installed.isOk) {
-    // A fresh container has no package lists.
-    await runCommand(aptGet, ["update"], { env });
-    installed = await runCommand(aptGet, args, { env });
-  }
-  if (installed.isOk) return;
-  throw new SetupError(`apt-get could not install ${packages.join(" ")} (output above).`, {
-    output: installed.output,
-  });
-}
-
-/**
- * @param {readonly ToolName[]} names
- * @param {readonly Work<ToolName>[]} works
- */
-function missingTools(names, works) {
-  const tools = names.map((name) => TOOLS[name]);
-  const concerned = works.filter((work) => work.tools.some((name) => names.includes(name)));
-  const needing = inWords(concerned.map((work) => work.what));
-  const hint =
-    process.platform === "darwin"
-      ? tools.map((tool) => tool.mac).join("; ")
-      : `on Debian or Ubuntu: apt-get install ${tools.flatMap((tool) => tool.debian).join(" ")}`;
-  const waysOut = concerned.flatMap(({ wayOut }) => (wayOut === null ? [] : [wayOut]));
-  return new SetupError(
-    `${needing} ${concerned.length > 1 ? "need" : "needs"} ${inWords(tools.map((tool) => tool.what))}, not` +
-      ` found on PATH. Install what is missing (${hint})` +
-      (waysOut.length > 0 ? `, or ${inWords(waysOut)}.` : "."),
+  const missing = [...names].filter((name) => findTool(TOOLS[name]) === null);
+  if (missing.length === 0) return;
+  const blocked = works.filter((work) => work.tools.some((name) => missing.includes(name)));
+  const steps = inWords(blocked.map((work) => work.what));
+  const tools = inWords(missing.map((name) => describeMissing(TOOLS[name])));
+  const waysOut = inWords(blocked.flatMap(({ wayOut }) => wayOut ?? []));
+  throw new SetupError(
+    `${steps} ${blocked.length > 1 ? "need" : "needs"} ${tools}. Install what is missing (see` +
+      ` docs/getting-started/install.md)${waysOut === "" ? "" : `, or ${waysOut}`}.`,
   );
 }
 
-/** @param {readonly string[]} texts */
-function inWords(texts) {
-  return texts.length < 2
-    ? texts.join("")
-    : `${texts.slice(0, -1).join(", ")} and ${texts.at(-1) ?? ""}`;
+/** Returns the path of the first command that is new enough, or null. @param {Tool} tool */
+function findTool({ commands, version }) {
+  const isAccepted = (/** @type {string} */ path) =>
+    version === undefined || isVersionAtLeast(versionOf(path, version.flag) ?? "0", version.least);
+  return pathsOf(commands).find(isAccepted) ?? null;
 }
+
+/** @param {Tool} tool */
+function describeMissing({ title, commands, version }) {
+  if (version === undefined) return title;
+  const [path] = pathsOf(commands);
+  const state =
+    path === undefined
+      ? `${commands[0]} is not on PATH`
+      : `${path} has ${versionOf(path, version.flag) ?? "an unknown version"}`;
+  return `${title} ${version.least} or newer (${state})`;
+}
+
+/** @param {readonly string[]} commands */
+function pathsOf(commands) {
+  return commands.flatMap((command) => findOnPath(command) ?? []);
+}
+
+/** Returns undefined if the command prints no version. @param {string} path @param {string} flag */
+function versionOf(path, flag) {
+  const { stdout } = spawnSync(path, [flag], { encoding: "utf8" });
+  return /\d+\.\d+\.\d+/.exec(stdout ?? "")?.[0];
+}
+
+/** Joins phrases as in "a, b and c". @param {readonly string[]} phrases */
+function inWords(phrases) {
+  return new Intl.ListFormat("en-GB").format(phrases);
+}
+
+const GCC = { least: "16", flag: "-dumpfullversion" };
+/** Releases for arm64 are cross-compiled, and GCC 15 is the newest cross compiler that they were built with. */
+const ARM64_GCC = { ...GCC, least: "15" };
+
+/** @type {Record<ToolName, Tool>} */
+const TOOLS = {
+  npm: { title: "npm", commands: ["npm"] },
+  cargo: { title: "Rust", commands: ["cargo"], version: { least: "1.100", flag: "--version" } },
+  cc: {
+    title: "GCC",
+    commands: ["cc", "gcc", `gcc-${GCC.least}`],
+    version: process.arch === "arm64" ? ARM64_GCC : GCC,
+  },
+  crossCc: { title: "GCC", commands: ["aarch64-linux-gnu-gcc"], version: ARM64_GCC },
+};

@@ -32,6 +32,10 @@ import {
 import { untilTrue } from "../support/request-fixture.ts";
 
 const setupFolder = join(rootFolder, "scripts", "setup");
+const GCC = `GCC ${process.arch === "arm64" ? 15 : 16} or newer`;
+/** Shell code that reports a current version and exits, unless the tool is called to build. */
+const FAKE_CARGO = '[ "$1" = build ] || { echo cargo 1.100.0; exit; }';
+const FAKE_CC = '[ "$1" != -dumpfullversion ] || { echo 16.1.0; exit; }';
 let folder: string;
 let children: ChildProcess[];
 
@@ -149,12 +153,15 @@ describe("cr-sqlite", () => {
     expect(await testCrsqlite(nodePath(), join(folder, "crsqlite.so"))).toContain("SqliteError");
   });
 
-  test("without compilers, a one-line error names the packages to install", async () => {
-    const run = startPatina(["--version"], { PATH: emptyFolder() });
+  test("without compilers, a one-line error names them, and no system package is installed", async () => {
+    const PATH = fakeTools({ "apt-get": `: > ${join(folder, "installed")}` });
+    const run = startPatina(["--version"], { PATH });
     expect(await run.ended()).toEqual({ code: 3, signal: null });
-    expect(run.output()).toMatch(/Rust 1\.63 or newer \(cargo\) and a C compiler \(cc\)/);
-    expect(run.output()).toContain("apt-get install cargo rustc gcc libc6-dev");
+    expect(run.output()).toContain(
+      `need Rust 1.100 or newer (cargo is not on PATH) and ${GCC} (cc is not on PATH).`,
+    );
     expect(run.output().trim().split("\n")).toHaveLength(1);
+    expect(existsSync(join(folder, "installed"))).toBe(false);
   });
 
   test("all missing tools are reported before the first setup step", async () => {
@@ -165,22 +172,37 @@ describe("cr-sqlite", () => {
     const run = startNode(["-e", script], { PATH: emptyFolder() });
     await run.ended();
     expect(run.output()).toMatch(
-      /^installing npm packages, building cr-sqlite and building the SQL/,
+      /^installing npm packages, building cr-sqlite and building the SQL.* need npm, Rust .* and GCC/,
     );
-    expect(run.output()).toContain("apt-get install npm cargo rustc gcc libc6-dev)");
     expect(run.output().trim().split("\n")).toHaveLength(1);
   });
 
-  test("with Rust but no C compiler, the error names only the C compiler", async () => {
-    const run = startPatina(["--version"], { PATH: fakeTools({ cargo: "exit 0" }) });
+  test("compilers that are too old are reported with their versions", async () => {
+    const PATH = fakeTools({ cargo: "echo cargo 1.99.0", cc: "echo 12.2.0" });
+    const run = startPatina(["--version"], { PATH });
     expect(await run.ended()).toEqual({ code: 3, signal: null });
-    expect(run.output()).toContain("need a C compiler (cc), not found");
-    expect(run.output()).toContain("apt-get install gcc libc6-dev)");
+    expect(run.output()).toContain(
+      `need Rust 1.100 or newer (${PATH}/cargo has 1.99.0) and ${GCC} (${PATH}/cc has 12.2.0).`,
+    );
+  });
+
+  test("gcc-16 is accepted if cc is older, so the error names only Rust", async () => {
+    const PATH = fakeTools({ cc: "echo 12.2.0", "gcc-16": FAKE_CC });
+    const run = startPatina(["--version"], { PATH });
+    expect(await run.ended()).toEqual({ code: 3, signal: null });
+    expect(run.output()).toContain("cr-sqlite needs Rust 1.100 or newer (cargo is not on PATH).");
+  });
+
+  test("an unreachable Rust registry is reported with cargo's output", async () => {
+    const cargo = `[ "$1" != fetch ] || { echo "error: no route"; exit 101; }; ${FAKE_CARGO}`;
+    const run = startPatina(["--version"], { PATH: fakeTools({ cargo, cc: FAKE_CC }) });
+    expect(await run.ended()).toEqual({ code: 3, signal: null });
+    expect(run.output()).toContain("    error: no route\npatina setup: cargo could not fetch");
   });
 
   test("a failed build prints the compiler's output and no stack trace", async () => {
-    const cargo = `[ "$1" = build ] || exit 0; echo "error: this Rust is broken"; exit 101`;
-    const run = startPatina(["--version"], { PATH: fakeTools({ cargo, cc: "exit 0" }) });
+    const cargo = `${FAKE_CARGO}; echo "error: this Rust is broken"; exit 101`;
+    const run = startPatina(["--version"], { PATH: fakeTools({ cargo, cc: FAKE_CC }) });
     expect(await run.ended()).toEqual({ code: 3, signal: null });
     expect(run.output()).toContain("    error: this Rust is broken\n");
     expect(run.output()).toContain("cargo failed to build cr-sqlite");
@@ -189,9 +211,9 @@ describe("cr-sqlite", () => {
 
   test("SIGTERM during setup stops the build tools and releases the lock", async () => {
     const pidFile = join(folder, "cargo.pid");
-    const cargo = `[ "$1" = build ] || exit 0; echo $$ > ${pidFile}.new; exec 9<>${pidFile}.new
+    const cargo = `${FAKE_CARGO}; echo $$ > ${pidFile}.new; exec 9<>${pidFile}.new
       /bin/mv ${pidFile}.new ${pidFile}; exec /bin/sleep 600`;
-    const run = startPatina(["--version"], { PATH: fakeTools({ cargo, cc: "exit 0" }) });
+    const run = startPatina(["--version"], { PATH: fakeTools({ cargo, cc: FAKE_CC }) });
     await untilTrue(() => existsSync(pidFile), POLL_PACE);
     run.child.kill("SIGTERM");
     expect(await run.ended()).toEqual({ code: null, signal: "SIGTERM" });
@@ -224,13 +246,13 @@ describe("the SQL deadline extension", () => {
     const given = { PATINA_CRSQLITE: givenLibrary() };
     const run = startPatina(["--version"], { ...given, PATH: emptyFolder() });
     expect(await run.ended()).toEqual({ code: 3, signal: null });
-    expect(run.output()).toContain("building the SQL deadline extension needs a C compiler");
+    expect(run.output()).toContain("building the SQL deadline extension needs GCC");
     expect(run.output()).toContain("set PATINA_SQL_DEADLINE to a library built elsewhere");
   });
 
   test("a failed compilation prints the compiler's output", async () => {
     const given = { PATINA_CRSQLITE: givenLibrary() };
-    const cc = 'echo "error: no headers"; exit 1';
+    const cc = `${FAKE_CC}; echo "error: no headers"; exit 1`;
     const run = startPatina(["--version"], { ...given, PATH: fakeTools({ cc }) });
     expect(await run.ended()).toEqual({ code: 3, signal: null });
     expect(run.output()).toContain("    error: no headers\n");
@@ -395,11 +417,17 @@ describe("the launcher", () => {
     expect(run.output()).toContain(`${run.child.pid} cli.ts\n`);
   });
 
-  test("treats an unknown dev command as a usage error", async () => {
-    const env = { XDG_CACHE_HOME: dirname(cacheFolder()) };
-    const run = startPatina(["dev", "nothing"], env);
-    expect(await run.ended()).toEqual({ code: 2, signal: null });
-    expect(run.output()).toContain("usage: patina dev");
+  test("rejects a Node that is older than `engines` in one sentence", async () => {
+    const { engines } = JSON.parse(readFileSync(join(rootFolder, "package.json"), "utf8"));
+    const least = Number(engines.node.replace(">=", ""));
+    const downgrade = `Object.defineProperty(process.versions, "node", { value: "${least - 1}.9.0" })`;
+    const run = startPatina(["--version"], {
+      NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(downgrade)}`,
+    });
+    expect(await run.ended()).toEqual({ code: 3, signal: null });
+    expect(run.output()).toBe(
+      `patina setup: Patina needs Node ${least} or newer, but this is ${least - 1}.9.0.\n`,
+    );
   });
 
   test.each([

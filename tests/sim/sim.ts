@@ -1,6 +1,9 @@
 /**
  * `npm run sim`: runs the cluster simulator. `USAGE` lists its modes. Exits with 1 if a run
  * fails, and with 2 for an invalid argument.
+ *
+ * The npm script raises the heap limits. A fleet of 1,000 replicas needs a few GiB, and with the default
+ * young generation it would spend much of its time copying messages that are in flight.
  */
 import { availableParallelism } from "node:os";
 import { join } from "node:path";

@@ -1,6 +1,5 @@
 /**
  * Builds the native addons with AddressSanitizer and UndefinedBehaviorSanitizer, and runs Node with them.
- * Needs Linux and GCC.
  *
  * The sanitizers write their reports to files, and any report fails the run. An exit code would not be
  * enough, because a supervisor restarts a crashed edge, and many tests ignore how a child process exits.
@@ -15,7 +14,7 @@ import { ensureBuilt } from "../../scripts/setup/crsqlite.js";
 import { buildHttp3Addon } from "../../scripts/setup/http3-addon.js";
 import { builtHttp3AddonPath, builtSocketsAddonPath } from "../../scripts/setup/paths.js";
 import { buildSocketsAddon } from "../../scripts/setup/sockets-addon.js";
-import { findCompiler } from "../../scripts/setup/tools.js";
+import { findTools } from "../../scripts/setup/tools.js";
 
 export interface SanitizedOptions {
   /** Also sanitizes the HTTP/3 addon, whose first build takes about a minute. */
@@ -66,9 +65,10 @@ export async function runSanitized(
 
 /** Returns the path of AddressSanitizer's shared library. */
 async function findRuntime(): Promise<string> {
-  const { stdout } = await runCommand(findCompiler() ?? "cc", ["-print-file-name=libasan.so"]);
+  const { cc } = findTools({ what: "sanitizing the addons", tools: ["cc"], wayOut: null });
+  const { stdout } = await runCommand(cc, ["-print-file-name=libasan.so"]);
   if (isAbsolute(stdout)) return stdout.trim();
-  throw new Error("the sanitizers need Linux and GCC, but cc cannot find libasan.so");
+  throw new Error("GCC cannot find libasan.so, which the sanitizers need");
 }
 
 /** Builds the sanitized variant of the addon at `built`, unless it is cached, and returns its path. */

@@ -13,10 +13,11 @@ import {
 
 /** Timeout of a unit test. Emulated code is about ten times slower. */
 const UNIT_TEST_MS_MAX = 1_200_000;
+const VITEST = ["node_modules/.bin/vitest", "run", "--configLoader=native"];
 
 const [selected, ...args] = process.argv.slice(2);
 if (selected !== undefined && selected !== "hosts" && selected !== "units") {
-  process.stderr.write("usage: patina dev test:arm64 [hosts|units [VITEST ARGUMENTS]]\n");
+  process.stderr.write("usage: npm run test:arm64 -- [hosts|units [VITEST ARGUMENTS]]\n");
   process.exit(EXIT_USAGE);
 }
 try {
@@ -37,27 +38,14 @@ try {
 async function testHosts(emulate: string): Promise<boolean> {
   await prepare(process.execPath, ["tests/support/install-peers.ts", "quic-go"]);
   const env = { ...process.env, PATINA_TEST_ARM64: emulate };
-  const command = [
-    "scripts/dev/dev.js",
-    "test",
-    "--project=system",
-    "tests/emulated/arm64/",
-    ...args,
-  ];
+  const command = [...VITEST, "--project=system", "tests/emulated/arm64/", ...args];
   return (await runForeground(process.execPath, command, { env })).code === 0;
 }
 
 /** Omits the simulations, which would take longer than all other tests and use no native code. */
 async function testUnits(emulate: string): Promise<boolean> {
   const files = ["--project=cores", "--exclude=**/*.sim.test.ts"];
-  const command = [
-    "node",
-    "scripts/dev/dev.js",
-    "test",
-    ...files,
-    `--testTimeout=${UNIT_TEST_MS_MAX}`,
-    ...args,
-  ];
+  const command = ["node", ...VITEST, ...files, `--testTimeout=${UNIT_TEST_MS_MAX}`, ...args];
   return (await runForeground(emulate, command)).code === 0;
 }
 

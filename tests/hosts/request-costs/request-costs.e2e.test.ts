@@ -15,7 +15,6 @@ import { promisify } from "node:util";
 import { Client } from "undici";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { socketsAddonPath } from "../../../scripts/setup/paths.js";
-import { findCompiler } from "../../../scripts/setup/tools.js";
 import { STARTUP_FLAGS, STEADY_FLAGS } from "../../../proxy/process/v8-flags.ts";
 import { DATA_PLANE_FLAGS } from "../../../proxy/threads/data-plane-heap.ts";
 import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
@@ -40,9 +39,7 @@ const HEADERS = { "user-agent": "counter/1.0", accept: "*/*" };
 const BODY = "x".repeat(1_024);
 const RESPONSE = `HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: ${BODY.length}\r\n\r\n${BODY}`;
 
-const compiler = findCompiler();
-
-describe.skipIf(compiler === null || socketsAddonPath() === undefined)("a GET request", () => {
+describe.skipIf(socketsAddonPath() === undefined)("a GET request", () => {
   const stack = new TestStack();
   let edge: CountedEdge;
   let senders: Record<Protocol, Sender>;
@@ -95,7 +92,7 @@ interface CountedEdge {
 async function startEdge(stack: TestStack, certificates: TestCertificates): Promise<CountedEdge> {
   const pathOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url));
   const counter = join(certificates.folder, "count-syscalls");
-  await promisify(execFile)(compiler ?? "", [pathOf("count-syscalls.c"), "-o", counter]);
+  await promisify(execFile)("cc", [pathOf("count-syscalls.c"), "-o", counter]);
   const options: CountedEdgeOptions = {
     machinePort: await stack.raw((socket) => socket.on("data", () => socket.write(RESPONSE))),
     accessLog: join(certificates.folder, "access.log"),

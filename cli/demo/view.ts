@@ -3,7 +3,7 @@
  * traffic and the current step. With `--once`, or when stdout is not a terminal, it prints plain
  * lines.
  */
-import ansis from "ansis";
+import { styleText } from "node:util";
 import Table from "cli-table3";
 import { createLogUpdate } from "log-update";
 import { request } from "undici";
@@ -74,7 +74,7 @@ export class View implements TourListener {
     const at = `${((performance.now() - this.#startedMs) / 1000).toFixed(1).padStart(5)} s  `;
     const [first = "", ...more] = wrapText(line, widthOf() - at.length);
     const indent = " ".repeat(at.length);
-    this.#print([`${ansis.dim(at)}${first}`, ...more.map((one) => `${indent}${one}`)]);
+    this.#print([`${styleText("dim", at)}${first}`, ...more.map((one) => `${indent}${one}`)]);
   }
 
   hostReady(name: string): void {
@@ -86,24 +86,26 @@ export class View implements TourListener {
     this.#stepNumber += 1;
     const headline = `Step ${this.#stepNumber} of ${this.#options.steps}: ${title}`;
     this.#now = { text: `Running step ${this.#stepNumber}`, sinceMs: performance.now() };
-    this.#print(["", ...wrapText(headline, widthOf()).map((line) => ansis.bold(line))]);
+    this.#print(["", ...wrapText(headline, widthOf()).map((line) => styleText("bold", line))]);
     for (const line of [happens, `Expect: ${watch}`]) this.#indented(line);
   }
 
   ended({ facts, faults }: StepResult): void {
     const seconds = `${((performance.now() - this.#now.sinceMs) / 1000).toFixed(1)} s`;
     for (const fact of facts) this.#indented(`- ${fact}`);
-    for (const fault of faults) this.#indented(`- ${fault}`, ansis.red);
+    for (const fault of faults) this.#indented(`- ${fault}`, "red");
     const hasPassed = faults.length === 0;
-    const mark = hasPassed ? ansis.green("ok") : ansis.red("FAILED");
+    const mark = hasPassed ? styleText("green", "ok") : styleText("red", "FAILED");
     this.#print([`  ${mark}, ${seconds}`]);
     this.#now = { text: "", sinceMs: performance.now() };
   }
 
-  #indented(text: string, colour: (line: string) => string = (line) => line): void {
+  #indented(text: string, colour?: "red"): void {
     const indent = text.startsWith("- ") ? ["  ", "    "] : ["  ", "  "];
     const lines = wrapText(text, widthOf() - 4);
-    this.#print(lines.map((line, at) => `${indent[Math.min(at, 1)]}${colour(line)}`));
+    this.#print(
+      lines.map((line, at) => `${indent[Math.min(at, 1)]}${styleText(colour ?? [], line)}`),
+    );
   }
 
   #print(lines: readonly string[]): void {
@@ -127,7 +129,7 @@ export class View implements TourListener {
       [
         "",
         ...(this.#running === null ? [] : [this.#table(this.#running, width)]),
-        ...status.map((line) => ansis.cyan(line)),
+        ...status.map((line) => styleText("cyan", line)),
       ].join("\n"),
     );
   }
@@ -142,7 +144,7 @@ export class View implements TourListener {
     const head = ["edge", "city", "served by", "median", "requests/s", "failed"];
     const table = new Table({
       head: [...head, ...(isWide ? ["listens on", "members", "machines"] : [])].map((word) =>
-        ansis.dim(word),
+        styleText("dim", word),
       ),
       style: { head: [], border: [], "padding-left": 0, "padding-right": 2 },
       chars: NO_LINES,
@@ -157,14 +159,14 @@ export class View implements TourListener {
         visibleText(one.lastMachineId),
         `${one.medianMs().toFixed(0)} ms`,
         this.#rateOf(one),
-        failed === 0 ? "0" : ansis.yellow(String(failed)),
+        failed === 0 ? "0" : styleText("yellow", String(failed)),
         ...(isWide
           ? [`127.0.0.1:${httpPort}`, figures?.members ?? "-", figures?.machines ?? "-"]
           : []),
       ]);
     }
-    const dashboard = `${ansis.dim("Dashboard:")} ${platform.dashboardUrl}`;
-    return `${table.toString()}\n${dashboard}\n${ansis.dim("Its token:")} ${platform.token}\n`;
+    const dashboard = `${styleText("dim", "Dashboard:")} ${platform.dashboardUrl}`;
+    return `${table.toString()}\n${dashboard}\n${styleText("dim", "Its token:")} ${platform.token}\n`;
   }
 
   /** Returns the request rate, measured over intervals of about one second. */

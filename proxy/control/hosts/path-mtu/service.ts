@@ -34,7 +34,7 @@ class PathWatch {
       },
     });
     resources.defer(() => void this.#socket?.close());
-    resources.use(setInterval(() => this.#tick(), TICK_MS).unref());
+    resources.adopt(setInterval(() => this.#tick(), TICK_MS).unref(), clearInterval);
   }
 
   /** Leaves `#socket` null if the host lacks its address, which `bind` reports before it returns. */

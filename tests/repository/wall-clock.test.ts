@@ -48,5 +48,5 @@ const READS = [
   /\bDate\.now\b|\bDate\(\)|\bnew Date\b(?!\()|\} = Date\b|\btimeOrigin\b|\bTemporal\.Now\b/g,
   /\b(?:[acm]|birth)time(?:Ms|Ns)?\b/g,
   /\b(?:unixepoch|julianday)\(\)|\bcurrent_(?:date|time|timestamp)\b|'now'/gi,
-  /\btime\((?:NULL|0|&)|\bgettimeofday\b|\bCLOCK_REALTIME/g,
+  /\btime\((?:NULL|nullptr|0|&)|\bgettimeofday\b|\bCLOCK_REALTIME/g,
 ];

@@ -1,9 +1,11 @@
 /** Tests handshakes with stored certificates, from the database file to Node's TLS client. */
-import { randomBytes, randomUUID, X509Certificate } from "node:crypto";
+import { spawn, spawnSync } from "node:child_process";
+import { constants, randomBytes, randomUUID, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { join } from "node:path";
-import { connect, type ConnectionOptions } from "node:tls";
+import { text } from "node:stream/consumers";
+import { connect, type ConnectionOptions, type EphemeralKeyInfo } from "node:tls";
 import { writeFileSync } from "node:fs";
 import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
@@ -112,29 +114,81 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect(await edge.served("a.test")).toBe("usual");
   });
 
-  test.each(["TLSv1.2", "TLSv1.3"] as const)(
-    "a %s ticket resumes on another edge, only for its name and until its key is rotated out",
-    async (maxVersion) => {
-      const secret = randomBytes(32);
-      const one = await start(TEST_SOCKETS, { fileFor: "*.a.test", secret });
-      const two = await start(sockets, { fileFor: "*.a.test", secret });
-      const { session } = await one.visit({ servername: "x.a.test", maxVersion });
-      const resumes = async (servername: string) =>
-        (await two.visit({ servername, session, maxVersion })).isResumed;
-      expect([await resumes("x.a.test"), await resumes("y.a.test")]).toEqual([true, false]);
-      const long = `${"x".repeat(40)}.a.test`;
-      const ofLong = { session: (await one.visit({ servername: long, maxVersion })).session };
-      for (const servername of [long, long.replace("x.", "y.")]) {
-        const { isResumed } = await two.visit({ servername, maxVersion, ...ofLong });
-        expect(isResumed).toBe(servername === long);
-      }
-      for (const expected of [true, true, false]) {
-        skip(HOUR_MS);
-        await two.acceptor.refresh();
-        expect(await resumes("x.a.test")).toBe(expected);
-      }
-    },
-  );
+  test("a ticket resumes on another edge, only for its name and until its key is rotated out", async () => {
+    const secret = randomBytes(32);
+    const one = await start(TEST_SOCKETS, { fileFor: "*.a.test", secret });
+    const two = await start(sockets, { fileFor: "*.a.test", secret });
+    const { session } = await one.visit({ servername: "x.a.test" });
+    const resumes = async (servername: string) =>
+      (await two.visit({ servername, session })).isResumed;
+    expect([await resumes("x.a.test"), await resumes("y.a.test")]).toEqual([true, false]);
+    const long = `${"x".repeat(40)}.a.test`;
+    const ofLong = { session: (await one.visit({ servername: long })).session };
+    for (const servername of [long, long.replace("x.", "y.")]) {
+      const { isResumed } = await two.visit({ servername, ...ofLong });
+      expect(isResumed).toBe(servername === long);
+    }
+    for (const expected of [true, true, false]) {
+      skip(HOUR_MS);
+      await two.acceptor.refresh();
+      expect(await resumes("x.a.test")).toBe(expected);
+    }
+  });
+
+  test("a TLS 1.2 client gets no ticket, and TLS 1.3 clients of the same name still resume", async () => {
+    const edge = await start(sockets);
+    await edge.add("usual", "a.test");
+    for (const maxVersion of ["TLSv1.2", "TLSv1.3", "TLSv1.2"] as const) {
+      const { session, hasTicket } = await edge.visit({ servername: "a.test", maxVersion });
+      const { isResumed } = await edge.visit({ servername: "a.test", maxVersion, session });
+      expect(isResumed).toBe(maxVersion === "TLSv1.3");
+      if (maxVersion === "TLSv1.2") expect(hasTicket).toBe(false);
+    }
+  });
+
+  test("a TLS 1.2 client cannot use RSA key exchange", async () => {
+    const edge = await start(sockets);
+    const { pem: chain, keyPem: key } = await make({
+      subject: "CN=rsa",
+      names: ["a.test"],
+      isRsa: true,
+    });
+    await edge.store.putCertificate("a.test", "uploaded", { chain, key });
+    const visitWith = (ciphers: string) =>
+      edge.visit({ servername: "a.test", maxVersion: "TLSv1.2", ciphers });
+    await expect(visitWith("kRSA")).rejects.toThrow(/handshake failure/);
+    expect((await visitWith("kRSA:ECDHE")).subject).toBe("rsa");
+  });
+
+  test("full and resumed handshakes use X25519MLKEM768, even if the client offers to resume without a key exchange", async () => {
+    const edge = await start(sockets, { fileFor: "a.test" });
+    // Like a browser, the client sends a key share for each of the first two groups.
+    const ecdhCurve = "*X25519MLKEM768:*X25519:P-256";
+    const client = {
+      servername: "a.test",
+      ecdhCurve,
+      secureOptions: constants.SSL_OP_ALLOW_NO_DHE_KEX,
+    };
+    const full = await edge.visit(client);
+    const resumed = await edge.visit({ ...client, session: full.session });
+    expect(full).toMatchObject({ group: "X25519MLKEM768", isResumed: false });
+    expect(resumed).toMatchObject({ group: "X25519MLKEM768", isResumed: true });
+  });
+
+  test("a ticket permits no early data", async ({ skip: skipTest }) => {
+    skipTest(spawnSync("openssl", ["version"]).status !== 0, "openssl is not installed");
+    const edge = await start(sockets, { fileFor: "a.test" });
+    const args = [
+      "s_client",
+      "-connect",
+      `127.0.0.1:${edge.port}`,
+      "-servername",
+      "a.test",
+      "-ign_eof",
+    ];
+    const { stdout } = spawn("openssl", args, { stdio: ["ignore", "pipe", "ignore"] });
+    expect(await text(stdout)).toContain("Max Early Data: 0\n");
+  });
 });
 
 test("a certificate that is sealed to a newly added edge key is served without a restart", async () => {
@@ -251,6 +305,7 @@ async function start(
     store,
     database,
     keyFile,
+    port,
     acceptor,
     logged,
     lookups,
@@ -298,6 +353,8 @@ async function visit(options: ConnectionOptions) {
     issuer: issuerCertificate && new X509Certificate(issuerCertificate.raw).subject,
     protocol: socket.alpnProtocol,
     isResumed: socket.isSessionReused(),
+    hasTicket: socket.getTLSTicket() !== undefined,
+    group: (socket.getEphemeralKeyInfo() as EphemeralKeyInfo).name,
   };
   const body = (await socket.toArray()).join("");
   return { ...handshake, body, session };

@@ -2,8 +2,10 @@ import { DEFAULT_CIPHERS } from "node:tls";
 import { expect, test } from "vitest";
 import { listenerCiphers } from "./cipher-list.ts";
 
-test("listenerCiphers contains exactly the ciphers of Node's default list", () => {
-  expect(listenerCiphers().split(":").toSorted()).toEqual(DEFAULT_CIPHERS.split(":").toSorted());
+test("listenerCiphers is Node's default list without RSA key exchange", () => {
+  expect(listenerCiphers().split(":").toSorted()).toEqual(
+    [...DEFAULT_CIPHERS.split(":"), "!kRSA"].toSorted(),
+  );
 });
 
 test("listenerCiphers does not reorder an operator's list", () => {

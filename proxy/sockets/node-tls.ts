@@ -19,7 +19,9 @@ import type {
 
 export class NodeTlsServer implements TlsServer {
   readonly #settings: TlsSettings;
-  readonly #servers = new WeakLruCache<readonly TlsCertificate[], Server>(SERVERS_MAX);
+  readonly #resuming = new WeakLruCache<readonly TlsCertificate[], Server>(SERVERS_MAX);
+  /** Node can disable tickets only for a complete server, so handshakes without resumption have separate ones. */
+  readonly #ticketless = new WeakLruCache<readonly TlsCertificate[], Server>(SERVERS_MAX);
   readonly #handleByStream = new WeakMap<Socket, NodeHandle>();
   #ticketKeys: Buffer = randomBytes(KEY_BYTES);
 
@@ -28,7 +30,8 @@ export class NodeTlsServer implements TlsServer {
   }
 
   secure(handle: SocketHandle, first: Buffer, handshake: TlsHandshake): SocketHandle {
-    const server = this.#servers.obtain(handshake.certificates, () => this.#create(handshake));
+    const servers = handshake.resumptionName === null ? this.#ticketless : this.#resuming;
+    const server = servers.obtain(handshake.certificates, () => this.#create(handshake));
     const stream = (handle as NodeHandle).toStream();
     this.#handleByStream.set(stream, handle as NodeHandle);
     if (first.length > 0) stream.unshift(first);
@@ -51,6 +54,8 @@ export class NodeTlsServer implements TlsServer {
       cert: certificates.map(({ chain }) => chain),
       key: certificates.map(({ key }) => key),
       minVersion,
+      // The caller expects that a client which offers TLS 1.3 gets it, whatever Node's flags are.
+      maxVersion: "TLSv1.3",
       ciphers: listenerCiphers(),
       ALPNProtocols: isAcmeChallenge ? ["acme-tls/1"] : protocols,
       // The caller enforces its own handshake timeout.
@@ -103,7 +108,7 @@ function contextOf(server: Server): InternalContext {
   return shared.context;
 }
 
-/** Cached servers per listener. Each uses about 32 KiB. */
+/** Servers in each of a listener's two caches. Each uses about 32 KiB. */
 const SERVERS_MAX = 1_024;
 const PART_BYTES = 16;
 const KEY_BYTES = 3 * PART_BYTES;

@@ -87,7 +87,7 @@ export interface TlsAcceptorOptions {
   readonly handshakeMs: number;
   /**
    * Returns the secrets that ticket keys are derived from. Listeners that share one resume each other's
-   * sessions. The default is a random secret. Sessions never resume with `clientAuthorities`.
+   * TLS 1.3 sessions. The default is a random secret. Sessions never resume with `clientAuthorities`.
    */
   readonly ticketSecrets?: (() => readonly Uint8Array[]) | undefined;
   /** Reloads the source of `ticketSecrets`. */
@@ -135,6 +135,7 @@ export class TlsAcceptor {
     const { handshakeMs, observer } = this.#options;
     const timer = setTimeout(() => socket.destroy(), handshakeMs);
     let isDone = false;
+    let isTls13 = false;
     let termination: Extract<Diversion, { kind: "terminate" }>;
     socket.on("close", () => {
       clearTimeout(timer);
@@ -144,7 +145,9 @@ export class TlsAcceptor {
       if (handshake === null) return rejectName(socket);
       const { alpn, clientCas = null } = handshake.isAcmeChallenge ? {} : termination;
       // A resumed session proves only that the client held a certificate at some earlier time.
-      const resumptionName = clientCas === null ? handshake.resumptionName : null;
+      // A TLS 1.2 ticket travels unencrypted and contains the session's secret, so the ticket key would
+      // decrypt recorded traffic. A resumed TLS 1.3 session has a new key exchange, and no early data.
+      const resumptionName = clientCas === null && isTls13 ? handshake.resumptionName : null;
       try {
         const server = clientCas === null ? this.#serverFor(alpn) : this.#serverTrusting(clientCas);
         const settings = { ...handshake, resumptionName, onStep: observer.handshakeStep };
@@ -166,7 +169,7 @@ export class TlsAcceptor {
       limitMs: handshakeMs,
       read: readClientHello,
       first,
-      done: ({ name, offersAcme }, read) => {
+      done: ({ name, offersAcme, offersTls13 }, read) => {
         const diversion = divert({ name, bytes: read });
         if (diversion.kind === "reject") return rejectName(socket);
         if (diversion.kind === "taken") {
@@ -175,6 +178,7 @@ export class TlsAcceptor {
           return diversion.take();
         }
         termination = diversion;
+        isTls13 = offersTls13;
         const handshake =
           offersAcme && name !== null
             ? this.#challengeFor(plainName(name))

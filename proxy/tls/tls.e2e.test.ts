@@ -149,19 +149,16 @@ test("a plain HTTP connection to the HTTPS port is closed and counted", async ()
   expect(edge.proxy.engine.connectionCount).toBe(0);
 });
 
-test.each(["TLSv1.2", "TLSv1.3"] as const)(
-  "a %s session can be resumed on another listener that shares the ticket key",
-  async (version) => {
-    const ticketKeys = new Uint8Array(48).fill(7);
-    const one = await start({ names: ["a.test"], ticketKeys });
-    const two = await start({ names: ["a.test"], ticketKeys });
-    const three = await start({ names: ["a.test"] });
-    const session = await sessionFrom(one, version);
-    expect((await secure(two, { session, maxVersion: version })).isSessionReused()).toBe(true);
-    await two.happened("resumed");
-    expect((await secure(three, { session, maxVersion: version })).isSessionReused()).toBe(false);
-  },
-);
+test("a session can be resumed on another listener that shares the ticket key", async () => {
+  const ticketKeys = new Uint8Array(48).fill(7);
+  const one = await start({ names: ["a.test"], ticketKeys });
+  const two = await start({ names: ["a.test"], ticketKeys });
+  const three = await start({ names: ["a.test"] });
+  const session = await sessionFrom(one);
+  expect((await secure(two, { session })).isSessionReused()).toBe(true);
+  await two.happened("resumed");
+  expect((await secure(three, { session })).isSessionReused()).toBe(false);
+});
 
 test("new connections get a renewed certificate, and existing connections keep working", async () => {
   const edge = await start({ names: ["one.test", "two.test"] });
@@ -396,13 +393,12 @@ async function secure(edge: Edge, options: ConnectionOptions): Promise<TLSSocket
   return socket;
 }
 
-/** Returns a resumable session. With TLS 1.3, the ticket arrives after the handshake. */
-async function sessionFrom(edge: Edge, version: "TLSv1.2" | "TLSv1.3"): Promise<Buffer> {
+/** Returns a resumable session. The ticket arrives after the handshake. */
+async function sessionFrom(edge: Edge): Promise<Buffer> {
   const socket = connect({
     port: edge.listener.address.port,
     host: "127.0.0.1",
     ca: certificates.authority,
-    maxVersion: version,
     checkServerIdentity: () => undefined,
   });
   stack.defer(() => void socket.destroy());

@@ -27,7 +27,9 @@ export class FirstBytesFuzzer {
     const valid = helloOf(random, name, protocols);
     const found = [readClientHello(valid), offeredProtocols(valid)];
     const offersAcme = protocols.includes("acme-tls/1");
-    if (!isSame(found, [{ kind: "done", length: 0, name, offersAcme }, protocols]))
+    if (
+      !isSame(found, [{ kind: "done", length: 0, name, offersAcme, offersTls13: false }, protocols])
+    )
       return `a valid ClientHello was read as ${JSON.stringify(found)}`;
     const bytes = mutate(random, valid);
     const hello = readClientHello(bytes);

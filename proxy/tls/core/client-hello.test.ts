@@ -18,12 +18,29 @@ test.each([
     for (const perRecord of [1, 7, 1_000]) {
       const cut =
         bytes[0] === 22 && bytes.length > 5 ? records(bytes.subarray(5), perRecord) : bytes;
-      expect(readClientHello(cut)).toEqual({ kind: "done", length: 0, name, offersAcme: false });
+      expect(readClientHello(cut)).toEqual({
+        kind: "done",
+        length: 0,
+        name,
+        offersAcme: false,
+        offersTls13: false,
+      });
       if (name === null) continue;
       for (let end = 0; end < cut.length; end += 1) {
         expect(readClientHello(cut.subarray(0, end))).toEqual({ kind: "more" });
       }
     }
+  },
+);
+
+test.each([
+  ["TLS 1.3 after a GREASE value", [6, 0x7a, 0x7a, 3, 4, 3, 3], true],
+  ["only TLS 1.2", [2, 3, 3], false],
+  ["the bytes of TLS 1.3 across two entries", [4, 3, 3, 4, 4], false],
+])(
+  "readClientHello detects whether a version list with %s offers TLS 1.3",
+  (_name, list, offersTls13) => {
+    expect(readClientHello(hello([extension(43, list)]))).toMatchObject({ offersTls13 });
   },
 );
 

@@ -1,12 +1,13 @@
 /**
- * Extracts the server name (SNI) and the ACME protocol (ALPN) from a TLS ClientHello, in order to
- * choose a certificate.
+ * Extracts the server name (SNI), the ACME protocol (ALPN) and the support for TLS 1.3 from a TLS
+ * ClientHello, in order to choose a certificate and decide on resumption.
  *
  *   records:  type 22 (1) | version (2) | length (2) | part of the message
  *   message:  type 1 (1) | length (3) | version (2) | random (32) | session id <1> | ciphers <2> |
  *             compression <1> | extensions <2>
  *   extension: type (2) | <2>; of type 0: list <2> of type 0 (1) | name <2>
  *                              of type 16: list <2> of protocol <1>
+ *                              of type 43: list <1> of version (2)
  *
  * `<n>` is an n-byte length followed by that many bytes. See RFC 8446 sections 4.1.2 and 5.1, and
  * RFC 6066 section 3. `readClientHello` validates nothing, because the TLS library receives the same
@@ -22,6 +23,7 @@ export type ClientHello =
       readonly name: string | null;
       /** Whether the client offers `acme-tls/1`, as a CA does to validate a hostname (RFC 8737). */
       readonly offersAcme: boolean;
+      readonly offersTls13: boolean;
     };
 
 /** Parses a ClientHello from the start of a connection. Never throws, whatever the input. */
@@ -31,7 +33,8 @@ export function readClientHello(bytes: Uint8Array): ClientHello {
   if (message === null) return NAMELESS;
   const name = nameIn(extensionOf(message, SERVER_NAME));
   const offersAcme = protocolsIn(extensionOf(message, ALPN)).includes(ACME);
-  return { kind: "done", length: 0, name, offersAcme };
+  const offersTls13 = hasTls13(extensionOf(message, SUPPORTED_VERSIONS));
+  return { kind: "done", length: 0, name, offersAcme, offersTls13 };
 }
 
 /**
@@ -120,6 +123,13 @@ function protocolsIn(extension: Uint8Array): string[] {
   return protocols;
 }
 
+function hasTls13(extension: Uint8Array): boolean {
+  for (let at = 1; at < extension.length; at += 2) {
+    if (numberAt(extension, at, 2) === TLS_1_3) return true;
+  }
+  return false;
+}
+
 /** Reads a big-endian integer. Bytes past the end of the input count as 0. */
 function numberAt(bytes: Uint8Array, at: number, length: number): number {
   let value = 0;
@@ -128,11 +138,19 @@ function numberAt(bytes: Uint8Array, at: number, length: number): number {
 }
 
 const MORE: ClientHello = { kind: "more" };
-const NAMELESS: ClientHello = { kind: "done", length: 0, name: null, offersAcme: false };
+const NAMELESS: ClientHello = {
+  kind: "done",
+  length: 0,
+  name: null,
+  offersAcme: false,
+  offersTls13: false,
+};
 const HANDSHAKE = 22;
 const CLIENT_HELLO = 1;
 const SERVER_NAME = 0;
 const ALPN = 16;
+const SUPPORTED_VERSIONS = 43;
+const TLS_1_3 = 0x0304;
 const ACME = "acme-tls/1";
 const RECORD_HEAD_BYTES = 5;
 const MESSAGE_HEAD_BYTES = 4;

@@ -182,6 +182,10 @@ async def has_ticket(command):
     return command["connection"] in tickets
 
 
+async def allows_early_data(command):
+    return tickets[command["connection"]].max_early_data_size is not None
+
+
 async def ping(command):
     # aioquic delays its acknowledgements by a millisecond.
     await asyncio.sleep(0.002)
@@ -288,6 +292,7 @@ OPERATIONS = {
     "ignorePathChallenges": ignore_path_challenges,
     "retireConnectionIds": retire_connection_ids,
     "hasTicket": has_ticket,
+    "allowsEarlyData": allows_early_data,
     "ping": ping,
     "updateKeys": update_keys,
     "resetStreams": reset_streams,

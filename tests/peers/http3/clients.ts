@@ -105,6 +105,8 @@ interface Http3Stream {
 export interface Http3Connection {
   readonly id: number;
   readonly cipher: string;
+  /** Only quic-go: the group of the key exchange. */
+  readonly group?: string;
   /** DNS names in the server's certificate. A resumed session has none. */
   readonly certificateNames: readonly string[];
   /** Sends a request and reads its complete response. */
@@ -123,6 +125,8 @@ export interface Http3Connection {
   retireConnectionIds(): Promise<void>;
   /** Only aioquic. Returns whether the server has sent a session ticket. */
   hasTicket(): Promise<boolean>;
+  /** Only aioquic. Returns whether that ticket permits 0-RTT. */
+  allowsEarlyData(): Promise<boolean>;
   /** Only aioquic. Acknowledges the received packets, and waits for one round trip. */
   ping(): Promise<void>;
   /** Only aioquic. quic-go updates its keys by itself after the first 100 packets. */
@@ -164,7 +168,7 @@ export class Http3Client implements Disposable {
   }
 
   async connect(options: ConnectOptions): Promise<Http3Connection> {
-    type Handshake = Pick<Http3Connection, "cipher" | "certificateNames">;
+    type Handshake = Pick<Http3Connection, "cipher" | "group" | "certificateNames">;
     const [connection, handshake] = await this.#create<Handshake>("connect", {
       ...TIMEOUTS,
       ...options,
@@ -187,6 +191,7 @@ export class Http3Client implements Disposable {
       ignorePathChallenges: () => this.#call("ignorePathChallenges", { connection }),
       retireConnectionIds: () => this.#call("retireConnectionIds", { connection }),
       hasTicket: () => this.#call("hasTicket", { connection }),
+      allowsEarlyData: () => this.#call("allowsEarlyData", { connection }),
       ping: () => this.#call("ping", { connection }),
       updateKeys: () => this.#call("updateKeys", { connection }),
       resetStreams: (count) => this.#call("resetStreams", { connection, count }),

@@ -88,6 +88,11 @@ for (const name of HTTP3_CLIENTS) {
   });
 }
 
+test("an HTTP/3 connection from quic-go uses X25519MLKEM768", needs("quic-go"), async () => {
+  const connection = await (await start()).connect("quic-go");
+  expect([connection.group, (await connection.fetch()).status]).toEqual(["X25519MLKEM768", 200]);
+});
+
 describe("an HTTP/3 connection", needs("aioquic"), () => {
   test.each(["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"])(
     "works with %s across key updates",
@@ -157,6 +162,12 @@ describe("an HTTP/3 connection", needs("aioquic"), () => {
     const other = await connect("aioquic", { resumes: first.id, serverName: "b.test" });
     expect(other.certificateNames).toEqual(["b.test"]);
     expect(count("patina_tls_handshakes_total", "resumed")).toBe(1);
+  });
+
+  test("gets a ticket that permits no early data", async () => {
+    const connection = await (await start()).connect("aioquic");
+    await expect.poll(() => connection.hasTicket(), POLL).toBe(true);
+    expect(await connection.allowsEarlyData()).toBe(false);
   });
 
   test("neither resumes a session nor gets a ticket once its app requires client certificates", async () => {

@@ -164,7 +164,11 @@ func connect(c *command) (reply, error) {
 	objects.Store(c.ID, &connection{conn, client, c.IsIpv6})
 	state := conn.ConnectionState().TLS
 	names := state.PeerCertificates[0].DNSNames
-	return reply{"cipher": tls.CipherSuiteName(state.CipherSuite), "certificateNames": names}, nil
+	return reply{
+		"cipher":           tls.CipherSuiteName(state.CipherSuite),
+		"group":            state.CurveID.String(),
+		"certificateNames": names,
+	}, nil
 }
 
 func migrate(c *command) (reply, error) {

@@ -8,7 +8,6 @@
 import { flushCompileCache } from "node:module";
 import { setFlagsFromString } from "node:v8";
 import { type PatinaError, withCode } from "#base/errors.ts";
-import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { type Logger, LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
@@ -35,9 +34,6 @@ const KEEP_ALIVE_MS = 3_600_000;
 await main(process.argv[2] ?? "");
 
 async function main(configPath: string): Promise<void> {
-  // `patina run` normally sets the umask, but an older supervisor that starts this process for an
-  // upgrade may not have.
-  process.umask(OWNER_ONLY_UMASK);
   // The process is started with this flag for its main thread. Reset it, or it would override the
   // `resourceLimits` of other threads.
   setFlagsFromString("--max-semi-space-size=0");

@@ -142,7 +142,7 @@ export class App {
   /** Makes a current or later drain refuse new connections and close idle ones, even after `handOver`. */
   supervisorStopping(): void {
     const { passed } = this.#options.fds;
-    if (passed !== null) this.#components?.router.sendToDataPlanes({ kind: "lastDrain", passed });
+    this.#components?.router.sendToDataPlanes({ kind: "lastDrain", passed });
     this.#components?.router.setHasSuccessor(false);
     this.#healthRetired.resolve();
   }
@@ -270,8 +270,6 @@ export class App {
       case "takeOverDns":
         return components.dns?.takeOver();
 
-      case "startRelay":
-        return components.relayThread?.start();
       case "takeOverRelay":
         return components.relay?.takeOver();
 
@@ -409,14 +407,12 @@ export class App {
     components.status.draining();
     const threadsStopped = components.planes.stop(deadlineMs);
     const hasSuccessor = this.#lifecycle.phase === "handedOver";
-    const relayStopped = components.relayThread?.stop(deadlineMs, { hasSuccessor });
     const dnsStopped = components.dns?.stop();
     // Next to another process, the table thread follows its saves, and forwards wake requests to it.
     const isFollowing = hasSuccessor || this.#lifecycle.phase === "covering";
     const tableStopped = isFollowing ? undefined : components.table?.stop();
     this.#connectionsCut = (await components.plane?.drain(deadlineMs)) ?? 0;
     await dnsStopped;
-    await relayStopped;
     this.#connectionsCut += await threadsStopped;
     await (tableStopped ?? components.table?.stop());
     await components.quarantine?.stop();
@@ -432,12 +428,8 @@ export class App {
 }
 
 async function drainAndSave(components: Components, deadlineMs: number): Promise<void> {
-  const { plane, planes, relayThread } = components;
-  await Promise.allSettled([
-    plane?.drain(deadlineMs),
-    planes.stop(deadlineMs),
-    relayThread?.stop(deadlineMs),
-  ]);
+  const { plane, planes } = components;
+  await Promise.allSettled([plane?.drain(deadlineMs), planes.stop(deadlineMs)]);
   await components.saveUsage();
 }
 

@@ -8,14 +8,13 @@
  *  table thread              builds the routing table that all data planes read
  *  certificate thread        looks up stored certificates, if the edge key is configured
  *  DNS thread                answers DNS queries from the routing table, if `[dns]` is present
- *  relay thread              connects other edges to this host's services, under a supervisor of 0.5
  *  store and replica threads hold the database and replicate it; a second pair serves `[global]`
  * ```
  *
  * An agent (a replica without a proxy) has no data plane, and has a table thread only for DNS. It
  * never loads the modules of components that it does not have.
  */
-import type { PatinaError } from "#base/errors.ts";
+import { PatinaError } from "#base/errors.ts";
 import { type Logger, LogLevelCell } from "#base/logger.ts";
 import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import { heldChangesets, NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
@@ -26,7 +25,7 @@ import type { DataPlane } from "../data-plane/data-plane.ts";
 import { QuarantineStore } from "../table-builder/quarantine/quarantine-store.ts";
 import type { UsageSaver } from "../usage/usage-saver.ts";
 import type { TableReplacement } from "./table/table-replacement.ts";
-import { ServerThreadHandle } from "./server-thread-handle.ts";
+import { DnsThreadHandle } from "./dns-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { GLOBAL_LOOPS, GlobalReplica } from "./replicas/global-replica.ts";
 import type { Http3Steering } from "./http3-steering.ts";
@@ -80,8 +79,8 @@ export class Components {
   readonly replica: RegionalReplica;
   /** The replica of the global (cross-region) cluster, or null if none is configured. */
   readonly global: GlobalReplica | null;
-  /** Null if `relay.mode` is off. */
-  readonly relay: RelayProcessHandle | ServerThreadHandle | null;
+  /** Null if `relay.mode` is off. The supervisor starts, replaces and stops the relay process. */
+  readonly relay: RelayProcessHandle | null;
   readonly #options: ComponentsOptions;
   readonly #earlyThreads: EarlyThreads;
   readonly #replicaWorkers = createReplicaWorkers();
@@ -89,7 +88,7 @@ export class Components {
   #http3: Http3Steering | null = null;
   #table: TableReplacement | null = null;
   #quarantine: QuarantineStore | null = null;
-  #dns: ServerThreadHandle | null = null;
+  #dns: DnsThreadHandle | null = null;
   #certificates: CertificateThreadHandle | null = null;
   #usageSaver: UsageSaver | null = null;
 
@@ -152,13 +151,8 @@ export class Components {
     return this.#quarantine;
   }
 
-  /** The relay, if it runs in this process. Otherwise the supervisor starts, replaces and stops it. */
-  get relayThread(): ServerThreadHandle | null {
-    return this.relay instanceof ServerThreadHandle ? this.relay : null;
-  }
-
   /** The DNS server, or null before `createDns`. */
-  get dns(): ServerThreadHandle | null {
+  get dns(): DnsThreadHandle | null {
     return this.#dns;
   }
 
@@ -184,8 +178,7 @@ export class Components {
   /** Creates the DNS server, which does not listen yet. */
   createDns(): void {
     const { log, shared } = this.#options;
-    this.#dns = new ServerThreadHandle({
-      name: "dns",
+    this.#dns = new DnsThreadHandle({
       watchdog: this.watchdog,
       log,
       data: { ...this.#threadData("dns"), table: shared.ofDns() },
@@ -316,23 +309,21 @@ export class Components {
     const replicaLoop = REPLICA_LOOPS.find((name) => name === loop);
     if (replicaLoop !== undefined) this.replica.stalled(replicaLoop);
     else if (loop === "table") this.#table?.stalled();
-    else if (loop === "relay") this.relayThread?.stalled();
     else if (loop === "dns") this.#dns?.stalled();
     else if (Object.values(GLOBAL_LOOPS).includes(loop)) this.global?.stalled(loop);
     else this.planes.stalled(loop);
   }
 
-  #createRelay(): RelayProcessHandle | ServerThreadHandle {
+  #createRelay(): RelayProcessHandle {
     const { effective, fds, log, shared } = this.#options;
-    const data = this.#threadData("relay");
     if (fds.relay === null)
-      return new ServerThreadHandle({ name: "relay", watchdog: this.watchdog, log, data });
+      throw new PatinaError("UPGRADE_REFUSED", "the supervisor runs no relay; restart Patina");
     const handle = new RelayProcessHandle({
       config: effective.config,
       log,
-      logLevel: new LogLevelCell(data.logLevel),
+      logLevel: new LogLevelCell(shared.logLevel),
       metrics: shared.metrics,
-      bank: data.bank,
+      bank: shared.relayBank,
       // A write fails only if the supervisor has died, upon which the watchdog stops this process.
       send: (message) => void process.send?.(message, () => undefined),
     });

@@ -26,7 +26,7 @@ import { DATA_PLANE_FLAGS, helperThreadsFlag } from "../threads/data-plane-heap.
 
 /** The contents of the effective config file. The supervisor reads only `supervisor`. */
 export interface EffectiveConfig {
-  /** Version of this file's format. Files of 0.6 and earlier do not have it. */
+  /** Version of this file's format. The oldest stored files do not have it. */
   readonly format?: 2;
   readonly mode: Mode;
   readonly config: PatinaConfig;

@@ -19,7 +19,7 @@ import { loadHttp3Secret } from "./http3-secret.ts";
 
 interface Http3SteeringOptions {
   readonly effective: Pick<EffectiveConfig, "http3AddonPath" | "stateFolder">;
-  /** Null if the supervisor does not support HTTP/3. */
+  /** Null if the process has no supervisor. */
   readonly grant: Http3Grant | null;
   readonly log: Logger;
 }
@@ -91,7 +91,7 @@ export class Http3Steering {
     const { effective, grant, log } = this.#options;
     const addonPath = effective.http3AddonPath;
     if (addonPath === undefined) return failure(NO_ADDON);
-    if (grant === null) return failure(OLD_SUPERVISOR);
+    if (grant === null) return failure("no supervisor has provided its UDP sockets");
     if ("problem" in grant) return failure(grant.problem);
     const secret = loadHttp3Secret(effective.stateFolder, log);
     return success(
@@ -114,5 +114,3 @@ export class Http3Steering {
 
 const NO_ADDON =
   "the HTTP/3 addon is disabled or could not be built; `patina --version` prints any build error";
-const OLD_SUPERVISOR =
-  "the running supervisor is from a version without HTTP/3, and an upgrade does not replace it; restart Patina once";

@@ -15,7 +15,7 @@ export interface InheritedFds {
   /** One socket per HTTP proxy thread. */
   readonly http: readonly number[];
   readonly https: readonly number[];
-  /** Null if HTTP/3 is off, or if the supervisor does not support it. */
+  /** Null if HTTP/3 is off. */
   readonly http3: Http3Grant | null;
   /** One socket per address of `[proxy.tcp]`, which all threads share. */
   readonly tcp: readonly number[];
@@ -26,8 +26,8 @@ export interface InheritedFds {
   readonly api: readonly number[];
   /** Duplicates of each listener's sockets except the first, for use by replacement threads. */
   readonly spares: { readonly http?: readonly number[]; readonly https?: readonly number[] };
-  /** Names of the listeners whose sockets belong to the service manager. Null under a supervisor of 0.6. */
-  readonly passed: readonly string[] | null;
+  /** Names of the listeners whose sockets belong to the service manager. */
+  readonly passed: readonly string[];
   /** Whether the visitors' sockets refuse connections because the edge has been off for long. */
   readonly isReturning: boolean;
 }
@@ -44,7 +44,7 @@ export function inheritedFds(text: string | undefined): InheritedFds {
     tcp: fds.tcp ?? [],
     api: fds.api ?? [],
     spares: fds.spares ?? {},
-    passed: fds.passed ?? null,
+    passed: fds.passed ?? [],
     isReturning: fds.isReturning ?? false,
   };
 }

@@ -91,7 +91,7 @@ async function removeStale(directory: string, ageMsMax: number): Promise<number>
   return remaining;
 }
 
-/** A process of 0.7 or earlier leaves its file empty, so only the wall clock shows its age. */
+/** A file is empty while it is being written, or if the disk is full. Only the wall clock then shows its age. */
 async function ageOf(file: string): Promise<number> {
   const text = await readFile(file, "utf8");
   return text === "" ? Date.now() - (await stat(file)).mtimeMs : sharedNowMs() - Number(text);

@@ -16,7 +16,8 @@ import type { Watchdog } from "../../watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { FirstTable } from "../table-builder/saved-table/first-table.ts";
 import type { TableReplacement } from "./table/table-replacement.ts";
-import type { ServerThreadHandle } from "./server-thread-handle.ts";
+import type { RelayProcessHandle } from "./relay/relay-process-handle.ts";
+import type { DnsThreadHandle } from "./dns-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { FirstSync } from "./first-sync.ts";
 import type { GlobalReplica } from "./replicas/global-replica.ts";
@@ -49,8 +50,8 @@ interface StatusSubscribers {
   readonly plane: Pick<DataPlane, "setReady" | "setStale" | "handleUpdate" | "address"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
   readonly table: Pick<TableReplacement, "send" | "caughtUp" | "saveNow"> | null;
-  readonly dns?: Pick<ServerThreadHandle, "setReady"> | null;
-  readonly relay?: Pick<ServerThreadHandle, "started"> | null;
+  readonly dns?: Pick<DnsThreadHandle, "setReady"> | null;
+  readonly relay?: Pick<RelayProcessHandle, "started"> | null;
   readonly replica: Pick<RegionalReplica, "send" | "threads">;
   readonly global: Pick<GlobalReplica, "setCurrent" | "known" | "firstSync" | "draining"> | null;
 }

@@ -81,7 +81,8 @@ export class SharedState {
     this.#table = allocateTable(effective, { readers, salt: this.#salt });
     this.#builder = this.#table;
     const declarations = [...PROXY_METRICS, ...REPLICA_METRICS, ...SERVICE_METRICS];
-    this.metrics = MetricSlots.allocate(declarations, this.#threadNames.length);
+    const relayBanks = effective.config.relay.mode === "off" ? 0 : 1;
+    this.metrics = MetricSlots.allocate(declarations, this.#threadNames.length + relayBanks);
     const hasGlobal = effective.mode === "edge" && effective.config.global !== undefined;
     this.globalMetrics = hasGlobal ? allocateGlobalMetrics() : null;
     const { enabled, bytes_max: bytesMax } = effective.config.usage;
@@ -94,6 +95,11 @@ export class SharedState {
   /** The memory of the `LogLevelCell` that all threads share. */
   get logLevel(): SharedArrayBuffer {
     return this.#logLevel.buffer;
+  }
+
+  /** The bank of `metrics` for the relay processes. It follows those of the threads. */
+  get relayBank(): number {
+    return this.#threadNames.length;
   }
 
   /** Names of the HTTP proxy threads other than the main thread. */

@@ -16,13 +16,12 @@ import { spareOf, type InheritedFds } from "./inherited-fds.ts";
 export function loopNames({ mode, config }: EffectiveConfig): readonly string[] {
   const ofAll = ["main", "replica", "store"];
   const ofDns = config.dns === undefined ? [] : ["dns"];
-  const ofRelay = config.relay.mode === "off" ? [] : ["relay"];
-  if (mode === "agent") return [...ofAll, ...(config.dns ? ["table"] : []), ...ofDns, ...ofRelay];
+  if (mode === "agent") return [...ofAll, ...(config.dns ? ["table"] : []), ...ofDns];
   const planes = Array.from({ length: config.proxy.threads - 1 }, (_, index) => {
     return `data-plane-${index + 1}`;
   });
   const ofGlobal = config.global === undefined ? [] : ["global-replica", "global-store"];
-  return [...ofAll, "table", ...planes, ...ofGlobal, ...ofDns, ...ofRelay];
+  return [...ofAll, "table", ...planes, ...ofGlobal, ...ofDns];
 }
 
 /** Returns the options for a process's watchdog. */
@@ -93,7 +92,7 @@ function declarationOf(
   }
   // These threads are replaced without restarting the process.
   if (name === "table") return { name, action: "report", startupStep: "loading the routing table" };
-  if (["global-replica", "dns", "relay"].includes(name)) return { name, action: "report" };
+  if (["global-replica", "dns"].includes(name)) return { name, action: "report" };
   const index = at - FIRST_DATA_PLANE;
   const isPlane = index >= 0 || (name === "main" && effective.mode === "edge");
   const plane = { name, countsProgress: isPlane };

@@ -19,10 +19,6 @@ export const HOST_FAILURES: Readonly<Record<string, readonly [text: string, reme
     "is not running, although the port is open",
     'Set `relay.mode` on that host to "listen" or "on"',
   ],
-  RELAY_OUTDATED: [
-    "runs version 0.5, which this edge cannot use",
-    "Upgrade that host to 0.6 or later",
-  ],
   RELAY_IDENTITY: [
     "did not present a valid certificate of that host",
     "If the host has been replaced, delete its machines. Otherwise, run `patina tls renew` there, and check the clocks",

@@ -74,11 +74,11 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect(conditions.codes()).toEqual(["relay-unreachable"]);
   });
 
-  test("an edge reports a host of version 0.5 as outdated", async () => {
+  test("an edge does not use a relay that does not select HTTP/2", async () => {
     disableSessions(sockets);
     const { open, counts, conditions } = await setUp(sockets);
-    expect((await open()).result).toBe("RELAY_OUTDATED");
-    expect(conditions.messages().join()).toContain("runs version 0.5");
+    expect((await open()).result).toBe("RELAY_PROTOCOL");
+    expect(conditions.codes()).toEqual(["relay-unreachable"]);
     expect(counts.app).toBe(0);
   });
 
@@ -234,7 +234,7 @@ function setUp(sockets: Sockets, setup?: RelaySetup) {
   return setUpRelay(platform, sockets, setup);
 }
 
-/** Makes the relay ignore ALPN, as version 0.5 does. */
+/** Makes the relay ignore ALPN. */
 function disableSessions(sockets: Sockets): void {
   const create = sockets.createTlsServer.bind(sockets);
   const spy = vi.spyOn(sockets, "createTlsServer");

@@ -46,7 +46,6 @@ const entries = [
   "proxy/process/threads/certificate-thread.ts",
   "proxy/process/threads/data-plane-thread.ts",
   "proxy/process/threads/dns-thread.ts",
-  "proxy/process/threads/relay-thread.ts",
   "proxy/process/threads/replica-thread.ts",
   "proxy/process/threads/stdout-thread.ts",
   "proxy/process/threads/store-thread.ts",

@@ -155,15 +155,15 @@ describe("on a minimal Debian", needs("debootstrap"), () => {
     expect(await run("grep start /tmp/invoked")).toBe("start patina.service\n");
   });
 
-  test("the package rejects an upgrade from 0.5 only while a unit is running", async () => {
+  test("the package rejects an upgrade from 0.7 only while a unit is running", async () => {
     const upgradeFrom = (version: string, state: string): Promise<string> =>
       run(`
         mkdir -p /run/systemd/system && cd $(mktemp -d)
         printf '#!/bin/sh\necho ${state}' >systemctl && chmod +x systemctl
         PATH=$PWD:$PATH /var/lib/dpkg/info/patina.preinst upgrade ${version}`);
-    await expect(upgradeFrom("0.5.0", "active")).rejects.toThrow(/runs 0\.5\.0.*up to 0\.6/);
-    expect(await upgradeFrom("0.5.0", "inactive")).toBe("");
-    expect(await upgradeFrom("0.6.0", "active")).toBe("");
+    await expect(upgradeFrom("0.7.0", "active")).rejects.toThrow(/runs 0\.7\.0.*up to 0\.8/);
+    expect(await upgradeFrom("0.7.0", "inactive")).toBe("");
+    expect(await upgradeFrom("0.8.0", "active")).toBe("");
   });
 
   test("purging the package deletes the program, and keeps the config and the data", async () => {

@@ -27,7 +27,7 @@ export class StartupScale {
   }
 }
 
-/** Parses `PATINA_STARTUP_SCALE`, which an older supervisor does not set. */
+/** Parses `PATINA_STARTUP_SCALE`, which is unset without a supervisor. */
 export function parseStartupScale(text: string | undefined): number {
   const factor = Number(text);
   return factor >= 1 ? Math.min(factor, STARTUP_SCALE_MAX) : 1;

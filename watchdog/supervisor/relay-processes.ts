@@ -41,7 +41,7 @@ export class RelayProcesses {
     this.#candidate = this.#create(from, { isCandidate: true });
   }
 
-  /** Completes an upgrade. Without a new relay, the config has turned it off, or is from 0.5. */
+  /** Completes an upgrade. Without a new relay, the config has turned it off. */
   promote({ config }: EdgeConfig): void {
     const previous = this.#active;
     const next = (this.#active = this.#candidate);

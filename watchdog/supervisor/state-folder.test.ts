@@ -28,23 +28,3 @@ test("a process can claim and release a state directory, and a stale lock does n
   releaseStateFolder(state);
   expect(readdirSync(state)).toEqual([]);
 });
-
-test("a supervisor of an earlier release owns the directory through the start time in its PID file", () => {
-  const state = mkdtempSync(join(tmpdir(), "patina-state-"));
-  onTestFinished(() => rmSync(state, { recursive: true }));
-  const file = join(state, "supervisor.pid");
-  const stat = readFileSync(`/proc/${process.ppid}/stat`, "utf8");
-  const contents = `${process.ppid} ${stat.split(") ").at(-1)?.split(" ")[19]}\n`;
-  writeFileSync(file, contents);
-  expect(runningSupervisor(state)).toBe(process.ppid);
-  expect(claimStateFolder(state)).toBe(process.ppid);
-  expect(readFileSync(file, "utf8")).toBe(contents);
-
-  // Without the right start time, the PID may belong to an unrelated process.
-  for (const stale of [`${process.ppid} 1\n`, `${process.ppid}\n`]) {
-    writeFileSync(file, stale);
-    expect(runningSupervisor(state)).toBeNull();
-  }
-  expect(claimStateFolder(state)).toBeNull();
-  expect(readFileSync(file, "utf8")).toBe(`${process.pid}\n`);
-});

@@ -55,7 +55,7 @@ export function claimStateFolder(stateFolder: string): number | null {
   return null;
 }
 
-/** Returns the build of the running supervisor `pid`, or null if its release does not record that. */
+/** Returns the build of the running supervisor `pid`, or null if the record is missing. */
 export function recordedBuild(stateFolder: string, pid: number): SupervisorBuild | null {
   const schema = objectWith<SupervisorBuild & { owner: string }>({
     owner: "string",
@@ -103,8 +103,7 @@ export function releaseStateFolder(stateFolder: string): void {
  * stale lock may name a reused PID, so the process's start time is compared too.
  */
 export function runningSupervisor(stateFolder: string): number | null {
-  // Earlier releases have no lock file, and write the same contents to the PID file.
-  return liveOwner(lockFile(stateFolder)) ?? liveOwner(pidFile(stateFolder));
+  return liveOwner(lockFile(stateFolder));
 }
 
 /** Returns the PID in a lock file if that process is still running, and null otherwise. */

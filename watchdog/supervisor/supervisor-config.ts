@@ -86,7 +86,7 @@ export interface SupervisorConfig {
   readonly readyFiles?: readonly string[] | undefined;
   /**
    * Whether the edge also gets UDP sockets on the address of `https`. They are not in `listen`,
-   * which an upgrade cannot change and which an older supervisor would open as TCP.
+   * which an upgrade cannot change.
    */
   readonly hasHttp3?: boolean;
   /**
@@ -94,10 +94,7 @@ export interface SupervisorConfig {
    * argument.
    */
   readonly edgeEntry: string;
-  /**
-   * Absent if the relay is off. A supervisor of 0.5 ignores it, and a config of 0.5 lacks it. The edge
-   * process then runs the relay in a thread.
-   */
+  /** Absent if the relay is off. */
   readonly relay?: RelayConfig | undefined;
   /** Node executable for the edge. Defaults to the one that runs the supervisor. */
   readonly nodePath?: string;

@@ -5,7 +5,7 @@ import type { HostProcess } from "./host-processes.ts";
 const CURRENT = process.versions.node;
 
 test("outdatedLines names the processes whose Node it cannot check", () => {
-  expect(linesOf({ supervisor: null, relay: null, activeNode: undefined })).toEqual([
+  expect(linesOf({ supervisor: null, relay: null, activeNode: CURRENT })).toEqual([
     "UNKNOWN  this user cannot check the Node of the host's processes (pid 1, 2); run this command as root",
   ]);
 });
@@ -20,14 +20,14 @@ test("outdatedLines compares with the active process if that has a newer Node th
 function linesOf(versions: {
   supervisor: string | null;
   relay: string | null;
-  activeNode: string | undefined;
+  activeNode: string;
 }): string[] {
   const processes: HostProcess[] = [
     { pid: 1, role: "supervisor", node: versions.supervisor },
     { pid: 2, role: "relay", node: versions.relay },
   ];
   return outdatedLines(
-    { pid: 1, version: "0.7.0", isOutdated: false, processes },
+    { pid: 1, version: "0.8.0", isOutdated: false, processes },
     { activeNode: versions.activeNode, installation: { kind: "systemd", unit: "patina" } },
   );
 }

@@ -8,7 +8,7 @@ import { type HostProcess, listHostProcesses } from "./host-processes.ts";
 
 export interface SupervisorStatus {
   readonly pid: number;
-  /** Null if the supervisor is from a release that does not record its version. */
+  /** Null if the record of its build is missing. */
   readonly version: string | null;
   readonly isOutdated: boolean;
   /** The supervisor and the processes that it has started. */
@@ -31,23 +31,21 @@ export function supervisorStatus(stateFolder: string): SupervisorStatus | null {
 }
 
 /** Returns the line with the versions of the edge or agent process. */
-export function versionText(build: Build | undefined): string {
-  if (build === undefined) return "version  Patina 0.7.0 or earlier, which reports no versions";
+export function versionText(build: Build): string {
   return `version  Patina ${build.version}, Node ${build.node}, OpenSSL ${build.openssl}`;
 }
 
 /**
  * Returns a line for a supervisor of another build, and for each process that runs an older Node than this
- * command or the active process. `activeNode` is undefined if that process does not report its version.
+ * command or the active process.
  */
 export function outdatedLines(
   supervisor: SupervisorStatus | null,
-  { activeNode, installation }: { activeNode: string | undefined; installation: Installation },
+  { activeNode, installation }: { activeNode: string; installation: Installation },
 ): string[] {
   if (supervisor === null) return [];
   const { restart } = phrasesOf(installation);
-  const isUpgraded =
-    activeNode !== undefined && isVersionAtLeast(activeNode, process.versions.node);
+  const isUpgraded = isVersionAtLeast(activeNode, process.versions.node);
   const newest = isUpgraded ? activeNode : process.versions.node;
   const children = supervisor.processes.flatMap((one) => {
     const problem = one.role === "supervisor" ? null : oldNodeText(one, newest);
@@ -96,8 +94,7 @@ function supervisorNodeText({ processes }: SupervisorStatus, newest: string): st
 }
 
 function otherBuildText({ isOutdated, version }: SupervisorStatus): string | null {
-  if (!isOutdated) return null;
-  return version === null ? "is from an earlier release" : `is from a different build (${version})`;
+  return isOutdated ? `is from a different build (${version ?? "unknown"})` : null;
 }
 
 function oldNodeText({ node }: HostProcess, newest: string): string | null {

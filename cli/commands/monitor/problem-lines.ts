@@ -14,7 +14,7 @@ export function conditionLines(
   });
 }
 
-/** Older hosts report no problems, and omit the list. */
+/** A host omits the list while its disk is stalled. */
 export function problemLines(problems: readonly FleetProblem[] = []): string[] {
   return conditionLines(
     problems.map((one) => ({ ...one, label: one.severity === "critical" ? "PROBLEM" : "WARNING" })),

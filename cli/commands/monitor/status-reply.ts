@@ -13,11 +13,9 @@ import type { GoneHost } from "./gone-hosts.ts";
 import type { Replicas } from "./replica-lines.ts";
 
 export interface Status extends Replicas {
-  /** Omitted by 0.7 and earlier. */
-  readonly build?: Build;
+  readonly build: Build;
   readonly gossip: string;
-  /** Omitted by 0.4, whose process may still be running after this version was installed. */
-  readonly conditions?: readonly ConditionView[];
+  readonly conditions: readonly ConditionView[];
   /** The QUIC backend. */
   readonly quic?: string | null;
   readonly incarnation: number;

@@ -51,8 +51,7 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   if (options.json === true)
     return printJson({ ...value, removed, global, startup, supervisor, warnings });
   // `patina tls renew` can learn of the removal before the running process does.
-  const isRemovalListed =
-    value.conditions?.some(({ code }) => code === "own-host-removed") === true;
+  const isRemovalListed = value.conditions.some(({ code }) => code === "own-host-removed");
   const { label, remedy } = CONDITIONS["own-host-removed"];
   if (removed === true && !isRemovalListed)
     print(conditionLines([{ label, message: REMOVED_TEXT, remedy }]));
@@ -61,7 +60,7 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   print([
     ...(await statusText(value, options)),
     versionText(value.build),
-    ...outdatedLines(supervisor, { activeNode: value.build?.node, installation }),
+    ...outdatedLines(supervisor, { activeNode: value.build.node, installation }),
     ...warnings.map((line) => `WARNING  ${line}`),
   ]);
   if (global === undefined) return;
@@ -150,7 +149,7 @@ function completenessText(completeness: Status["completeness"]): string[] {
 }
 
 function summary(value: Status, nameById: ReadonlyMap<string, string>): string[] {
-  const { actor, gossip, incarnation, members, needs, store, conditions = [] } = value;
+  const { actor, gossip, incarnation, members, needs, store, conditions } = value;
   // The condition `rows-unresolved` names the differing rows.
   const collection = value.collection && {
     ...value.collection,

@@ -1,27 +1,22 @@
-/**
- * Rejects an upgrade that would put this version in one cluster with hosts of 0.5 or earlier.
- * It checks only the version of this host.
- */
+/** Rejects an upgrade from before the previous release. It checks only this host. */
 import { PatinaError } from "#base/errors.ts";
-import { adminPathOf, type EffectiveConfig } from "../../../proxy/process/effective-config.ts";
-import { adminRequest } from "../admin.ts";
-import type { Status } from "../monitor/status-reply.ts";
+import { isVersionAtLeast } from "../../../scripts/setup/paths.js";
+import { recordedBuild } from "../../../watchdog/supervisor/state-folder.ts";
 
-/** Rejects with `UPGRADE_REFUSED`. `running` is the config of the process that would be replaced. */
-export async function requireUpgradePath(running: EffectiveConfig): Promise<void> {
-  // Every release writes all sections of its schema, and 0.6 introduced this one.
-  if (running.format !== undefined || "sites" in (running.config as object)) return;
-  if (await isAlone(running)) return;
+/**
+ * Throws `UPGRADE_REFUSED` if the supervisor `pid` is too old. A supervisor survives upgrades, so this covers
+ * both a host that runs an older release, and one that has not been restarted since it did.
+ */
+export function requireUpgradePath(stateFolder: string, pid: number): void {
+  const version = recordedBuild(stateFolder, pid)?.version;
+  if (version === undefined || isVersionAtLeast(version, `${PREVIOUS_RELEASE}.0`)) return;
   throw new PatinaError(
     "UPGRADE_REFUSED",
-    "not upgraded: this host runs 0.5 or earlier, and is part of a cluster; upgrade all hosts through" +
-      " each release up to 0.6 first, or stop all of them and start them with this version",
+    `not upgraded: the supervisor is from ${version}, and an upgrade needs ${PREVIOUS_RELEASE} or later.` +
+      ` If all hosts already run ${PREVIOUS_RELEASE}, restart Patina. Otherwise, upgrade them through each release` +
+      ` up to ${PREVIOUS_RELEASE} first, or stop all of them and start them with this version`,
   );
 }
 
-async function isAlone(running: EffectiveConfig): Promise<boolean> {
-  if (running.config.global !== undefined || running.config.uplink !== undefined) return false;
-  const status = (await adminRequest("Status", { adminPath: adminPathOf(running) })) as Status;
-  const peers = status.members.filter(({ state }) => state !== "down");
-  return peers.length + (status.restrictedHosts?.length ?? 0) === 0;
-}
+/** `scripts/packing/debian/preinst` names the same release. */
+const PREVIOUS_RELEASE = "0.8";

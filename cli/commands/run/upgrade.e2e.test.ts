@@ -1,16 +1,14 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
-import { createLogger } from "#base/logger.ts";
+import { expect, test } from "vitest";
 import {
-  adminPathOf,
   readEffectiveConfig,
   writeEffectiveConfig,
 } from "../../../proxy/process/effective-config.ts";
-import { AdminServer } from "../../../replica/admin/admin-server.ts";
+import { claimStateFolder } from "../../../watchdog/supervisor/state-folder.ts";
 import { withAdminToken } from "../../config/admin-token.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { requireUpgradePath } from "./upgrade-path.ts";
@@ -42,38 +40,15 @@ test("replaceProcess rejects when the supervisor exits without reporting a resul
   });
 });
 
-test.each([
-  ["a live peer", { members: [{ state: "alive" }] }, "UPGRADE_REFUSED"],
-  ["a restricted host", { members: [], restrictedHosts: [{}] }, "UPGRADE_REFUSED"],
-  ["only stopped peers", { members: [{ state: "down" }] }, undefined],
-])(
-  "requireUpgradePath for a host of 0.5 with %s decides by the running cluster",
-  async (_, value, code) => {
-    using directory = mkdtempDisposableSync(join(tmpdir(), "patina-upgrade-"));
-    const file = join(directory.path, "patina.toml");
-    writeFileSync(file, '[db]\npath = "patina.db"\n[gossip]\nstandalone = true\n', { mode: 0o600 });
-    const loaded = loadConfig({ file, mode: "agent" });
-    const paths = {
-      stateFolder: directory.path,
-      extensionPath: "/nowhere",
-      deadlinePath: "/nowhere",
-    };
-    const running = readEffectiveConfig(
-      writeEffectiveConfig({ ...loaded, ...paths, mode: "agent" }),
-    );
-    Reflect.deleteProperty(running, "format");
-    Reflect.deleteProperty(running.config, "sites");
-    const server = new AdminServer({
-      path: adminPathOf(running),
-      log: createLogger({ level: "warn", nowMs: Date.now, write: (line) => expect.fail(line) }),
-      async *handler() {
-        yield { kind: "json", value };
-      },
-    });
-    await server.listen();
-    onTestFinished(() => server.close());
-
-    const outcome: unknown = await requireUpgradePath(running).catch((error: unknown) => error);
-    expect((outcome as { code: string } | undefined)?.code).toBe(code);
-  },
-);
+test("requireUpgradePath accepts a supervisor of 0.8 or later, and rejects an older one", () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-upgrade-"));
+  claimStateFolder(directory.path);
+  const file = join(directory.path, "supervisor.json");
+  const record = JSON.parse(readFileSync(file, "utf8")) as object;
+  const upgradeUnder = (version: string): void => {
+    writeFileSync(file, JSON.stringify({ ...record, version }));
+    requireUpgradePath(directory.path, process.pid);
+  };
+  for (const version of ["0.8.0", "0.10.0"]) expect(() => upgradeUnder(version)).not.toThrow();
+  expect(() => upgradeUnder("0.7.0")).toThrow(/from 0\.7\.0.*needs 0\.8.*restart Patina/);
+});

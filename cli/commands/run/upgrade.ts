@@ -89,7 +89,7 @@ export async function replaceProcess(
   checkReplacement(inForce, loaded);
   const pid = runningSupervisor(stateFolder);
   if (pid === null) throw unreachable(stateFolder);
-  await requireUpgradePath(inForce);
+  requireUpgradePath(stateFolder, pid);
   const next = writeEffectiveConfig({
     ...effectiveSourceOf(loaded),
     mode,

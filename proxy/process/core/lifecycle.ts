@@ -68,7 +68,6 @@ export type LifecycleStep =
   | "startDns"
   | "takeOverDns"
   // Relay
-  | "startRelay"
   | "takeOverRelay"
   // Replicas
   | "preloadReplica"
@@ -237,7 +236,6 @@ export class Lifecycle {
     if (this.#isStopping) return;
     // Each thread has its share of the connections, and a full or stalled disk blocks the next step.
     if (this.#isEdge && !listensLast && !this.#isSubstitute) yield "startDataPlaneThreads";
-    if (this.#hasRelay) yield "startRelay";
     yield "openReplica";
     if (this.#isStopping) return;
     yield "openGlobalReplica";
@@ -262,7 +260,6 @@ export class Lifecycle {
     yield* this.#startDnsAndHealth({ hasRoutes: false });
     if (this.#isStopping) return;
     yield "prepareDataPlaneThreads";
-    if (this.#hasRelay) yield "startRelay";
     yield "openReplica";
     if (this.#isStopping) return;
     yield* ["openGlobalReplica", "flushCompileCache", "enterSteady", "awaitClusterData"] as const;
@@ -283,7 +280,6 @@ export class Lifecycle {
     yield* this.#startDnsAndHealth({ hasRoutes });
     if (this.#isStopping) return;
     yield "prepareDataPlaneThreads";
-    if (this.#hasRelay) yield "startRelay";
     yield "openReplicasAndAwaitSync";
     if (this.#hasContainers) yield* ["awaitReplicasOpen", "awaitReplica", "awaitTable"] as const;
     if (this.#isStopping) return;

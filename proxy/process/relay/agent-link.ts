@@ -1,6 +1,6 @@
 /**
  * The relay process's end of its link to the agent. It represents the replica's thread on this process's
- * `ThreadBus`, so that the relay's code is the same in a process and in a thread.
+ * `ThreadBus`.
  */
 import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";

@@ -34,7 +34,7 @@ interface RelayProcessHandleOptions {
   readonly log: Logger;
   readonly logLevel: LogLevelCell;
   readonly metrics: MetricSlots;
-  /** The bank of `metrics` that a relay thread would write. */
+  /** The bank of `metrics` that receives the relays' values. */
   readonly bank: number;
   readonly send: (message: ToRelay) => void;
 }

@@ -8,12 +8,12 @@ import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { standpointOf } from "../../config/host-role.ts";
 import { DnsServer } from "../../dns/dns-server.ts";
 import { sharedNowMs } from "../../threads/shared-clock.ts";
-import type { ServerThreadData } from "../server-thread-handle.ts";
+import type { DnsThreadData } from "../dns-thread-handle.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { ThreadCommand } from "./messages.ts";
 import { createThreadLog } from "./thread-log.ts";
 
-const data = workerData as ServerThreadData & Required<Pick<ServerThreadData, "table">>;
+const data = workerData as DnsThreadData;
 const { dns, replica } = data.effective.config;
 assert(dns !== undefined, "the DNS thread runs only with [dns]");
 const loop = attachLoop(data.beat);

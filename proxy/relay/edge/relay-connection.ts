@@ -116,7 +116,7 @@ export class RelayConnection {
     const { socket } = this;
     const peer = peers.admit(socket, certificateOf(socket));
     if (peer?.name !== name) return this.#fail("RELAY_IDENTITY");
-    if (onSession !== undefined && !isHttp2) return this.#fail("RELAY_OUTDATED");
+    if (onSession !== undefined && !isHttp2) return this.#fail("RELAY_PROTOCOL");
     this.#state = "verified";
     if (socket instanceof HandleSocket) socket.requireCloseNotify();
     const fd = descriptorOf(socket);

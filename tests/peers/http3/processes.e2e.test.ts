@@ -1,17 +1,16 @@
 /** Tests HTTP/3 with third-party clients against real edge processes, across upgrades and crashes. */
 import { execFileSync, spawn } from "node:child_process";
 import { X509Certificate, createHash, randomBytes } from "node:crypto";
-import { mkdtempDisposableSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { success } from "#base/result.ts";
 import { endProcess } from "../../../bench/support/local-cluster.ts";
 import { freePorts } from "../../../cli/demo/ports.ts";
 import { makeCustomCertificate } from "../../../proxy/testing/custom-certificates.ts";
 import { Http3Sockets } from "../../../watchdog/supervisor/http3-sockets.ts";
 import { callPatina } from "../../support/command-fixture.ts";
-import { earlierTree, RELEASES } from "../../support/earlier-tree.ts";
 import { textOfPage } from "../http2/chromium.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { until } from "../../support/request-fixture.ts";
@@ -363,33 +362,6 @@ test(
     edge.finishSlowResponses();
     expect(String((await slow.read()).body)).toBe("begun and ended");
     await after.close();
-  },
-);
-
-// Runs only in the full suite, because CI starts no release but the previous one.
-test.runIf(IS_FULL)(
-  "under a supervisor of version 0.1, the edge serves TCP, and HTTP/3 works after a restart",
-  needs("quic-go"),
-  async (context) => {
-    const code = await earlierTree(RELEASES["0.1"]);
-    if (!code.ok) return context.skip(code.error);
-    onTestFinished(() => rmSync(code.value, { recursive: true, force: true }));
-    // An upgrade from an earlier release stops if the API has no token.
-    const config = { api: { authz: { "bearer-token": "token-of-both-releases" } } };
-    await using edge = await Http3Edge.start({
-      code: code.value,
-      config,
-      proxy: { http3: undefined },
-    });
-    await edge.upgrade({ http3: true });
-    expect((await edge.host.logged("http3-unavailable"))["msg"]).toContain("restart Patina once");
-    const head = await edge.headOf("app.test");
-    expect([head.status, head["alt-svc"]]).toEqual(["200", undefined]);
-    await edge.host.end();
-    edge.host.start({ code: ROOT });
-    await edge.host.routes("app.test", "ok");
-    using client = new Http3Client("quic-go");
-    await connectMany(client, edge, 1);
   },
 );
 

@@ -42,7 +42,6 @@ export type HoldReply =
 
 interface ListeningHandle {
   readonly fd: number;
-  setNoDelay(isOn: boolean): number;
 }
 
 type Socket = Server | BoundSocket;
@@ -74,8 +73,6 @@ function hold(opened: readonly Socket[], wanted: readonly HoldRequest[]): void {
     if (socket instanceof BoundSocket) return { fd: socket.fd(), port };
     // Node has no public API for a server's descriptor.
     const { _handle: handle } = socket as unknown as { readonly _handle: ListeningHandle };
-    // Accepted sockets inherit this option. An edge of 0.6 does not set it on a socket that its threads share.
-    handle.setNoDelay(true);
     return { fd: handle.fd, port };
   });
   postReply({ kind: "held", sockets });

@@ -1,4 +1,4 @@
-/** The main thread's handle on the DNS or relay thread, which it replaces after a crash or a stall. */
+/** The main thread's handle on the DNS thread, which it replaces after a crash or a stall. */
 import { Worker } from "node:worker_threads";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -10,54 +10,49 @@ import { SupervisedThread, type FailureCause } from "../threads/supervised-threa
 import { stopThread } from "./threads/data-plane-threads.ts";
 import type { ThreadCommand, ThreadData } from "./threads/messages.ts";
 
-export interface ServerThreadData extends ThreadData {
-  /** The routing table, which only the DNS thread reads. */
-  readonly table?: SharedTablePlan;
+export interface DnsThreadData extends ThreadData {
+  readonly table: SharedTablePlan;
   /** Whether the routing table is complete enough to answer from. */
   readonly isReady: boolean;
   /** Whether the previous process may still be listening. */
   readonly isUpgrade: boolean;
 }
 
-interface ServerThreadHandleOptions {
+interface DnsThreadHandleOptions {
   readonly watchdog: Pick<Watchdog, "recordCrash" | "markExited">;
   readonly log: Logger;
-  readonly name: keyof typeof THREADS;
-  readonly data: Omit<ServerThreadData, "isReady" | "isUpgrade">;
-  readonly onReplaced?: (cause: FailureCause) => void;
+  readonly data: Omit<DnsThreadData, "isReady" | "isUpgrade">;
+  readonly onReplaced: (cause: FailureCause) => void;
 }
 
-export class ServerThreadHandle {
-  /** After `start`, resolves when the thread has first tried to listen. */
-  started: Promise<unknown> = Promise.resolve();
-  readonly #options: ServerThreadHandleOptions;
+export class DnsThreadHandle {
+  readonly #options: DnsThreadHandleOptions;
   readonly #supervisor: SupervisedThread;
   #thread: { readonly worker: Worker; readonly ended: Promise<unknown> } | null = null;
   #isReady = false;
 
-  constructor(options: ServerThreadHandleOptions) {
+  constructor(options: DnsThreadHandleOptions) {
     this.#options = options;
-    const { watchdog, log, name, data, onReplaced } = options;
+    const { watchdog, log, data, onReplaced } = options;
     this.#supervisor = new SupervisedThread(RESTART_POLICY, {
       terminate: async ({ cause, error }, { waitMs }) => {
-        const text = `the ${THREADS[name].title} thread failed and is being restarted: ${errorText(error)}`;
-        if (name === "dns") log.error("dns-thread-lost", text, { cause, waitMs });
-        else log.error("relay-thread-lost", text, { cause, waitMs });
+        const text = `the DNS thread failed and is being restarted: ${errorText(error)}`;
+        log.error("dns-thread-lost", text, { cause, waitMs });
         await this.#thread?.worker.terminate();
-        watchdog.markExited(name);
+        watchdog.markExited(LOOP);
         MetricSlots.attach(data.metrics).writer(data.bank).resetGauges();
         // The table thread cannot reuse memory while a read is unfinished.
-        if (data.table !== undefined) forgetReader(data.table);
+        forgetReader(data.table);
       },
       start: () => void this.#startThread(false),
-      onRestarted: ({ cause }) => onReplaced?.(cause),
+      onRestarted: ({ cause }) => onReplaced(cause),
     });
   }
 
   /** Starts the thread, which binds its addresses in the background. */
   start(): void {
     this.#supervisor.supervise();
-    this.started = this.#startThread(false);
+    void this.#startThread(false);
   }
 
   /**
@@ -79,42 +74,36 @@ export class ServerThreadHandle {
   /** Replaces the thread. Called after the watchdog has confirmed a stall. */
   stalled(): void {
     const error = new PatinaError("INTERNAL", "its event loop has stalled");
-    this.#supervisor.fail({ loop: this.#options.name, cause: "stall", error });
+    this.#supervisor.fail({ loop: LOOP, cause: "stall", error });
   }
 
-  /** Stops the thread. The relay first drains its connections for up to `deadlineMs`. */
-  async stop(deadlineMs = 0, { hasSuccessor = false } = {}): Promise<void> {
+  async stop(): Promise<void> {
     this.#supervisor.release();
-    if (this.#thread !== null) await stopThread(this.#thread, { deadlineMs, leave: !hasSuccessor });
-    this.#options.watchdog.markExited(this.#options.name);
+    if (this.#thread !== null) await stopThread(this.#thread, { deadlineMs: 0, leave: true });
+    this.#options.watchdog.markExited(LOOP);
   }
 
   /** Resolves with the reasons why the thread is not listening after its first attempt. */
   #startThread(isUpgrade: boolean): Promise<readonly string[]> {
-    const { watchdog, name, data } = this.#options;
-    const worker = new Worker(THREADS[name].url, {
-      name,
-      workerData: { ...data, isReady: this.#isReady, isUpgrade } satisfies ServerThreadData,
+    const { watchdog, data } = this.#options;
+    const worker = new Worker(new URL("./threads/dns-thread.ts", import.meta.url), {
+      name: LOOP,
+      workerData: { ...data, isReady: this.#isReady, isUpgrade } satisfies DnsThreadData,
     });
     worker.on("error", (error) => {
-      watchdog.recordCrash(name, error, "report");
-      this.#supervisor.fail({ loop: name, cause: "crash", error });
+      watchdog.recordCrash(LOOP, error, "report");
+      this.#supervisor.fail({ loop: LOOP, cause: "crash", error });
     });
     const ended = new Promise((resolve) => worker.once("exit", resolve));
     this.#thread = { worker, ended };
     return new Promise((resolve) => {
       worker.once("message", resolve);
-      worker.once("exit", () =>
-        resolve([`the ${THREADS[name].title} thread exited before it was listening`]),
-      );
+      worker.once("exit", () => resolve(["the DNS thread exited before it was listening"]));
     });
   }
 }
 
-const THREADS = {
-  dns: { title: "DNS", url: new URL("./threads/dns-thread.ts", import.meta.url) },
-  relay: { title: "relay", url: new URL("./threads/relay-thread.ts", import.meta.url) },
-};
+const LOOP = "dns";
 
 const RESTART_POLICY: RestartPolicy = {
   restartsMax: Infinity,

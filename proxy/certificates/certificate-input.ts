@@ -1,11 +1,13 @@
 /** Assembles a certificate chain and its key from files in any order and any common format. */
 import { execFile } from "node:child_process";
 import { createPrivateKey, KeyObject, X509Certificate } from "node:crypto";
+import { isIP } from "node:net";
 import { fileURLToPath } from "node:url";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { serialQueue } from "#base/serial-task.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { chainOf, namesOf, warningsOf } from "../tls/certificate-files.ts";
+import { publishedForm } from "../tls/core/server-names.ts";
 import { invalidCertificate } from "./errors.ts";
 import {
   decodeFile,
@@ -22,7 +24,7 @@ interface CertificateInput {
 }
 
 export interface AssembledCertificate extends TlsCertificate {
-  /** The DNS names that the certificate is valid for. */
+  /** The names under which the certificate is stored by default. See `hostnamesOf`. */
   readonly names: readonly string[];
   readonly notAfterMs: number;
   /** Descriptions of ignored files, and of problems that make some clients reject the certificate. */
@@ -73,8 +75,18 @@ export function assembleLeaf(
   };
 }
 
+/**
+ * Returns a certificate's DNS names, or its IP addresses if it has none. A customer's certificate that also
+ * lists an edge's address must not become the one for clients without SNI as a side effect.
+ */
 export function hostnamesOf(leaf: X509Certificate): string[] {
-  return [...new Set(namesOf(leaf))].filter((name) => !IP_ADDRESS.test(name));
+  const names = [...new Set(namesOf(leaf))].filter((name) => !IP_ADDRESS.test(name));
+  return names.length > 0 ? names : addressesOf(leaf);
+}
+
+/** Returns a certificate's IP addresses in the form of published hostnames. */
+export function addressesOf(leaf: X509Certificate): string[] {
+  return [...new Set(namesOf(leaf))].filter((name) => isIP(name) !== 0).map(publishedForm);
 }
 
 interface DecodedFile extends InputFile {

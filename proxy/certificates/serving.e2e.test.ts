@@ -16,6 +16,7 @@ import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { makeCustomCertificate as make } from "../testing/custom-certificates.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
+import { publishedForm } from "../tls/core/server-names.ts";
 import { TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { TlsCertificates } from "../tls/tls-certificates.ts";
 import { CertificateLookup } from "./certificate-lookup.ts";
@@ -72,6 +73,22 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     await edge.add("own", "own.a.test");
     const served = await Promise.all(["own.a.test", "x.a.test", "b.test", ""].map(edge.served));
     expect(served).toEqual(["own", "default", "default", "default"]);
+  });
+
+  test("a client without SNI gets the stored certificate of the address that it has dialed, and no other", async () => {
+    const edge = await start(sockets, { fileFor: "a.test" });
+    await edge.add("other address", "127.0.0.2");
+    await edge.add("numeric wildcard", "*.0.0.1");
+    expect(await edge.served("")).toBe("file");
+    await edge.add("address", "127.0.0.1");
+    expect([await edge.served(""), await edge.served("b.test")]).toEqual(["address", "file"]);
+  });
+
+  test("behind NAT, a client without SNI gets the stored certificate of the public address", async () => {
+    const edge = await start(sockets, { publicAddress: "2001:db8::1" });
+    await expect(edge.served("")).rejects.toThrow(/unrecognized name/);
+    await edge.add("public", "2001:db8::1");
+    expect(await edge.served("")).toBe("public");
   });
 
   test("a slow lookup suspends only its own handshake", async () => {
@@ -227,7 +244,13 @@ function skip(ms: number): void {
 
 async function start(
   sockets: Sockets,
-  options: { fileFor?: string; secret?: Buffer; alpn?: "none"; defaultName?: string } = {},
+  options: {
+    fileFor?: string;
+    secret?: Buffer;
+    alpn?: "none";
+    defaultName?: string;
+    publicAddress?: string;
+  } = {},
 ) {
   const { store, database, directory, keyFile } = memoryCertificateStore({ isOnDisk: true });
   const [logged, lookups]: [string[], string[]] = [[], []];
@@ -261,6 +284,7 @@ async function start(
     certificates: new TlsCertificates(files, "TLSv1.2"),
     stored,
     defaultName: options.defaultName,
+    publicAddressOf: () => options.publicAddress,
     ticketSecrets: options.secret && (() => [options.secret!]),
     minVersion: "TLSv1.2",
     handshakeMs: 60_000,
@@ -327,8 +351,8 @@ async function start(
       const notAfterMs = Date.now() + (of.hours ?? 1_000) * HOUR_MS;
       const leaf = await make({ subject: `CN=${label}`, issuer, names: [name], notAfterMs });
       const certificate = { chain: leaf.pem + issuer.pem, key: leaf.keyPem };
-      await store.putCertificate(name, of.source ?? "uploaded", certificate);
-      await changed(name);
+      await store.putCertificate(publishedForm(name), of.source ?? "uploaded", certificate);
+      await changed(publishedForm(name));
     },
   };
 }

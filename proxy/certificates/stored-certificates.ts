@@ -4,6 +4,7 @@
  */
 import { LruCache } from "#base/lru-cache.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
+import { publishedForm, wildcardFor } from "../tls/core/server-names.ts";
 import type { Certificates, StoredCertificateSource } from "../tls/tls-acceptor.ts";
 import type { ThreadBus } from "../threads/thread-bus.ts";
 import {
@@ -13,7 +14,7 @@ import {
   type LookupResult,
 } from "./topics.ts";
 
-/** The cached result for one stored name, which is a hostname or a wildcard. */
+/** The cached result for one stored name, which is a hostname, a wildcard or an IP address. */
 interface Entry {
   readonly certificates: Certificates | null;
   readonly notAfterMs: number;
@@ -47,7 +48,7 @@ export class StoredCertificates implements StoredCertificateSource {
 
   find(name: string): Certificates | null | Promise<Certificates | null> {
     if (name.length > NAME_LENGTH_MAX) return null;
-    const exact = this.#entryOf(name);
+    const exact = this.#entryOf(publishedForm(name));
     if (exact instanceof Promise) return exact.then((entry) => this.#orWildcard(name, entry));
     return this.#orWildcard(name, exact);
   }
@@ -67,11 +68,11 @@ export class StoredCertificates implements StoredCertificateSource {
 
   /** Prefers a valid certificate for the exact name, then a valid wildcard, then an expired one. */
   #orWildcard(name: string, exact: Entry): Certificates | null | Promise<Certificates | null> {
-    const dot = name.indexOf(".");
-    if (exact.notAfterMs > Date.now() || dot <= 0) return exact.certificates;
+    const wildcardName = exact.notAfterMs > Date.now() ? null : wildcardFor(name);
+    if (wildcardName === null) return exact.certificates;
     const choose = ({ certificates, notAfterMs }: Entry): Certificates | null =>
       notAfterMs > Date.now() ? certificates : (exact.certificates ?? certificates);
-    const wildcard = this.#entryOf(`*${name.slice(dot)}`);
+    const wildcard = this.#entryOf(wildcardName);
     return wildcard instanceof Promise ? wildcard.then(choose) : choose(wildcard);
   }
 

@@ -41,6 +41,7 @@ const addressOnly = await issueServerCertificate(
   await createCertificateAuthority({ nowMs: NOW_MS }),
   { nowMs: NOW_MS, addresses: ["192.0.2.1"] },
 );
+const nameless = await make({ subject: "CN=nameless", issuer, names: ["1.2.3"], ...days(-1, 90) });
 const spareKey = stagingCa.keyPem;
 const FULL = current.pem + issuer.pem;
 const CSR = "-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n";
@@ -207,12 +208,28 @@ test.each([
   ["is not a certificate or key", { "a.crt": "", "a.key": spareKey }],
   ["no password was given", { ...pairAt("blog", blog), "a.pem": FULL + lockedKey }],
   ["has a damaged PEM block", { "a.pem": current.keyPem + FULL.slice(0, -100) }],
-  ["valid for no hostname", { "a.pem": addressOnly.certificatePem + addressOnly.keyPem }],
+  ["valid for no hostname", { "a.pem": nameless.pem + nameless.keyPem }],
   ["no such file", { "a.crt": { link: "nowhere" } }],
 ])("a certificate that is not added is logged once with: %s", async (text, files) => {
   const { scan, chainOf, warnings } = open();
   await scan(files);
   expect([await chainOf(), warnings]).toEqual([null, [expect.stringContaining(text)]]);
+});
+
+test("a certificate is stored for its IP addresses only if it has no DNS name", async () => {
+  const { scan, chainOf } = open();
+  const mixed = await make({
+    subject: "CN=mixed",
+    issuer,
+    names: [SHOP, "192.0.2.2"],
+    ...days(-1, 90),
+  });
+  await scan({
+    "a.pem": addressOnly.certificatePem + addressOnly.keyPem,
+    "b.pem": mixed.pem + mixed.keyPem,
+  });
+  const chains = await Promise.all(["192.0.2.1", SHOP, "192.0.2.2"].map(chainOf));
+  expect(chains.map((chain) => chain !== null)).toEqual([true, true, false]);
 });
 
 test("a renewal without its chain does not replace a complete certificate until the chain arrives", async () => {

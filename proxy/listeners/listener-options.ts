@@ -17,6 +17,7 @@ import { ClientAuthorities } from "../tls/client-authorities.ts";
 import type { ProcessLimits } from "../exchange/core/process-limits.ts";
 import type { HttpListenerOptions, ListenSource } from "./http-listener.ts";
 import type { TlsAcceptorOptions, TlsObserver } from "../tls/tls-acceptor.ts";
+import { publicAddressFinder } from "../tls/core/public-address.ts";
 import { TlsCertificates } from "../tls/tls-certificates.ts";
 import { EdgeKeyFile } from "../certificates/edge-keys.ts";
 import { StoredCertificates } from "../certificates/stored-certificates.ts";
@@ -44,7 +45,7 @@ interface ListenerDependencies {
  * Returns the options of each listener, starting with plain HTTP. Throws `CERTIFICATE_UNREADABLE`.
  */
 export function listenerOptionsOf(
-  config: Pick<PatinaConfig, "certificates" | "global" | "proxy" | "replica" | "sources">,
+  config: Pick<PatinaConfig, "acme" | "certificates" | "global" | "proxy" | "replica" | "sources">,
   fds: { readonly http: number | null; readonly https: number | null },
   dependencies: ListenerDependencies,
 ): Omit<HttpListenerOptions, "engine">[] {
@@ -104,6 +105,7 @@ export function listenerOptionsOf(
       certificates: new TlsCertificates(tls.certificates, minVersion),
       minVersion,
       onUnmatched: dependencies.onUnmatched,
+      publicAddressOf: publicAddressFinder(config.acme?.addresses ?? []),
       speaksHttp2: proxy.http2,
       handshakeMs: proxy.head_timeout_ms,
       ...edgeKeyOptionsOf(config, dependencies),

@@ -1,5 +1,6 @@
 /** Creates test certificates with properties that `patina tls` never produces but other CAs do. */
 import { webcrypto } from "node:crypto";
+import { isIP } from "node:net";
 import type { Extension } from "@peculiar/x509";
 import { provideReflectMetadata } from "../../replica/driver/certificates/reflect-metadata.ts";
 
@@ -9,7 +10,7 @@ export interface CustomCertificateOptions {
   readonly subject: string;
   /** The signing certificate. If absent, the certificate is self-signed. */
   readonly issuer?: CustomCertificate;
-  /** DNS names for subjectAltName. If absent, the extension is omitted. */
+  /** DNS names and IP addresses for subjectAltName. If absent, the extension is omitted. */
   readonly names?: readonly string[];
   /** Uses an RSA key instead of the default P-256. */
   readonly isRsa?: boolean;
@@ -47,7 +48,9 @@ export async function makeCustomCertificate(
   const keys = await webcrypto.subtle.generateKey(isRsa ? RSA : ECDSA, true, ["sign", "verify"]);
   const extensions: Extension[] = [];
   if (names !== undefined) {
-    const entries = names.map((value) => ({ type: "dns" as const, value }));
+    const entries = names.map(
+      (value) => ({ type: isIP(value) === 0 ? "dns" : "ip", value }) as const,
+    );
     extensions.push(new x509.SubjectAlternativeNameExtension(entries));
   }
   if (options.caDepth !== undefined)

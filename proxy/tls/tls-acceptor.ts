@@ -75,6 +75,8 @@ export interface TlsAcceptorOptions {
   readonly onUnmatched?: ((name: string) => void) | undefined;
   /** The name of the stored certificate for clients whose server name matches no other. */
   readonly defaultName?: string | undefined;
+  /** Returns the address that a client has dialed if NAT has changed it to `localAddress`, where that is known. */
+  readonly publicAddressOf?: ((localAddress: string) => string | undefined) | undefined;
   readonly minVersion: "TLSv1.2" | "TLSv1.3";
   /** Whether clients are offered HTTP/2. Default true. */
   readonly speaksHttp2?: boolean;
@@ -193,12 +195,15 @@ export class TlsAcceptor {
 
   /**
    * Selects the certificates for a server name, or returns null if there are none. Without SNI, only a
-   * certificate file for the local address can match.
+   * certificate for the address that the client has dialed can match.
    */
   handshakeFor(name: string | null, localAddress: () => string): Pending<TlsHandshake | null> {
     if (name !== null) return this.#handshakeForName(plainName(name));
     const address = clientAddress(localAddress());
-    return this.#orDefault(this.#options.certificates.choiceFor(address), "");
+    return andThen(this.#find(address), (own) => {
+      const outside = own === null ? this.#options.publicAddressOf?.(address) : undefined;
+      return this.#orDefault(outside === undefined ? own : this.#find(outside), "");
+    });
   }
 
   /** Prepares a QUIC handshake, as `accept` would for TCP. Returns null if that is not possible. */
@@ -302,17 +307,21 @@ export class TlsAcceptor {
   }
 
   #handshakeForName(name: string): Pending<TlsHandshake | null> {
-    const { certificates, stored } = this.#options;
-    const found = certificates.choiceFor(name) ?? stored?.find(name) ?? null;
-    if (found instanceof Promise) return found.then((loaded) => this.#orDefault(loaded, name));
-    return this.#orDefault(found, name);
+    return this.#orDefault(this.#find(name), name);
   }
 
-  #orDefault(own: Certificates | null, name: string): Pending<TlsHandshake | null> {
+  #find(name: string): Pending<Certificates | null> {
+    const { certificates, stored } = this.#options;
+    return certificates.choiceFor(name) ?? stored?.find(name) ?? null;
+  }
+
+  #orDefault(match: Pending<Certificates | null>, name: string): Pending<TlsHandshake | null> {
     const { stored, defaultName } = this.#options;
-    const found = own ?? (defaultName === undefined ? null : stored?.find(defaultName)) ?? null;
-    if (found instanceof Promise) return found.then((loaded) => this.#handshakeWith(loaded, name));
-    return this.#handshakeWith(found, name);
+    const found = andThen(
+      match,
+      (own) => own ?? (defaultName === undefined ? null : stored?.find(defaultName)) ?? null,
+    );
+    return andThen(found, (loaded) => this.#handshakeWith(loaded, name));
   }
 
   #handshakeWith(found: Certificates | null, name: string): TlsHandshake | null {
@@ -358,6 +367,11 @@ export class TlsAcceptor {
 }
 
 type Pending<Value> = Value | Promise<Value>;
+
+/** Like `Promise.then`, but stays synchronous for a value that is already known. */
+function andThen<From, To>(value: Pending<From>, next: (value: From) => Pending<To>): Pending<To> {
+  return value instanceof Promise ? value.then(next) : next(value);
+}
 
 /** Buffers what the client sends until its certificate is known, and then calls `start`. */
 async function suspend(

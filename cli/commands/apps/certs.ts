@@ -3,7 +3,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { usageError } from "../../errors.ts";
-import { assemble } from "../../../proxy/certificates/certificate-input.ts";
+import { addressesOf, assemble } from "../../../proxy/certificates/certificate-input.ts";
 import type { ResealResult } from "../../../proxy/certificates/certificate-store.ts";
 import { edgeKeyError } from "../../../proxy/certificates/errors.ts";
 import type {
@@ -39,6 +39,11 @@ export async function add(paths: readonly string[], options: AddOptions): Promis
   const hostnames = options.hostname ?? names;
   if (hostnames.length === 0) throw usageError("the certificate names no hostname");
   for (const warning of warnings) remark(`warning: ${warning}`);
+  const omitted = addressesOf(new X509Certificate(chain)).filter((one) => !names.includes(one));
+  if (options.hostname === undefined && omitted.length > 0)
+    remark(
+      `note: to serve it to clients without SNI too, add it again with --hostname ${omitted.join(" ")}`,
+    );
   await writeEach(hostnames, options, async (api, hostname) => {
     const body = { certificate: chain, key };
     const call = { method: "PUT", path: objectPath(KIND, hostname), body } as const;

@@ -8,6 +8,8 @@ const names = new ServerNames(
     ["*.example", "all"],
     ["deep.shop.example", "deep"],
     ["192.0.2.1", "address"],
+    ["*.0.2.2", "numeric wildcard"],
+    ["2001:db8::1", "IPv6"],
   ]),
 );
 
@@ -22,6 +24,8 @@ test.each([
   [".example", null],
   ["*.example", "all"],
   ["192.0.2.1", "address"],
+  ["192.0.2.2", null],
+  ["[2001:db8::1]", "IPv6"],
   ["", null],
 ])("the certificate for %s is %s", (name, expected) => {
   expect(names.find(name)).toBe(expected);

@@ -1,7 +1,8 @@
 /**
  * Matches the server name that a client requests (SNI) to a certificate. An exact match wins over a
- * wildcard, and `*` matches exactly one label (RFC 9110 section 4.3.4).
+ * wildcard, and `*` matches exactly one label (RFC 9110 section 4.3.4) of a name that is not an IP address.
  */
+import { ipv4Bytes } from "#base/net/ip-address.ts";
 import { clientAddress } from "../../sockets/core/client-address.ts";
 
 /**
@@ -15,15 +16,25 @@ export class ServerNames<Value> {
     this.#valueByName = valueByName;
   }
 
-  /** Returns the value for a name sent by a client, or null if nothing matches. */
+  /** Returns the value for a name or an IP address, with or without brackets, or null if nothing matches. */
   find(name: string): Value | null {
-    const key = plainName(name);
+    const key = plainName(name.startsWith("[") ? name.slice(1, -1) : name);
     const exact = this.#valueByName.get(key);
     if (exact !== undefined) return exact;
-    const dot = key.indexOf(".");
-    if (dot <= 0) return null;
-    return this.#valueByName.get(`*${key.slice(dot)}`) ?? null;
+    const wildcard = wildcardFor(key);
+    return wildcard === null ? null : (this.#valueByName.get(wildcard) ?? null);
   }
+}
+
+/** Returns the wildcard that covers a normalized name, or null if there is none. */
+export function wildcardFor(name: string): string | null {
+  const dot = name.indexOf(".");
+  return dot <= 0 || ipv4Bytes(name) !== null ? null : `*${name.slice(dot)}`;
+}
+
+/** Puts an IPv6 address in brackets, as in a published hostname. Returns any other name unchanged. */
+export function publishedForm(name: string): string {
+  return name.includes(":") && !name.startsWith("[") ? `[${name}]` : name;
 }
 
 /** Normalizes a host name for comparison: lower case and without a trailing dot. */

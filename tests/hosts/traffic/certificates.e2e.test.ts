@@ -89,6 +89,21 @@ test("patina certs adds, replaces, lists and removes a certificate, and rejects 
   expect((await worker!.api("GET", "/v1/certificates/a.test")).status).toBe(404);
 });
 
+test("patina certs add serves a certificate without SNI if it has only addresses, or on request", async () => {
+  const file = join(directory, "address.pem");
+  await writeCertificate(file, "address", "127.0.0.1", "::1");
+  expect((await certs(worker!, "add", file)).stdout).toMatch(/^127.0.0.1: added.*\n\[::1\]: added/);
+  await servedEverywhere("", "address");
+  await writeCertificate(file, "customer", "customer.test", "127.0.0.1");
+  expect((await certs(worker!, "add", file)).stderr).toContain("--hostname 127.0.0.1");
+  await servedEverywhere("customer.test", "customer");
+  await servedEverywhere("", "address");
+  await certs(worker!, "add", file, "--hostname", "127.0.0.1");
+  await servedEverywhere("", "customer");
+  await certs(worker!, "rm", "127.0.0.1", "::1", "customer.test");
+  await servedEverywhere("", null);
+});
+
 test("a session resumes on the other region's edge, and certificates are served after a crash", async () => {
   await servedEverywhere("watched.test", "watched");
   const { session } = await visit(ports[0]!, "watched.test");
@@ -129,8 +144,8 @@ function certs(host: TestHost, ...words: string[]) {
   return callPatina(["certs", ...words, "--config", host.configFile]);
 }
 
-async function writeCertificate(file: string, label: string, name: string): Promise<void> {
-  const leaf = await makeCustomCertificate({ subject: `CN=${label}`, issuer, names: [name] });
+async function writeCertificate(file: string, label: string, ...names: string[]): Promise<void> {
+  const leaf = await makeCustomCertificate({ subject: `CN=${label}`, issuer, names });
   writeFileSync(file, issuer.pem + leaf.keyPem + leaf.pem);
 }
 

@@ -118,7 +118,9 @@ function readSecret({ data }: Secret): Result<readonly string[], string> {
     createSecureContext({ cert: certificate.chain, key: certificate.key });
     return success(
       names
-        .filter((name) => HOSTNAME.test(name) && !name.endsWith(DEFAULT_CERTIFICATE_SUFFIX))
+        .filter((name) => HOSTNAME.test(name))
+        // A namespace must not choose the certificate for unknown names, or for clients without SNI.
+        .filter((name) => !name.endsWith(DEFAULT_CERTIFICATE_SUFFIX) && !IPV4_ENDING.test(name))
         .slice(0, NAMES_MAX),
     );
   } catch (error) {
@@ -129,6 +131,8 @@ function readSecret({ data }: Secret): Result<readonly string[], string> {
 /** Parsing delays the changes of all namespaces. */
 const SETTINGS_LENGTH_MAX = 32_768;
 const HOSTNAME = /^(?:\*\.)?[a-z0-9][a-z0-9.-]{0,252}$/;
+/** Matches an IPv4 address, and a wildcard such as `*.0.2.1` that would seem to cover one. */
+const IPV4_ENDING = /\.\d+$/;
 /** Public CAs allow at most 250 names, and each becomes a replicated row. */
 const NAMES_MAX = 250;
 /** Loopback and link-local addresses, which lead to the edge itself or to a cloud's metadata service. */

@@ -201,6 +201,7 @@ export class Engine implements ListenerEngine {
       forwardTcp: isGateway ? forwardTcp : null,
       onClosed: (peer) => {
         this.#parts.bindings.release(peer);
+        this.#parts.authSessions.release(peer);
         this.#parts.clientCharges.release(peer);
         observer.connectionClosed();
         if (this.connectionCount === 0) this.#whenEmpty?.();

@@ -12,6 +12,7 @@ import type { RequestMeters } from "../usage/request-meter.ts";
 import type { Waker } from "../upstream/types.ts";
 import { AppPolicies, type PolicySources } from "./app-policy.ts";
 import { ClientCharges } from "./client-charges.ts";
+import { AuthSessions } from "../upstream/auth-sessions.ts";
 import { ConnectionBindings } from "../upstream/connection-bindings.ts";
 import { BlockPool } from "./core/body-buffer.ts";
 import { Deadlines, type DeadlineEntry } from "../sockets/core/deadlines.ts";
@@ -91,6 +92,7 @@ export class EngineParts {
   readonly shedder: LoadShedder;
   readonly clientCharges: ClientCharges;
   readonly bindings: ConnectionBindings;
+  readonly authSessions: AuthSessions;
   readonly blocks: BlockPool;
   readonly unread: UnreadResponses;
   readonly policies: AppPolicies;
@@ -117,6 +119,7 @@ export class EngineParts {
       },
     });
     this.bindings = new ConnectionBindings(settings.router, this.queue);
+    this.authSessions = new AuthSessions((poolKey) => settings.pool.retire(poolKey));
     this.blocks = new BlockPool(limits.blocks, poison);
     this.unread = new UnreadResponses(limits.unread, this.deadlines);
     this.policies = new AppPolicies(settings, this.deadlines, this.shedder);

@@ -5,6 +5,7 @@
 import type { Steering } from "../../routing/pick/steering.ts";
 import type { ClientSocket, SocketHandle } from "../sockets/types.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
+import type { AuthSession } from "../upstream/auth-sessions.ts";
 import type { ReadTarget } from "../sockets/read-buffers.ts";
 import type { Trailers } from "../http/trailers.ts";
 import type { BackgroundOptions, Header } from "./filter.ts";
@@ -20,6 +21,8 @@ export interface SubrequestFacts {
   readonly headers: readonly Header[];
   /** The trace of the request that has sent this one, or null if that request is not sampled. */
   readonly parentTrace: RequestTrace | null;
+  /** The session of the request that has sent this one. */
+  readonly authSession: AuthSession | null;
 }
 
 /** The results of a request's filters, which a background request takes over. */

@@ -542,7 +542,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   /** Starts an attempt. Returns true if its connection is ready and the caller must send the request. */
   use(pick: Extract<Pick, { kind: "upstream" }>): boolean {
-    this.connection = this.#attempts.connect(pick, this.record.wantsUpgrade);
+    this.connection = this.#attempts.connect(pick);
     this.connection.owner = this.#upstream;
     this.phase = this.record.wasReused ? "sent" : "connecting";
     const isRetest = this.#attempts.evidence.hedgeAfterMs >= 0 && this.record.attempts === 1;

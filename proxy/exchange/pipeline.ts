@@ -9,6 +9,7 @@ import type { ResponseHead } from "../http/core/response-head.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import type { Window } from "../http/types.ts";
 import { admit } from "./request/admission.ts";
+import { authSessionOf } from "./request/auth-session.ts";
 import { routeAtGateway } from "./request/broad-route.ts";
 import { composeRequest, recomposeRequest } from "./request/compose-request.ts";
 import { PROXY_ERRORS } from "./errors.ts";
@@ -62,6 +63,7 @@ export class Pipeline {
     record.loggedHeaders.find(record.clientHead, head.lines);
     if (context.client.copy !== undefined) return this.#beginCopy(context.client.copy);
     this.#identifyClient();
+    this.#findAuthSession();
     this.#route(this.#firstRoute());
     record.isSubrequest = request.isSubrequest;
     record.trace = parts.settings.tracer?.start(request, context.client, head.lines.names) ?? null;
@@ -175,6 +177,7 @@ export class Pipeline {
     record.policy = copy.policy;
     record.steering = copy.steering;
     this.request.adopt(copy);
+    this.#findAuthSession();
     composeRequest(this.#context, this.#received, this.request, 0);
     this.#received.releaseParser();
     return parts.shedder.refuses(record)
@@ -188,6 +191,13 @@ export class Pipeline {
     if (clientHeader !== "" && client.peer.isEdge !== true)
       this.request.readNamedClient(clientHeader);
     if (logsClients && client.peer.isTrusted) record.proxiedClient = this.request.clientAddress;
+  }
+
+  #findAuthSession(): void {
+    const session = authSessionOf(this.#context, this.request, this.#received);
+    this.#context.record.authSession = session;
+    // After the handshake, requests have no credentials by which the cache could recognize a user's pages.
+    if (session !== null) this.request.isAuthenticated = true;
   }
 
   /** Returns the request's host or, for a subrequest or a TCP connection, the route to its app. */

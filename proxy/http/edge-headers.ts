@@ -8,5 +8,7 @@ export const ROUTE_HEADER = "patina-route";
 export const RETRIED_HEADER = "x-forwarded-retried";
 /** Marks a request that a gateway may decline, because the first edge can try another region. */
 export const DECLINABLE_HEADER = "x-forwarded-declinable";
+/** Marks a request to a gateway whose connection carries the requests of only one client. */
+export const PRIVATE_HEADER = "x-forwarded-private";
 /** A gateway names the machine that has asked for a replay in this header. */
 export const REPLAY_SOURCE_HEADER = "patina-replay-by";

@@ -17,25 +17,25 @@ export class MachineSessions implements SharedLinks {
     return this.#find(key) !== undefined;
   }
 
-  take(upstream: Upstream): UpstreamLink | null {
-    const session = this.#find(upstream.key);
+  take(key: string): UpstreamLink | null {
+    const session = this.#find(key);
     return session?.isConnected === true ? session.open() : null;
   }
 
-  join(upstream: Upstream): UpstreamLink | null {
-    const sessions = this.#byKey.get(upstream.key) ?? [];
+  join(key: string): UpstreamLink | null {
+    const sessions = this.#byKey.get(key) ?? [];
     return sessions.find(({ hasRoom, isConnected }) => hasRoom && !isConnected)?.open() ?? null;
   }
 
   add(connection: UpstreamConnection): UpstreamLink {
-    const { key } = connection.upstream;
+    const key = connection.poolKey;
     const sessions = this.#byKey.get(key) ?? [];
     const known = sessions.findLast(({ capacity }) => capacity > 0);
     const session = new MachineSession({
       share: this.#shareFor(connection.upstream),
       connection,
       expectedStreamsMax: known?.capacity,
-      onClosed: (closed) => this.#remove(closed),
+      onClosed: (closed) => this.#remove(key, closed),
     });
     this.#byKey.set(key, [...sessions, session]);
     return session.open();
@@ -56,6 +56,12 @@ export class MachineSessions implements SharedLinks {
     this.#closeWhere(({ isIdle }) => isIdle);
   }
 
+  closeIdle(key: string): boolean {
+    const session = this.#byKey.get(key)?.find(({ isIdle }) => isIdle);
+    session?.close();
+    return session !== undefined;
+  }
+
   retire(key: string): void {
     for (const session of this.#byKey.get(key) ?? []) session.retire();
   }
@@ -67,8 +73,7 @@ export class MachineSessions implements SharedLinks {
     return this.#byKey.get(key)?.find(({ hasRoom }) => hasRoom);
   }
 
-  #remove(session: MachineSession): void {
-    const { key } = session.upstream;
+  #remove(key: string, session: MachineSession): void {
     const left = (this.#byKey.get(key) ?? []).filter((other) => other !== session);
     if (left.length === 0) this.#byKey.delete(key);
     else this.#byKey.set(key, left);

@@ -1,10 +1,13 @@
 /** The facts about a request that the code in this directory uses to find it an upstream. */
-import { NO_STEERING } from "../../routing/pick/steering.ts";
+import { NO_STEERING, type Steering } from "../../routing/pick/steering.ts";
+import type { AuthSession } from "./auth-sessions.ts";
 import type { PickRequest, Router } from "./types.ts";
 
 export interface AttemptRequest extends PickRequest {
   excluded: readonly string[];
+  steering: Steering;
   readonly isHttp2: boolean;
+  readonly authSession: AuthSession | null;
   readonly policy: {
     readonly startsMachines: boolean;
     readonly limitsConnections: boolean;

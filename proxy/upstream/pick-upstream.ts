@@ -2,7 +2,7 @@
  * Picks the upstream for one attempt. It combines the router's choice with the connection limits,
  * which only the engine tracks.
  */
-import type { Pick, Router, Waker } from "./types.ts";
+import type { Pick, Router, Upstream, Waker } from "./types.ts";
 import type { AttemptRequest } from "./attempt-request.ts";
 import type { UpstreamPool } from "./upstream-pool.ts";
 
@@ -30,7 +30,8 @@ export function pickUpstream(
   const failedBefore = record.excluded;
   let picker = record.policy.startsMachines ? (waker ?? router) : router;
   for (;;) {
-    const pick = picker.pick(record);
+    const last = record.authSession?.lastUpstreamOf(record.route);
+    const pick = last === undefined ? picker.pick(record) : pickAgain(picker, router, record, last);
     // The hostname may have been published since the request's policy was looked up.
     const hasNoMachine = pick.kind === "none" && pick.code === "ROUTE_NO_MACHINE";
     if (hasNoMachine && waker && picker !== waker && policies.of(record.route).startsMachines) {
@@ -43,7 +44,9 @@ export function pickUpstream(
       return NO_MACHINE;
     }
     const reservation =
-      pick.kind === "none" ? null : pool.reserve(pick.upstream, appOf(pick, router, record));
+      pick.kind === "none"
+        ? null
+        : pool.reserve(pick.upstream, appOf(pick, router, record), record.authSession);
     if (reservation === "app-full") {
       record.excluded = failedBefore;
       return ALL_FULL;
@@ -57,6 +60,33 @@ export function pickUpstream(
       return pick.kind === "none" && hasSkipped ? ALL_FULL : pick;
     } else pool.unreserve();
   }
+}
+
+/**
+ * Prefers the upstream of a session's last attempt, because only the connection to it is authenticated. Health,
+ * limits and the request's own steering take priority.
+ */
+function pickAgain(
+  picker: Router | Waker,
+  router: Router,
+  record: AttemptRequest,
+  last: Upstream,
+): Pick {
+  const { steering } = record;
+  if (last.isGateway) {
+    const preferredRegions = [last.region.toLowerCase(), ...steering.preferredRegions];
+    record.steering = { ...steering, preferredRegions };
+  } else if (steering.preferredMachine === "" && steering.machineTag < 0)
+    record.steering = { ...steering, preferredMachine: last.machineId };
+  const pick = picker.pick(record);
+  record.steering = steering;
+  if (pick.kind === "none") return pick;
+  const { isGateway, key, region } = pick.upstream;
+  if (key === last.key) return { ...pick, reason: "bound" };
+  // Steering selects a region, but not one of its gateways.
+  const isSibling = isGateway && last.isGateway && region === last.region;
+  const isUsable = isSibling && !record.excluded.includes(last.key) && !router.isGone(last);
+  return isUsable ? { ...pick, upstream: last, reason: "bound" } : pick;
 }
 
 /** Returns the app that an upstream was picked for. A gateway serves all apps. */

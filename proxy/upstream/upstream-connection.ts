@@ -8,6 +8,7 @@ import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buff
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import { isSocketMemoryFull, waitingCopyOf } from "../sockets/socket-memory.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";
+import type { AuthSession } from "./auth-sessions.ts";
 import type { DelayEmulation, Upstream } from "./types.ts";
 import {
   certificateOf,
@@ -25,6 +26,8 @@ import type { HostDial, HostDialer, SharedPath } from "./host-dialer.ts";
 interface UpstreamConnectionOptions {
   readonly sockets: Sockets;
   readonly upstream: Upstream;
+  /** The session to which a private connection belongs. */
+  readonly authSession?: AuthSession | null;
   readonly buffers: ReadBuffers;
   readonly delay: DelayEmulation | null;
   /** Returns the TLS settings. It is called only for HTTPS upstreams. */
@@ -43,7 +46,7 @@ interface UpstreamConnectionOptions {
   /** The value of `local_services.tcp_connect_as`. */
   readonly tcpConnectAs?: ConnectAs | undefined;
   /** Called after `isRetired` has been set. */
-  readonly onRetired?: (upstream: Upstream) => void;
+  readonly onRetired?: (poolKey: string) => void;
   /** Called when an idle connection closes or receives unsolicited bytes. */
   readonly onIdleBroken: (connection: UpstreamConnection) => void;
   /** Called once, when the connection is closed or about to close. */
@@ -53,6 +56,9 @@ interface UpstreamConnectionOptions {
 /** A connection to an upstream. The constructor starts connecting. */
 export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConnection {
   readonly upstream: Upstream;
+  readonly authSession: AuthSession | null;
+  /** The upstream's key or, for a private connection, its session's key for that upstream. */
+  readonly poolKey: string;
   /** The request that is using the connection, or null while it is in the pool. */
   owner: UpstreamOwner | null = null;
   isConnected = false;
@@ -87,6 +93,8 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
 
   constructor(options: UpstreamConnectionOptions) {
     this.upstream = options.upstream;
+    this.authSession = options.authSession ?? null;
+    this.poolKey = this.authSession?.poolKeyOf(this.upstream) ?? this.upstream.key;
     this.#buffers = options.buffers;
     this.#isSelf = options.isSelf;
     this.#onIdleBroken = options.onIdleBroken;
@@ -130,7 +138,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     if (hosts === undefined) return this.#fail("RELAY_FORBIDDEN");
     const retire = (): void => {
       this.isRetired = true;
-      onRetired?.(this.upstream);
+      onRetired?.(this.poolKey);
     };
     this.#hostDial = {
       isTunnel,

@@ -1,12 +1,16 @@
 /**
  * The upstream connection pool of one data-plane thread. It reuses idle connections and dials new
  * ones. `core/idle-pool.ts` decides which idle connections to keep, and this file closes the rest.
+ *
+ * Connections are kept by pool key. That is the upstream's key, except for the private connections of an
+ * `AuthSession`. Limits count both kinds by upstream.
  */
 import type { ConnectAs } from "#model/rows/source-address.ts";
 import { LastInstances } from "../sockets/last-instances.ts";
 import type { ReadBuffers } from "../sockets/read-buffers.ts";
 import type { Sockets } from "../sockets/types.ts";
 import type { ConnectionCounts, DelayEmulation, Upstream } from "./types.ts";
+import type { AuthSession } from "./auth-sessions.ts";
 import { IdlePool } from "./core/idle-pool.ts";
 import { IdleTimeouts } from "./core/idle-timeouts.ts";
 import type { SuspectHosts } from "./core/suspect-hosts.ts";
@@ -51,21 +55,30 @@ export interface UpstreamPoolOptions {
   readonly isSelf?: ((ends: ConnectionEnds) => boolean) | undefined;
 }
 
-/** A pool of HTTP/2 connections, each of which several requests share. */
+/** The facts about a request that decide which connections it can use. */
+interface ConnectionUse {
+  /** The request is an upgrade, which needs HTTP/1.1. */
+  readonly wantsUpgrade: boolean;
+  readonly authSession: AuthSession | null;
+}
+
+/** A pool of HTTP/2 connections, each of which several requests share. Its keys are pool keys. */
 export interface SharedLinks {
   /** Returns true if an established or pending connection has capacity for a request. */
   has(key: string): boolean;
   /** Returns a stream on an established connection, or null. */
-  take(upstream: Upstream): UpstreamLink | null;
+  take(key: string): UpstreamLink | null;
   /** Returns a stream on a connection that is still being established, or null. */
-  join(upstream: Upstream): UpstreamLink | null;
+  join(key: string): UpstreamLink | null;
   /** Adds a new connection to the pool and returns its first stream. */
   add(connection: UpstreamConnection): UpstreamLink;
   /** Closes the idle connections of deleted machines and returns their number. */
   dropGone(isGone: (upstream: Upstream) => boolean): number;
   expire(nowMs: number, idleMs: number): number;
   clear(): void;
-  /** Sends no new requests on an upstream's current connections. */
+  /** Closes one idle connection, and returns whether there was one. */
+  closeIdle(key: string): boolean;
+  /** Sends no new requests on a key's current connections. */
   retire(key: string): void;
 }
 
@@ -140,10 +153,13 @@ export class UpstreamPool {
    * Makes sure that an upstream has a free connection, or counts a new one against its limit and the app's
    * share. After `reserved`, call `take` and then `dial` if that returns null, or call `unreserve`.
    */
-  reserve({ key, isGateway }: Upstream, appId: string): Reservation {
-    if (this.#idle.has(key) || this.shared?.has(key) === true) return "reserved";
+  reserve(upstream: Upstream, appId: string, session: AuthSession | null): Reservation {
+    const { key, isGateway } = upstream;
+    const poolKey = session?.poolKeyOf(upstream) ?? key;
+    if (this.#idle.has(poolKey) || this.shared?.has(poolKey) === true) return "reserved";
     // Gateways have no per-upstream limit, because one app could use it up for all the others.
-    if (!this.#count(key, isGateway ? 0 : this.#openMax)) {
+    while (!this.#count(key, isGateway ? 0 : this.#openMax)) {
+      if ((session !== null && this.#closeIdle(key)) || this.#closeIdlePrivate(key)) continue;
       this.#counts.refused();
       return "upstream-full";
     }
@@ -151,7 +167,7 @@ export class UpstreamPool {
       // Close an idle connection to make space for one that is needed now.
       const idle = this.#idle.takeAny();
       idle?.destroy();
-      if (idle !== null) continue;
+      if (idle !== null || this.#closeIdlePrivate(key)) continue;
       this.#uncount(key);
       this.#counts.refused();
       return "app-full";
@@ -175,32 +191,32 @@ export class UpstreamPool {
   }
 
   /**
-   * Returns a free connection to the upstream, or null if the caller must `dial`. `isTunnel` marks
-   * an upgrade request, which needs HTTP/1.1. Unless `isRetriable` is set, a connection that the machine
-   * may be about to close is replaced.
+   * Returns a free connection to the upstream, or null if the caller must `dial`. Unless `isRetriable` is
+   * set, a connection that the machine may be about to close is replaced.
    */
   take(
     upstream: Upstream,
-    isTunnel: boolean,
+    { wantsUpgrade: isTunnel, authSession }: ConnectionUse,
     isRetriable: boolean,
     nowMs: number,
   ): UpstreamLink | null {
     const { shared } = this;
     if (upstream.isTls) this.#followTls(upstream);
-    if (isTunnel && upstream.via !== undefined) {
+    if (isTunnel && upstream.via !== undefined && authSession === null) {
       // A relay keeps tunnels on separate sessions, so a new stream replaces the idle one.
       this.#idle.take(upstream.key)?.destroy();
       return null;
     }
     const isShared = shared !== null && upstream.isHttp2 && !isTunnel;
-    const link = isShared ? shared.take(upstream) : this.#takeIdle(upstream, isRetriable, nowMs);
+    const key = authSession?.poolKeyOf(upstream) ?? upstream.key;
+    const link = isShared ? shared.take(key) : this.#takeIdle(key, isRetriable, nowMs);
     if (link === null) return null;
     this.stats.reused += 1;
     link.expectResponse();
     return link;
   }
 
-  #takeIdle({ key }: Upstream, isRetriable: boolean, nowMs: number): UpstreamConnection | null {
+  #takeIdle(key: string, isRetriable: boolean, nowMs: number): UpstreamConnection | null {
     const connection = this.#idle.take(key);
     if (connection === null) return null;
     const mayBeClosing = this.#timeouts.observeOpen(connection, nowMs);
@@ -211,21 +227,22 @@ export class UpstreamPool {
   }
 
   /** Starts a connection. The link's owner is notified of the result. */
-  dial(upstream: Upstream, isTunnel: boolean, appId: string): UpstreamLink {
+  dial(upstream: Upstream, use: ConnectionUse, appId: string): UpstreamLink {
     const { shared } = this;
     if (upstream.isTls) this.#followTls(upstream);
-    if (shared === null || !upstream.isHttp2 || isTunnel)
-      return this.#connect(upstream, { isHttp2: false, isTunnel }, appId);
-    const joined = shared.join(upstream);
-    if (joined === null)
-      return shared.add(this.#connect(upstream, { isHttp2: true, isTunnel }, appId));
+    if (shared === null || !upstream.isHttp2 || use.wantsUpgrade)
+      return this.#connect(upstream, use, false, appId);
+    const key = use.authSession?.poolKeyOf(upstream) ?? upstream.key;
+    const link = shared.join(key) ?? shared.add(this.#connect(upstream, use, true, appId));
     this.unreserve();
-    return joined;
+    if (use.authSession?.isClosed === true) shared.retire(key);
+    return link;
   }
 
   #connect(
     upstream: Upstream,
-    use: { isHttp2: boolean; isTunnel: boolean },
+    { wantsUpgrade, authSession }: ConnectionUse,
+    isHttp2: boolean,
     appId: string,
   ): UpstreamConnection {
     const isReserved = this.#reservedKey === upstream.key;
@@ -251,19 +268,26 @@ export class UpstreamPool {
         return (gateways ?? this.#tls)?.current ?? (this.#defaultTls ??= upstreamTlsOf({}));
       },
       isSelf: this.#isSelf,
-      isHttp2: use.isHttp2,
-      isTunnel: use.isTunnel,
+      isHttp2,
+      isTunnel: wantsUpgrade,
+      authSession,
       onIdleBroken: this.#forget,
       paths: this.#paths,
       hosts: this.#hosts,
       tcpConnectAs: this.#tcpConnectAs,
-      onRetired: ({ key }) => this.avoid(key),
+      onRetired: (poolKey) => this.retire(poolKey),
       onGone: (connection) => {
+        authSession?.connections.delete(connection);
+        this.#openByKey.get(upstream.key)?.privates?.delete(connection);
         this.#uncount(this.#last.keep(connection).upstream.key);
         this.#counts.byApp.give(chargedApp);
       },
     });
     if (machineTls !== undefined) this.#tlsByConnection.set(dialled, machineTls);
+    if (authSession !== null) {
+      authSession.connections.add(dialled);
+      ((this.#openByKey.get(upstream.key) as Open).privates ??= new Set()).add(dialled);
+    }
     return dialled;
   }
 
@@ -292,6 +316,7 @@ export class UpstreamPool {
     link.isStreaming = false;
     if (link.upstream.isHttp2) this.#last.keep(link);
     if (!(link instanceof UpstreamConnection)) link.destroy(true);
+    else if (link.authSession?.isClosed === true) link.destroy();
     else if (link.isRetired || this.#hasOutdatedTls(link) || !this.#idle.put(link, nowMs))
       link.destroy();
   }
@@ -308,9 +333,28 @@ export class UpstreamPool {
 
   /** Stops using the existing connections of an upstream that has become unreachable. */
   avoid(key: string): void {
-    for (let idle = this.#idle.take(key); idle !== null; idle = this.#idle.take(key))
+    for (const { poolKey } of this.#openByKey.get(key)?.privates ?? []) this.retire(poolKey);
+    this.retire(key);
+  }
+
+  /** Closes the idle connections with a pool key, and sends no new requests on its HTTP/2 connections. */
+  retire(poolKey: string): void {
+    for (let idle = this.#idle.take(poolKey); idle !== null; idle = this.#idle.take(poolKey))
       idle.destroy();
-    this.shared?.retire(key);
+    this.shared?.retire(poolKey);
+  }
+
+  /** Closes one idle connection with a pool key, and returns whether there was one. */
+  #closeIdle(poolKey: string): boolean {
+    const idle = this.#idle.take(poolKey);
+    idle?.destroy();
+    return idle !== null || this.shared?.closeIdle(poolKey) === true;
+  }
+
+  /** Any client can start a session, so idle private connections must not keep others from an upstream. */
+  #closeIdlePrivate(key: string): boolean {
+    const privates = this.#openByKey.get(key)?.privates;
+    return privates?.values().some(({ poolKey }) => this.#closeIdle(poolKey)) === true;
   }
 
   /** Closes connections that have been idle for too long, or whose host has stopped responding. */
@@ -341,7 +385,8 @@ export class UpstreamPool {
     this.#refusalsSeen = refusals;
     if (this.#counts.isScarce) return this.close();
     for (const [key, { slot }] of this.#openByKey) {
-      if (this.#counts.count(slot) >= this.#openMax) this.#idle.take(key)?.destroy();
+      const isFull = this.#counts.count(slot) >= this.#openMax;
+      if (isFull && !this.#closeIdlePrivate(key)) this.#idle.take(key)?.destroy();
     }
   }
 
@@ -354,6 +399,7 @@ export class UpstreamPool {
       slot: this.#counts.hold(key),
       count: 0,
       tls: undefined,
+      privates: null,
     };
     const isBelow = (max === 0 || open.count < max) && this.#counts.take(open.slot, max);
     if (isBelow) {
@@ -383,6 +429,8 @@ interface Open {
   readonly slot: number;
   count: number;
   tls: MachineTls | undefined;
+  /** The connections that belong to a session, oldest first. */
+  privates: Set<UpstreamConnection> | null;
 }
 
 /** An app's `upstream_tls`, or the edge's, which is a new object after each change of its CA file. */

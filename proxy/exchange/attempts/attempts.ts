@@ -130,7 +130,7 @@ export class Attempts {
     const upstream = bindings.find(peer, record);
     if (upstream !== null) {
       this.#isBound = true;
-      return settings.pool.reserve(upstream, upstream.appId) === "reserved"
+      return settings.pool.reserve(upstream, upstream.appId, record.authSession) === "reserved"
         ? { kind: "upstream", upstream, reason: "bound" }
         : ALL_FULL;
     }
@@ -171,7 +171,7 @@ export class Attempts {
    * Returns a pooled connection to the picked upstream, or starts opening a new one.
    * `record.wasReused` shows which.
    */
-  connect(pick: Extract<Pick, { kind: "upstream" }>, wantsUpgrade: boolean): UpstreamLink {
+  connect(pick: Extract<Pick, { kind: "upstream" }>): UpstreamLink {
     const { upstream, reason } = pick;
     const { pool, router } = this.#parts.settings;
     const record = this.#record;
@@ -181,13 +181,14 @@ export class Attempts {
     record.pickReason = reason;
     record.isDeclinable = upstream.isGateway && pick.hasAlternative === true;
     record.attempts += 1;
+    record.authSession?.recordAttempt(record.route, upstream);
     // A request is lost on a dead pooled connection, whereas a failed connect can always be retried.
     const isSuspect = pool.suspectHosts.has(upstream);
     const isRetriable = !this.#upload.hasBody && isIdempotent(record.methodId);
     const pooled =
       this.#wasRepeated || isSuspect
         ? null
-        : pool.take(upstream, wantsUpgrade, isRetriable, this.#parts.deadlines.nowMs);
+        : pool.take(upstream, record, isRetriable, this.#parts.deadlines.nowMs);
     record.wasReused = pooled !== null;
     // An attempt that starts as soon as the head is parsed does not need to read the clock.
     const startMs = this.#exchange.phase === "idle" ? 0 : record.elapsedMs();
@@ -204,7 +205,7 @@ export class Attempts {
     }
     commitRequest(this.#parts, record);
     this.#startConnectTimeout(isSuspect);
-    return pool.dial(upstream, wantsUpgrade, record.upstreamApp);
+    return pool.dial(upstream, record, record.upstreamApp);
   }
 
   /**

@@ -159,6 +159,7 @@ test.each<[string, Options, TestRequest]>([
   ["a POST", {}, { body: "x" }],
   ["a GET with a body", {}, { method: "GET", body: "x" }],
   ["a DELETE", {}, { method: "DELETE" }],
+  ["a request with NTLM", {}, { headers: { authorization: "NTLM x" } }],
   ["an upgrade", {}, { headers: { connection: "upgrade", upgrade: "websocket" } }],
   ["an app with the default settings", { settings: { hedge_retests: null } }, {}],
   [

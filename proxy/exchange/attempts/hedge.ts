@@ -141,7 +141,7 @@ export class Hedge implements DetachedListener {
     if (upstream === null || policies.hasNewRules(record)) return null;
     if (!record.mayOverflow && !isEquallyNear(retested.rttMs, upstream.rttMs)) return null;
     if (router.appOf(record.route) !== appId) return null;
-    if (pool.reserve(upstream, appId) !== "reserved") return null;
+    if (pool.reserve(upstream, appId, record.authSession) !== "reserved") return null;
     if (retryBudget.spend(appId) && router.started(upstream))
       return { kind: "upstream", upstream, reason: "hedge", appId };
     pool.unreserve();

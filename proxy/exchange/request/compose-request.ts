@@ -3,12 +3,14 @@
  * from there, and stays there for retries until the response begins.
  */
 import { bytesOf } from "../../http/core/bytes.ts";
+import { addsConnectionAuth } from "../../http/core/connection-auth.ts";
 import {
   REQUEST_ADDED_BYTES_MAX,
   type TraceSource,
   writeRequestHead,
 } from "../../http/core/request-head-writer.ts";
 import { dropHeader } from "../../http/core/header-edits.ts";
+import { AuthSession } from "../../upstream/auth-sessions.ts";
 import type { EngineParts } from "../engine-parts.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
 import type { HeadEdits } from "../views/head-edits.ts";
@@ -78,6 +80,8 @@ function write({ client, parts, record }: ExchangeContext, source: HeadSource): 
   const { trace } = record;
   const pinnedLines = trace === null ? edits.pinnedLines : replaceTraceLines(source, trace);
   const appLines = edits.lines;
+  if (addsConnectionAuth(pinnedLines) || addsConnectionAuth(appLines))
+    record.authSession ??= AuthSession.forOneRequest();
   const addedBytes =
     REQUEST_ADDED_BYTES_MAX + pinnedLines.length + appLines.length + record.upstreamTarget.length;
   requestSlab.reserve(head.length * 2 + addedBytes + bodyRoom);

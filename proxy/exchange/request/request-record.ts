@@ -9,6 +9,7 @@ import { LoggedHeaders } from "../../http/core/logged-headers.ts";
 import { isSteered, NO_STEERING } from "../../../routing/pick/steering.ts";
 import { endpointOf } from "../../../routing/table/cells/endpoint-cells.ts";
 import type { AppPolicy } from "../app-policy.ts";
+import type { AuthSession } from "../../upstream/auth-sessions.ts";
 import type { PickRequest, Upstream } from "../../upstream/types.ts";
 import type { CacheResult } from "../filter.ts";
 import type { RequestSummary } from "../types.ts";
@@ -41,6 +42,8 @@ export class RequestRecord implements PickRequest, RequestSummary {
   isDeclinable = false;
   /** Whether a filter has sent the request as an auth check, on this edge or on another region's. */
   isSubrequest = false;
+  /** Set if the request must use private connections, because its client uses NTLM or Negotiate. */
+  authSession: AuthSession | null = null;
   attempts = 0;
   isHedged = false;
   retrySkipped = "";
@@ -160,6 +163,8 @@ export class RequestRecord implements PickRequest, RequestSummary {
   get canBeHedged(): boolean {
     if (!this.policy.hedgesRetests || this.#hasBody || this.isTunnel || this.isSubrequest)
       return false;
+    // Another machine would respond with 401, because the client has not authenticated there.
+    if (this.authSession !== null) return false;
     return HEDGED_METHODS.has(this.methodId) && !isSteered(this.steering);
   }
 
@@ -219,6 +224,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.errorCode = "";
     this.cause = "";
     this.upstream = null;
+    this.authSession = null;
     this.pickReason = "";
     this.attempts = 0;
     this.isSubrequest = this.isHedged = false;
@@ -271,6 +277,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   release(): void {
     this.head = this.clientHead = NO_BYTES;
     this.upstream = null;
+    this.authSession = null;
   }
 
   /** Returns whether a body of this size exceeds the app's limit. */

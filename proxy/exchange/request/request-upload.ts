@@ -5,6 +5,7 @@
  * A short body is kept while the request may still be resent to another machine. Bytes sent with
  * the head stay in the head's memory, and later bytes are copied to a buffer.
  */
+import { markIfPrivate } from "./auth-session.ts";
 import { requestForGateway } from "./broad-route.ts";
 import { ChunkReframer } from "./chunk-reframer.ts";
 import { FIRST_BODY_BYTES_MAX } from "./compose-request.ts";
@@ -263,7 +264,7 @@ export class RequestUpload {
     const { record } = this.#context;
     const { head, headLength, policy, upstream } = record;
     if (upstream?.isGateway === true) {
-      const request = markIfLost(requestForGateway(this.#context), record);
+      const request = markIfPrivate(markIfLost(requestForGateway(this.#context), record), record);
       return this.#send(record.isDeclinable ? markAsDeclinable(request, record) : request);
     }
     const host = policy.upstreamHost;

@@ -31,6 +31,7 @@ interface SubrequestOrigin {
   readonly peer: PeerBlock;
   readonly requestId: string;
   readonly trace: SubrequestFacts["parentTrace"];
+  readonly authSession: SubrequestFacts["authSession"];
 }
 
 /**
@@ -92,6 +93,7 @@ export class Subrequest implements ExchangeClient, ConnectionOfEngine {
       route: appRouteOf(app, service),
       headers: [...ownHeaders, [SUBREQUEST_HEADER, named]],
       parentTrace: origin.trace,
+      authSession: origin.authSession,
     };
   }
 

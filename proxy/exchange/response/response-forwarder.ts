@@ -420,8 +420,11 @@ export class ResponseForwarder {
    * servers send that body anyway, and on a reused connection it would be mistaken for the next
    * response.
    */
-  #announcesBody({ framing }: ResponseHead): boolean {
-    if (this.#context.record.methodId === METHOD.head) return framing.contentLength !== 0;
+  #announcesBody({ framing, status }: ResponseHead): boolean {
+    const { authSession, methodId } = this.#context.record;
+    // The handshake must continue on this connection, which no other client uses.
+    if (authSession !== null && (status === 401 || status === 407)) return false;
+    if (methodId === METHOD.head) return framing.contentLength !== 0;
     return framing.isChunked || framing.contentLength > 0;
   }
 

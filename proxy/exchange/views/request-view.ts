@@ -364,8 +364,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     // This request gets its ID, and releases the thread's buffers, only after the hook has returned.
     await Promise.resolve();
     if (this.#subrequest !== options) return { failure: "aborted" };
-    const { trace } = this.#context.record;
-    const origin = { clientAddress, peer, scheme, requestId: this.requestId, trace };
+    const { authSession, trace } = this.#context.record;
+    const origin = { clientAddress, peer, scheme, requestId: this.requestId, trace, authSession };
     const subrequest = new Subrequest(this.#context.parts, origin, options);
     this.#subrequest = subrequest;
     return subrequest.start(this.#context.createExchange());

@@ -177,7 +177,7 @@ function isDroppedFromRequest(name: number, head: RequestHead): boolean {
     // Proxy credentials are forwarded. Patina does not use proxy authentication, so they are meant
     // for an upstream proxy that returned 407.
     case NAME.proxyAuthenticate:
-    case NAME.proxyAuthorization:
+    case NAME.credentials:
       return false;
     case NAME.maxForwards:
       return head.maxForwards >= 0;

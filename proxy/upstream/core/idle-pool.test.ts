@@ -105,6 +105,7 @@ test("remove returns true only the first time for a connection", () => {
 
 interface Idle {
   readonly upstream: { readonly key: string; readonly machineId: string };
+  readonly poolKey: string;
   readonly keptIdleMs: number;
   idleSinceMs: number;
   idleUntilMs: number;
@@ -115,5 +116,5 @@ function poolOf(): IdlePool<Idle> {
 }
 
 function connection(key: string, machineId = key, keptIdleMs = Infinity): Idle {
-  return { upstream: { key, machineId }, keptIdleMs, idleSinceMs: 0, idleUntilMs: 0 };
+  return { upstream: { key, machineId }, poolKey: key, keptIdleMs, idleSinceMs: 0, idleUntilMs: 0 };
 }

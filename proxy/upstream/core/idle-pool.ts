@@ -16,7 +16,9 @@
 
 /** The properties of a connection that the pool uses. */
 interface Poolable {
-  readonly upstream: { readonly key: string; readonly machineId: string };
+  readonly upstream: { readonly machineId: string };
+  /** Connections with the same key are interchangeable. */
+  readonly poolKey: string;
   /**
    * The keep-alive timeout that the machine announced, in milliseconds, or `Infinity` if it sent
    * none.
@@ -35,7 +37,7 @@ interface Stack<Connection> {
   slot: number;
 }
 
-/** Idle connections by upstream key. */
+/** Idle connections by pool key. */
 export class IdlePool<Connection extends Poolable> {
   readonly #idleMs: number;
   readonly #perUpstreamMax: number;
@@ -95,7 +97,7 @@ export class IdlePool<Connection extends Poolable> {
     if (this.#perUpstreamMax === 0) return false;
     const idleMs = Math.min(this.#idleMs, connection.keptIdleMs - MARGIN_MS);
     if (idleMs <= 0) return false;
-    const { key } = connection.upstream;
+    const key = connection.poolKey;
     const { connections: stack, slot } = this.#stackByKey.get(key) ?? this.#addStack(key);
     connection.idleSinceMs = nowMs;
     connection.idleUntilMs = nowMs + idleMs;
@@ -112,7 +114,7 @@ export class IdlePool<Connection extends Poolable> {
 
   /** Removes a connection that has closed. Returns false if it was not in the pool. */
   remove(connection: Connection): boolean {
-    const stack = this.#stackByKey.get(connection.upstream.key)?.connections;
+    const stack = this.#stackByKey.get(connection.poolKey)?.connections;
     const at = stack?.indexOf(connection) ?? -1;
     if (stack === undefined || at < 0) return false;
     stack.splice(at, 1);

@@ -10,6 +10,8 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../../../cli/demo/ports.ts";
 import { RelayPeers } from "../../../proxy/relay/relay-peers.ts";
 import { probeRelay } from "../../../proxy/relay/edge/relay-probe.ts";
+import { NTLM_HELLO, ntlmApp, ntlmSignIn } from "../../../proxy/testing/ntlm-app.ts";
+import { TestClient } from "../../../proxy/testing/test-client.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import { type PatinaProcess, startPatina } from "../../support/process-fixture.ts";
@@ -62,6 +64,20 @@ test.each(["first", "worker", "tenant"])(
     expect(/proved\s+its\s+identity/.test(stdout)).toBe(host !== "first");
   },
 );
+
+test("an NTLM session through the relay serves only the client that has signed in", async () => {
+  await publish("worker", "ntlm", { address: await listen(createServer(ntlmApp)) });
+  await until("ntlm is served", async () => (await request("ntlm")).status === 401, 30_000);
+  const alice = await TestClient.connect(edgePort!);
+  onTestFinished(() => void alice.socket.destroy());
+  const bodies: string[] = [];
+  for (const { authorization } of [NTLM_HELLO, ntlmSignIn("alice"), { authorization: "" }]) {
+    const line = authorization && `Authorization: ${authorization}\r\n`;
+    alice.write(`GET / HTTP/1.1\r\nHost: ntlm.test\r\n${line}\r\n`);
+    bodies.push((await alice.response()).body, (await request("ntlm")).text);
+  }
+  expect(bodies.join(" ")).toBe("anonymous anonymous alice anonymous alice anonymous");
+});
 
 test("patina machines show prints the host through which a service is reached", async () => {
   await publish("worker", "shown", { address: await listen(appNamed("shown")) });

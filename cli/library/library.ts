@@ -3,7 +3,7 @@
  * `patina agent`. Each runs as a supervised child process, so a stall or restart does not affect
  * the calling program.
  *
- * This module runs in the caller's process on Node 18 or newer, and needs only smol-toml. It
+ * This module runs in the caller's process, and needs only smol-toml. It
  * spawns `library-process.js`, which exits when `close` is called or the calling program exits.
  */
 import { type ChildProcess, spawn } from "node:child_process";
@@ -120,25 +120,25 @@ class SupervisedPatina implements Edge {
   #token = "";
   /** The error that made this class stop a startup, or null. */
   #startupError: PatinaExitError | null = null;
-  #setReady: () => void = () => undefined;
 
   constructor(command: "run" | "agent", options: PatinaOptions) {
     const { file, temporaryFolder } = writeConfig(options);
     this.configFile = file;
+    const readiness = Promise.withResolvers<void>();
+    this.ready = readiness.promise;
     this.#follower = new LogFollower({
       generatedFile: typeof options.config === "string" ? null : file,
       onLog: options.onLog,
       onReady: () => {
         if (this.#isClosing) return;
         this.#token = readAdminToken(this.#follower.effectiveConfigFile);
-        this.#setReady();
+        readiness.resolve();
       },
       onCrashLoop: (error) => {
         this.#startupError = error;
         void this.close();
       },
     });
-    this.ready = new Promise((done) => (this.#setReady = done));
     this.#child = spawn(
       process.execPath,
       [PROCESS, temporaryFolder, command, "--config", file],

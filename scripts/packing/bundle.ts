@@ -14,12 +14,14 @@ import { rootFolder } from "../setup/paths.js";
 import { ChunkGraph } from "./chunk-groups.ts";
 import { compactChunk } from "./compact-chunk.ts";
 
-/** The library runs in the caller's process, on Node 18 or newer. */
-const LIBRARY = "cli/library/library.ts";
-const ENTRIES = ["scripts/setup/launch.js", LIBRARY, "proxy/control/openapi/openapi-document.ts"];
+const ENTRIES = [
+  "scripts/setup/launch.js",
+  "cli/library/library.ts",
+  "proxy/control/openapi/openapi-document.ts",
+];
 /**
- * Matches the files that remain separate modules. Setup runs on older versions of Node and hashes its build
- * recipes, and the dashboard's modules are served to browsers.
+ * Matches the files that remain separate modules. Setup hashes its build recipes,
+ * and the dashboard's modules are served to browsers.
  */
 const UNBUNDLED =
   /^(?:scripts\/setup\/|proxy\/process\/library-paths\.js|proxy\/control\/monitoring\/dashboard\/web\/)/;
@@ -41,17 +43,14 @@ const OWN_URL = /: import\.meta\.url\b/;
 const [target] = process.argv.slice(2);
 if (target === undefined) throw new Error("usage: bundle.ts DIRECTORY");
 const chunks = await bundle(await planGroups());
-const graph = new ChunkGraph(chunks);
-graph.rejectCycles();
-const libraryChunks = graph.loadedBy([builtName(LIBRARY)]);
+new ChunkGraph(chunks).rejectCycles();
 for (const chunk of chunks) writeChunk(chunk, target);
 for (const path of COMPARED_DIRECTORIES)
   writeSourceHash(join(rootFolder, path), join(target, path));
 writeFileSync(join(target, "chunks", "NOTICES.txt"), INLINED_PACKAGES.map(licenceOf).join("\n"));
 
 async function planGroups(): Promise<Map<string, string>> {
-  const draft = new ChunkGraph(await bundle(new Map()));
-  return draft.groupByModule(draft.loadedBy([builtName(LIBRARY)]));
+  return new ChunkGraph(await bundle(new Map())).groupByModule();
 }
 
 async function bundle(groups: ReadonlyMap<string, string>): Promise<OutputChunk[]> {
@@ -157,10 +156,10 @@ function writeChunk({ fileName, code, map }: OutputChunk, directory: string): vo
   const sources = map.sources.map((source) =>
     posix.join(posix.dirname(fileName), source ?? "").replace(/^.*?(?=node_modules\/)/, ""),
   );
-  const { text, startsByLine } = compactChunk(
-    libraryChunks.has(fileName) ? linked : withoutBuiltinImports(linked),
-    { sources, mappings: map.mappings },
-  );
+  const { text, startsByLine } = compactChunk(withoutBuiltinImports(linked), {
+    sources,
+    mappings: map.mappings,
+  });
   writeFileSync(file, text);
   writeFileSync(file + LINE_TABLE_SUFFIX, encodeLineTable(startsByLine));
 }

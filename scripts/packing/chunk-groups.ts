@@ -40,8 +40,8 @@ export class ChunkGraph {
     return loaded;
   }
 
-  /** Returns the name of the merged chunk for each module that belongs in one. It skips `excluded` chunks. */
-  groupByModule(excluded: ReadonlySet<string>): Map<string, string> {
+  /** Returns the name of the merged chunk for each module that belongs in one. */
+  groupByModule(): Map<string, string> {
     const chunks = [...this.#chunkByName.values()];
     const programs = PROGRAMS.map((pattern) => {
       const roots = chunks.filter(({ moduleIds }) => moduleIds.some((id) => pattern.test(id)));
@@ -51,7 +51,7 @@ export class ChunkGraph {
     const groups = new Map<string, string>();
     for (const { fileName, moduleIds } of chunks) {
       const users = programs.flatMap((loaded, index) => (loaded.has(fileName) ? [index] : []));
-      if (users.length === 0 || !this.#isMergeable(fileName, excluded)) continue;
+      if (users.length === 0 || !this.#isMergeable(fileName)) continue;
       for (const id of moduleIds)
         groups.set(id, `shared-${users.map((index) => index.toString(36)).join("")}`);
     }
@@ -69,13 +69,12 @@ export class ChunkGraph {
     return this.#chunkByName.get(name)?.imports ?? [];
   }
 
-  #isMergeable(name: string, excluded: ReadonlySet<string>): boolean {
+  #isMergeable(name: string): boolean {
     let bytes = 0;
     for (const loaded of this.loadedBy([name])) {
       if (loaded.startsWith("node:")) continue;
       const chunk = this.#chunkByName.get(loaded);
-      if (chunk === undefined || chunk.isEntry || chunk.isDynamicEntry || excluded.has(loaded))
-        return false;
+      if (chunk === undefined || chunk.isEntry || chunk.isDynamicEntry) return false;
       bytes += chunk.code.length;
     }
     return bytes <= MERGED_BYTES_MAX;

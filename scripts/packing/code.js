@@ -68,7 +68,7 @@ async function writeJson(path, args) {
 }
 
 /**
- * Runs the pinned Node, because the build may run on an older one. Returns its standard output.
+ * Runs the pinned Node, because the build may run on another version. Returns its standard output.
  * @param {string[]} args
  * @param {string} failure The message of the SetupError that is thrown if it fails.
  */

@@ -105,8 +105,10 @@ test.each([
     const specifiers = [...code.matchAll(/\b(?:from|import) ?"([^"]+)"/g)].map(
       ([, name = ""]) => name,
     );
+    // A chunk's hash can contain any letters.
+    const names = specifiers.map((name) => name.replace(/[\w-]{8}\.js$/, ""));
     // The code of zod is part of the chunks.
-    expect([...specifiers, code.includes("._zod") ? "zod" : ""].join(), file).not.toMatch(unwanted);
+    expect([...names, code.includes("._zod") ? "zod" : ""].join(), file).not.toMatch(unwanted);
     for (const name of specifiers) if (name.startsWith(".")) files.add(join(dirname(file), name));
   }
   expect(files.size).toBeGreaterThan(1);

@@ -31,7 +31,7 @@ jobs:
     # The third-party programs are pinned to Debian 12. Their tests and the network tests need root, and
     # create namespaces and mounts. Docker's storage cannot be on the container's overlay file system.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6

@@ -16,9 +16,9 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    # Debian 12 determines the oldest supported glibc. The arm64 emulation creates namespaces and mounts.
+    # The arm64 emulation creates namespaces and mounts.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -32,6 +32,7 @@ jobs:
         with:
           node-version: 26
           package-manager-cache: false
+      - uses: ./.github/actions/install-gcc
       - name: Check that the tag matches the version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: bin/patina --version

@@ -24,9 +24,7 @@ jobs:
           node-version: 26
       - id: pages
         uses: actions/configure-pages@v6
-      # `npm run docs:build` would first compile Patina's native components, which the site does not need.
-      - run: npm ci --prefix docs-website --ignore-scripts
-      - run: docs-website/node_modules/.bin/vitepress build docs-website
+      - run: npm run docs:build
         env:
           PATINA_SITE_BASE: ${{ steps.pages.outputs.base_path }}/
       - uses: actions/upload-pages-artifact@v5

@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 120
     # ci.yml explains the container and the checkout options.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -38,7 +38,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -59,15 +59,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/install-tools
-      # The AddressSanitizer of GCC 12 can crash at startup if addresses have more random bits.
-      - run: sysctl -w vm.mmap_rnd_bits=28
       - run: npm run install:peers -- aioquic nginx quic-go
       - run: npm run test:sanitized
       # Each week has another seed. A failed case prints the command that repeats it.
@@ -85,7 +83,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -104,7 +102,8 @@ jobs:
           git clone --filter=blob:none https://github.com/superfly/corrosion /tmp/corrosion
           cd /tmp/corrosion
           git checkout "$CORROSION_COMMIT"
-          cargo build --locked -p corrosion
+          # Corrosion links the system's libraries, so it needs the system's compiler.
+          PATH=/usr/bin:$PATH cargo build --locked -p corrosion
           install -s target/debug/corrosion "$PATINA_CORROSION_BIN"
       - run: npm run test:full -- tests/peers/corrosion/
 
@@ -112,7 +111,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -125,7 +124,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -140,7 +139,7 @@ jobs:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 60
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6
@@ -164,7 +163,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v6

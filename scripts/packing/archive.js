@@ -73,7 +73,7 @@ async function copyRuntime(runtime, { platform, modules, cc }) {
   const [compiler] = (await runTool(cc, ["--version"], { hint })).split("\n");
   const notice =
     `${LIBATOMIC} is an unmodified copy from this compiler:\n\n    ${compiler}\n\n` +
-    "Its source is in Debian's GCC source package of that version. Copyright (C) Free Software\n" +
+    "Its source is part of that version of GCC (https://gcc.gnu.org). Copyright (C) Free Software\n" +
     "Foundation, Inc. It is licensed under the GNU General Public License, version 3 or later, with\n" +
     "the GCC Runtime Library Exception, version 3.1: https://www.gnu.org/licenses/gcc-exception-3.1\n\n";
   const licence = "/usr/share/common-licenses/GPL-3";

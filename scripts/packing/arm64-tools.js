@@ -4,17 +4,22 @@
  * stand-ins for `cc`, `ar`, `strip` and `cargo` that cross-compile. With these on the PATH, the ordinary
  * setup builds arm64 libraries, but the compilers run at native speed.
  */
-import { chmodSync, existsSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
-import { dirname, join } from "node:path";
+import {
+  chmodSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+} from "node:fs";
+import { dirname, isAbsolute, join } from "node:path";
 import { findOnPath, runCommand } from "../setup/command.js";
 import { makeFolder } from "../setup/folders.js";
 import { rootFolder } from "../setup/paths.js";
 import { SetupError, runStep } from "../setup/report.js";
 import { sha256OfFile, writeAtomically } from "../setup/stamps.js";
 import { findTools } from "../setup/tools.js";
-
-/** Directory in which Debian's cross compiler installs the arm64 C and C++ libraries. */
-export const SYSROOT = "/usr/aarch64-linux-gnu";
 
 /**
  * Writes the stand-ins to a directory. Throws SetupError if a compiler is missing.
@@ -36,6 +41,30 @@ ${quote(cargo)} "$@" --target ${RUST_TARGET} || exit
 for target; do :; done
 mv "$target/${RUST_TARGET}/release/"*.a "$target/release/"`,
   );
+}
+
+/**
+ * Links the cross compiler's runtime libraries into a directory that the emulator uses as the root of the
+ * arm64 system. Compilers store them in several places.
+ * @param {string} root
+ */
+export async function writeRuntimeRoot(root) {
+  const { crossCc } = findTools(CROSS_BUILD);
+  const hint = "Install the cross compiler with `scripts/install-gcc.sh DIRECTORY --cross`.";
+  // Depending on its distribution, the dynamic loader searches one of these directories.
+  const folders = [join(root, "lib"), join(root, "lib64")];
+  for (const folder of folders) makeFolder(folder);
+  for (const name of RUNTIME_LIBRARIES) {
+    const library = (await runTool(crossCc, [`-print-file-name=${name}`], { hint })).trim();
+    if (!isAbsolute(library)) throw new SetupError(`${crossCc} has no ${name}. ${hint}`);
+    for (const folder of folders) {
+      // Emulated processes may be running, so the link is replaced atomically.
+      const partial = join(folder, `${name}.partial`);
+      rmSync(partial, { force: true });
+      symlinkSync(library, partial);
+      renameSync(partial, join(folder, name));
+    }
+  }
 }
 
 /**
@@ -71,7 +100,7 @@ export async function ensureSteeringLibrary(folder) {
   if (existsSync(library)) return library;
   const { cc, crossCc } = findTools(CROSS_BUILD);
   const flags = ["-shared", "-fPIC", `-DHELPER=${JSON.stringify(helper)}`];
-  const hint = "On Debian, run `apt-get install libc6-dev libc6-dev-arm64-cross`.";
+  const hint = "Check that both compilers have the C library's headers.";
   await runTool(cc, [source, "-o", helper], { hint });
   await runTool(crossCc, [...flags, source, "-o", `${library}.partial`], { hint });
   renameSync(`${library}.partial`, library);
@@ -113,7 +142,24 @@ async function ensureRustTarget() {
 }
 
 /** @type {import("../setup/tools.js").Work<"cargo" | "cc" | "crossCc">} */
-const CROSS_BUILD = { what: "building for arm64", tools: ["cargo", "cc", "crossCc"], wayOut: null };
+const CROSS_BUILD = {
+  what: "building for arm64",
+  tools: ["cargo", "cc", "crossCc"],
+  wayOut: "run `scripts/install-gcc.sh DIRECTORY --cross` and put DIRECTORY/bin on the PATH",
+};
+
+/** The libraries that Node and the native components load. */
+const RUNTIME_LIBRARIES = [
+  "ld-linux-aarch64.so.1",
+  "libatomic.so.1",
+  "libc.so.6",
+  "libdl.so.2",
+  "libgcc_s.so.1",
+  "libm.so.6",
+  "libpthread.so.0",
+  "librt.so.1",
+  "libstdc++.so.6",
+];
 
 const RUST_TARGET = "aarch64-unknown-linux-gnu";
 const EMULATOR = "qemu-aarch64-static";

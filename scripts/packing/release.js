@@ -23,6 +23,7 @@ import { arm64ModulesPath, ensureArm64Emulation } from "./arm64-emulation.js";
 import { formatComponents, listComponents } from "./components.js";
 import { debianVersionOf, writeDebianPackage } from "./debian-package.js";
 import { findNodeProblem, requireOneNodeVersion } from "./node-version.js";
+import { requirePortable } from "./portability.js";
 
 /** A build continues without these addons, but a release must have them. */
 const ADDONS = ["sockets-addon", "http3-addon"];
@@ -50,6 +51,7 @@ try {
   if (isForBoth) await ensureArm64Emulation();
   mkdirSync(target);
   await runStep(`building Patina ${version}`, pack);
+  await requirePortable(join(rootFolder, "dist"));
   const files = [`patina-${version}.tgz`, `patina-${version}-components.csv`];
   writeFileSync(
     join(target, `patina-${version}-components.csv`),
@@ -110,6 +112,7 @@ async function writePackages(npmVersion, one) {
   const scratch = join(target, "scratch");
   const tree = join(scratch, `patina-${name}`);
   await assembleTree(tree, { tarball: join(target, `patina-${npmVersion}.tgz`), target: one });
+  await requirePortable(tree);
   await writeArchive(tree, join(target, `patina-${name}-linux-${architecture}.tar.gz`));
   const source = { tree, root: join(scratch, "debian"), version, architecture };
   // GitHub replaces a prerelease's `~` in the name of an asset, which SHA256SUMS would then not match.

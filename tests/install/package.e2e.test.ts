@@ -3,8 +3,8 @@
  * command must print its version, and an edge and a worker host must serve a request, with no
  * compiler on the PATH and a separate cache directory.
  *
- * CI builds a release, unpacks its tarball next to symlinks to its dependencies and starts an edge.
- * `npm run test:full` also runs each install command of the manual. `tests/emulated/arm64/` tests the release
+ * CI unpacks a release's tarball next to symlinks to its dependencies, and installs a package from a Git URL.
+ * `npm run test:full` also runs the manual's other install commands. `tests/emulated/arm64/` tests the release
  * for both architectures, which needs a cross compiler and an emulator.
  */
 import { execFile, spawn, type ChildProcess, type ExecFileOptions } from "node:child_process";
@@ -27,10 +27,11 @@ import {
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { requirePortable } from "../../scripts/packing/portability.js";
 import { send, until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { copySource } from "../support/source-copy.ts";
@@ -64,7 +65,7 @@ const MANUAL = {
 };
 
 let folder: string;
-/** A git repository with a copy of the working tree, including uncommitted changes. Only the full suite has it. */
+/** A git repository with a copy of the working tree, including uncommitted changes. */
 let source: string;
 let release: string;
 let tarball: string;
@@ -76,7 +77,7 @@ beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), "patina-package-"));
   // Make the directory accessible to the user `nobody`.
   chmodSync(folder, 0o755);
-  if (IS_FULL) source = copySource(join(folder, "repository"), { isRepository: true });
+  source = copySource(join(folder, "repository"), { isRepository: true });
   release = await buildRelease(folder, "--npm-only");
   tarball = join(release, TARBALL_NAME);
   contents = join(folder, "contents");
@@ -137,6 +138,16 @@ test("the package has the generated files and the addons, has no tests, and is w
   ]);
 });
 
+test("the package's native libraries run on glibc 2.34", async () => {
+  const libraries = (await requirePortable(contents)).map((path) => basename(path));
+  expect(libraries.toSorted()).toEqual([
+    "crsqlite",
+    "http3-addon",
+    "sockets-addon",
+    "sql-deadline",
+  ]);
+});
+
 test("packing omits the prepare script, about which npm would warn, and restores package.json", () => {
   expect(manifestOf(contents).scripts).not.toHaveProperty("prepare");
   expect(manifestOf(dirname(release))).toEqual(manifestOf(ROOT));
@@ -189,7 +200,7 @@ test.runIf(IS_FULL)(
   },
 );
 
-test("an unpacked tarball runs with the dependencies that it declares", async () => {
+test("an unpacked tarball proxies a request with the dependencies that it declares", async () => {
   const modules = join(folder, "unpacked", "node_modules");
   const own = join(modules, "patina");
   mkdirSync(own, { recursive: true });
@@ -202,9 +213,24 @@ test("an unpacked tarball runs with the dependencies that it declares", async ()
   const installed = { command: join(own, manifest.bin.patina), folder: own };
   // Setup takes seconds to fill the compile cache, but skips that if the directory exists.
   mkdirSync(join(homeOf(installed), ".cache", "patina", "compile-cache"), { recursive: true });
-  expect(await patina(installed, ["--version"])).toMatch(VERSION);
+  await expectToRun(installed);
   await expectToEmbed(installed);
 });
+
+test(
+  "a package made from a Git URL installs globally and proxies a request",
+  { timeout: INSTALL_MS_MAX },
+  async () => {
+    const cwd = mkdtempSync(join(folder, "from-git-"));
+    const options = { cwd, env: { npm_config_prefix: cwd } };
+    await runShell(MANUAL.packFromGit.replace(GIT_URL, `git+file://${source}`), options);
+    expect(await runShell(`${MANUAL.installGlobally} 2>&1`, options)).not.toContain(
+      "install-scripts",
+    );
+    const installed = join(cwd, "lib", "node_modules", "patina");
+    await expectToRun({ command: join(cwd, "bin", "patina"), folder: installed });
+  },
+);
 
 test.runIf(IS_FULL)(
   "a tarball installed with --ignore-scripts runs when Node is already installed",
@@ -241,17 +267,6 @@ describe.runIf(IS_FULL)("with a full npm install", { timeout: INSTALL_MS_MAX }, 
       "install-scripts",
     );
     expect(await runShell(MANUAL.runInProject, { cwd })).toMatch(VERSION);
-  });
-
-  test("a package made from a Git URL installs globally and runs", async () => {
-    const cwd = mkdtempSync(join(folder, "from-git-"));
-    const options = { cwd, env: { npm_config_prefix: cwd } };
-    await runShell(MANUAL.packFromGit.replace(GIT_URL, `git+file://${source}`), options);
-    expect(await runShell(`${MANUAL.installGlobally} 2>&1`, options)).not.toContain(
-      "install-scripts",
-    );
-    const installed = join(cwd, "lib", "node_modules", "patina");
-    await expectToRun({ command: join(cwd, "bin", "patina"), folder: installed });
   });
 
   test("a global install from a Git URL fails and names the commands that work", async () => {

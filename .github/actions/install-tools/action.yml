@@ -1,5 +1,5 @@
 name: Install tools
-description: Installs the tools that the tests need in a Debian 12 container that has Rust.
+description: Installs the tools that the tests need in a Debian 12 container that has Rust 1.100.
 
 inputs:
   peers-cache:
@@ -25,9 +25,8 @@ runs:
       with:
         go-version: stable
         cache: false
-    - uses: mamba-org/setup-micromamba@v3
-      with:
-        init-shell: none
+    # This also installs micromamba, which provides some of the third-party programs.
+    - uses: ./.github/actions/install-gcc
     # A library's file name contains the hash of its sources, so an older cache is safe to restore.
     - uses: actions/cache@v5
       with:

@@ -138,7 +138,7 @@ export function http3LibrariesFolder() {
   return join(cacheFolder(), "http3", name);
 }
 
-const HTTP3_LIBRARIES_RECIPE = ["http3-sources.js", "http3-libraries.js"];
+const HTTP3_LIBRARIES_RECIPE = ["http3-sources.js", "http3-patches.js", "http3-libraries.js"];
 
 /** @param {readonly string[]} recipe File names, relative to scripts/setup/. */
 function hashRecipe(recipe) {

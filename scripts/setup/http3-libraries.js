@@ -17,6 +17,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { runCommand } from "./command.js";
+import { HTTP3_PATCHES, applyPatches } from "./http3-patches.js";
 import { HTTP3_SOURCES, ensureArchive } from "./http3-sources.js";
 import { withLock } from "./lock.js";
 import { printWaiting } from "./packages.js";
@@ -56,7 +57,7 @@ export async function ensureHttp3Libraries({ cc, variant }) {
 }
 
 /**
- * Extracts a library's upstream files to `target` and generates its `version.h`.
+ * Extracts a library's upstream files to `target`, patches them and generates its `version.h`.
  * @param {import("./http3-sources.js").Source} source
  * @param {string} target
  */
@@ -66,6 +67,7 @@ async function unpack(source, target) {
   mkdirSync(target, { recursive: true });
   const member = `${name}-sys-${crateVersion}/deps/${name}`;
   await run("tar", ["-xzf", archive, "--no-same-owner", "--strip-components=3", member], target);
+  applyPatches(join(target, "lib"), HTTP3_PATCHES[name]);
   const header = join(target, "lib", "includes", name, "version.h");
   const digits = version.split(".").map((part) => Number(part).toString(16).padStart(2, "0"));
   const text = readFileSync(`${header}.in`, "utf8")

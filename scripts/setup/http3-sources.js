@@ -23,7 +23,7 @@ import { sha256OfFile } from "./stamps.js";
 
 /**
  * @typedef {object} Source
- * @property {string} name Name of the C library. Its crate is `<name>-sys`.
+ * @property {"ngtcp2" | "nghttp3"} name Name of the C library. Its crate is `<name>-sys`.
  * @property {string} version Upstream release that the crate contains.
  * @property {string} crateVersion
  * @property {string} sha256 Checksum of the `.crate` file.

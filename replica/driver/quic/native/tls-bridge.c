@@ -131,7 +131,8 @@ int bridge_continue(TlsBridge *bridge) {
   // OpenSSL's error queue is shared with Node, and `SSL_get_error` inspects it.
   ERR_clear_error();
   int result = SSL_do_handshake(bridge->ssl);
-  if (result == 1) ngtcp2_conn_tls_handshake_completed(quic);
+  // OpenSSL also returns 1 when it pauses an incomplete handshake for early data.
+  if (result == 1 && SSL_is_init_finished(bridge->ssl)) ngtcp2_conn_tls_handshake_completed(quic);
   if (result == 1 || SSL_get_error(bridge->ssl, result) == SSL_ERROR_WANT_READ) return 0;
   ERR_clear_error();
   fail_with(quic, SSL_AD_INTERNAL_ERROR);

@@ -93,6 +93,6 @@ sites:
 
 test("a YAML alias that contains itself is reported as invalid", () => {
   expect(read(site("backends: 80, x: &x [*x]"), HOST).errors).toEqual([
-    expect.stringContaining("x: unknown field"),
+    expect.stringContaining("is inside the value"),
   ]);
 });

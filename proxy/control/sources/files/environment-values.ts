@@ -46,17 +46,12 @@ export function expandEnvironment(
   environment: Environment,
   report: Reporter,
 ): unknown {
-  // A YAML alias can refer to its own ancestor. Validation rejects such a value later.
-  const ancestors = new Set<unknown>();
   const visit = (value: unknown, path: Path): unknown => {
     if (typeof value === "string") return expandText(value, path, environment, report);
-    if (!isContainer(value) || ancestors.has(value)) return value;
-    ancestors.add(value);
-    const copy = Array.isArray(value)
+    if (!isContainer(value)) return value;
+    return Array.isArray(value)
       ? value.map((item, at) => visit(item, [...path, at]))
       : Object.fromEntries(Object.entries(value).map((entry) => visitField(entry, path)));
-    ancestors.delete(value);
-    return copy;
   };
   const visitField = ([key, value]: [string, unknown], path: Path): [string, unknown] => {
     if (key.includes("${")) {

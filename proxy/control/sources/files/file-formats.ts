@@ -1,15 +1,6 @@
 /** Parses TOML, YAML and JSON files, and maps the paths of their fields to lines and columns. */
 import { parse as parseToml, TomlError } from "smol-toml";
-import {
-  type Document,
-  isAlias,
-  isMap,
-  isNode,
-  isScalar,
-  isSeq,
-  parseAllDocuments,
-  visit,
-} from "yaml";
+import { isMap, isNode, isScalar, isSeq } from "yaml";
 import { errorText } from "#base/errors.ts";
 import {
   findRepeatedKey,
@@ -20,6 +11,7 @@ import {
 } from "#base/text/key-positions.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { decodeUserText, TOML_COMMENTS } from "#base/text/user-text.ts";
+import { readYaml, type YamlProblem } from "../yaml-documents.ts";
 import type { FileFormat } from "./file-extensions.ts";
 
 /** One top-level value. A YAML file can have several, and a blank file has none. */
@@ -117,42 +109,17 @@ function unexpectedTokenOffset(text: string): number {
 
 function parseYaml(text: string): Result<readonly ParsedValue[], SyntaxProblem> {
   const positionAt = locateOffsets(text);
+  const reject = ({ offset, message }: YamlProblem) =>
+    failure({ position: positionAt(offset), message: `not valid YAML: ${message}` });
+  const documents = readYaml(text);
+  if (!documents.ok) return reject(documents.error);
   const values: ParsedValue[] = [];
-  for (const document of parseAllDocuments(text, { merge: true, prettyErrors: false })) {
-    const alias = findUnresolvedAlias(document);
-    if (alias !== null) {
-      const written = JSON.stringify(`*${alias.name}`);
-      const message =
-        `not valid YAML: ${written} is read as an alias, and no anchor has that name; put a value that` +
-        ` starts with * in quotes, as in ${written}`;
-      return failure({ position: positionAt(alias.offset), message });
-    }
-    // A warning means that the parser has ignored something, such as an unknown tag.
-    const [error] = [...document.errors, ...document.warnings];
-    if (error !== undefined) {
-      const message = `not valid YAML: ${error.message}`;
-      return failure({ position: positionAt(error.pos[0]), message });
-    }
-    // A template may be used by every object, but nested aliases must not expand exponentially.
-    const value: unknown = document.toJS({ maxAliasCount: Math.max(100, text.length) });
+  for (const { value, root, warning } of documents.value) {
+    if (warning !== undefined) return reject(warning);
     if (value === null) continue;
-    values.push({ value, locate: (path) => positionAt(yamlOffset(document.contents, path)) });
+    values.push({ value, locate: (path) => positionAt(yamlOffset(root, path)) });
   }
   return success(values);
-}
-
-/** Finds an unquoted wildcard such as `*.example.com`, for which the parser reports no position. */
-function findUnresolvedAlias(document: Document): { name: string; offset: number } | null {
-  const anchors = new Set<string>();
-  let found: { name: string; offset: number } | null = null;
-  visit(document, {
-    Node(_key, node) {
-      if (node.anchor) anchors.add(node.anchor);
-      if (isAlias(node) && !anchors.has(node.source))
-        found ??= { name: node.source, offset: node.range?.[0] ?? 0 };
-    },
-  });
-  return found;
 }
 
 /** Returns the offset of a key, or of its closest ancestor if it is missing or behind an alias. */

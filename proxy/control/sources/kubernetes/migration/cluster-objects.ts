@@ -1,19 +1,22 @@
 /** Parses the output of `kubectl get` into the objects that matter for a move from ingress-nginx. */
-import { parseAllDocuments } from "yaml";
 import { z } from "zod";
 import { PatinaError } from "#base/errors.ts";
+import { locateOffsets } from "#base/text/key-positions.ts";
 import { isObject } from "#model/settings/setting-values.ts";
+import { readYaml } from "../../yaml-documents.ts";
 import type { Ingress } from "../core/resources.ts";
 
 export type ClusterObjects = ReturnType<typeof parseObjects>;
 
 /** Reads YAML or JSON with any number of objects and lists, and skips the objects of other kinds. */
 export function parseObjects(input: string) {
-  const objects = parseAllDocuments(input).flatMap((document): unknown[] => {
-    const [error] = document.errors;
-    if (error !== undefined)
-      throw new PatinaError("USAGE", `the input is not YAML: ${error.message.split("\n")[0]}`);
-    const value: unknown = document.toJS();
+  const documents = readYaml(input);
+  if (!documents.ok) {
+    const { offset, message } = documents.error;
+    const { line } = locateOffsets(input)(offset);
+    throw new PatinaError("USAGE", `the input is not YAML: line ${line}: ${message}`);
+  }
+  const objects = documents.value.flatMap(({ value }): unknown[] => {
     if (!isObject(value) || !Array.isArray(value["items"])) return [value];
     // The API server omits the kind of a list's items.
     const kind = String(value["kind"]).replace(/List$/, "");

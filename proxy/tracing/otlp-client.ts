@@ -113,6 +113,6 @@ function retryAfterMs(value: string): number {
 }
 
 const COMMA = Buffer.from(",");
-const RETRYABLE_STATUSES: ReadonlySet<number> = new Set([429, 502, 503, 504]);
+const RETRYABLE_STATUSES: ReadonlySet<number> = new Set([408, 429, 502, 503, 504]);
 const RESPONSE_BYTES_MAX = 65_536;
 const RETRY_AFTER_MS_MAX = 300_000;

@@ -34,10 +34,11 @@ test("temporary failures are retried with exponential backoff, or after Retry-Af
     status(503),
     status(504),
     (response) => response.writeHead(429, { "retry-after": "20" }).end(),
+    status(408),
   ]);
   exporter.add(spans(1));
   await exporter.flush();
-  expect([received.length, counts]).toEqual([6, { exported: 1 }]);
+  expect([received.length, counts]).toEqual([7, { exported: 1 }]);
   for (const [at, backoffMs] of [1_000, 2_000, 4_000, 8_000].entries())
     expect(Math.abs(waits[at]! / backoffMs - 1)).toBeLessThanOrEqual(0.5);
   expect(waits[4]).toBe(20_000);

@@ -1,12 +1,12 @@
 /** Tests multipart uploads against MinIO, and stalls and regions against a mock server. */
-import { randomBytes } from "node:crypto";
+import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempDisposableSync, writeFileSync } from "node:fs";
-import { createServer, type RequestListener } from "node:http";
+import { createServer, type IncomingHttpHeaders, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { buffer } from "node:stream/consumers";
+import { buffer, text } from "node:stream/consumers";
 import { ListMultipartUploadsCommand, S3Client } from "@aws-sdk/client-s3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { needs } from "../../tests/support/peer-tests.ts";
@@ -78,11 +78,41 @@ test.each([
   expect([...regions]).toEqual(expected);
 });
 
+test.each([
+  ["in one request", 8, ["12345678"]],
+  ["in parts", 4, ["1234", "5678"]],
+])("an upload to a directory bucket %s has SHA-256 checksums", async (_how, partBytes, parts) => {
+  const requests: { method?: string; headers: IncomingHttpHeaders; body: string }[] = [];
+  const { target, file } = await openMock(
+    (request, response) =>
+      void text(request).then((body) => {
+        const { method = "", headers, url = "" } = request;
+        requests.push({ method, headers, body });
+        if (url.includes("?session")) response.end(SESSION);
+        else response.end(method === "POST" ? "<Result><UploadId>1</UploadId></Result>" : "");
+      }),
+    { bucket: "backups--euw1-az1--x-s3", partBytes },
+  );
+  await target.put(file, NAME);
+  const sums = parts.map((part) => hash("sha256", part, "base64"));
+  const { PUT = [], POST = [] } = Object.groupBy(requests, ({ method = "" }) => method);
+  expect(PUT.map(({ body }) => body)).toEqual(parts);
+  expect(PUT.map(({ headers }) => headers["x-amz-checksum-sha256"])).toEqual(sums);
+  expect(requests.filter(({ headers }) => "content-md5" in headers)).toEqual([]);
+  if (parts.length === 1) return;
+  expect(POST[0]?.headers["x-amz-checksum-algorithm"]).toBe("SHA256");
+  expect(POST[1]?.body.match(/(?<=<ChecksumSHA256>)[^<]+/g)).toEqual(sums);
+});
+
+const SESSION =
+  "<Result><Credentials><AccessKeyId>a</AccessKeyId><SecretAccessKey>s</SecretAccessKey>" +
+  "<SessionToken>t</SessionToken></Credentials></Result>";
+
 /** Returns a target that uses an AWS profile and a local server, and a file of two parts. */
-async function openMock(listener: RequestListener) {
+async function openMock(listener: RequestListener, { bucket = "bucket", partBytes = 4 } = {}) {
   const directory = mkdtempDisposableSync(join(tmpdir(), "patina-s3-"));
-  const write = (name: string, text: string): string => {
-    writeFileSync(join(directory.path, name), text);
+  const write = (name: string, content: string): string => {
+    writeFileSync(join(directory.path, name), content);
     return join(directory.path, name);
   };
   const profiles = "[default]\nregion=sa-east-1\n[profile backup]\r\nregion = eu-west-1 # Dublin\n";
@@ -96,7 +126,7 @@ async function openMock(listener: RequestListener) {
   await once(server, "listening");
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const config = checkpointsSection.parse({ s3: { endpoint }, timeout_secs: 2 });
-  const { target } = openS3("s3://bucket", config, 4);
+  const { target } = openS3(`s3://${bucket}`, config, partBytes);
   onTestFinished(() => {
     target.close();
     server.close().closeAllConnections();

@@ -75,11 +75,9 @@ interface FilePart {
   readonly shouldRetryStall?: boolean;
 }
 
-interface UploadBody {
-  readonly Body: ReadStream;
-  readonly ContentLength: number;
-  readonly ContentMD5: string;
-}
+type Checksum = { readonly ContentMD5: string } | { readonly ChecksumSHA256: string };
+
+type UploadBody = Checksum & { readonly Body: ReadStream; readonly ContentLength: number };
 
 class S3Target implements CheckpointTarget {
   readonly text: string;
@@ -130,8 +128,10 @@ class S3Target implements CheckpointTarget {
     const object = { Bucket: this.#bucket, Key: this.#prefix + name };
     await this.#try(name, async () => {
       if (bytes > this.#partBytes) return await this.#putParts({ file, bytes }, object, progress);
+      const part = { file, start: 0, bytes, step: "uploading" };
       await upload(
-        { file, start: 0, bytes, step: "uploading" },
+        part,
+        await checksumOf(part, this.#bucket),
         (body) => this.#client.send(new PutObjectCommand({ ...object, ...body })),
         progress,
       );
@@ -145,7 +145,10 @@ class S3Target implements CheckpointTarget {
     progress?: Progress,
   ): Promise<void> {
     const client = this.#client;
-    const { UploadId } = await client.send(new CreateMultipartUploadCommand(object));
+    const ChecksumAlgorithm = isDirectoryBucket(this.#bucket) ? "SHA256" : undefined;
+    const { UploadId } = await client.send(
+      new CreateMultipartUploadCommand({ ...object, ChecksumAlgorithm }),
+    );
     const input = { ...object, UploadId };
     const count = Math.ceil(bytes / this.#partBytes);
     const Parts: CompletedPart[] = [];
@@ -153,18 +156,16 @@ class S3Target implements CheckpointTarget {
       for (let PartNumber = 1; PartNumber <= count; PartNumber += 1) {
         const start = (PartNumber - 1) * this.#partBytes;
         const step = `uploading part ${PartNumber} of ${count}`;
+        const partBytes = Math.min(this.#partBytes, bytes - start);
+        const part = { file, start, bytes: partBytes, step, shouldRetryStall: true };
+        const checksum = await checksumOf(part, this.#bucket);
         const { ETag } = await upload(
-          {
-            file,
-            start,
-            bytes: Math.min(this.#partBytes, bytes - start),
-            step,
-            shouldRetryStall: true,
-          },
+          part,
+          checksum,
           (body) => client.send(new UploadPartCommand({ ...input, ...body, PartNumber })),
           progress,
         );
-        Parts.push({ PartNumber, ETag });
+        Parts.push({ PartNumber, ETag, ...("ChecksumSHA256" in checksum && checksum) });
       }
       await client.send(
         new CompleteMultipartUploadCommand({ ...input, MultipartUpload: { Parts } }),
@@ -248,19 +249,17 @@ class S3Target implements CheckpointTarget {
 /** Calls `send` with a new stream of the part for each attempt. */
 async function upload<Output>(
   part: FilePart,
+  checksum: Checksum,
   send: (body: UploadBody) => Promise<Output>,
   progress?: Progress,
 ): Promise<Output> {
   const { bytes, step } = part;
-  // Buckets with object lock require a checksum, and MD5 is the only one that every S3
-  // implementation supports.
-  const ContentMD5 = await md5Of(part);
   for (let attempt = 1; ; attempt += 1) {
     const body = streamOf(part);
     progress?.step(attempt === 1 ? step : `${step}, attempt ${attempt}`, bytes);
     const progressTimer = progress && reportUploadProgress(body, progress);
     try {
-      return await send({ Body: body, ContentLength: bytes, ContentMD5 });
+      return await send({ Body: body, ContentLength: bytes, ...checksum });
     } catch (error) {
       if (attempt === PUT_ATTEMPTS || !isRetryable(error, part)) throw error;
     } finally {
@@ -287,10 +286,21 @@ function reportUploadProgress(body: ReadStream, progress: Progress): NodeJS.Time
   }, PROGRESS_INTERVAL_MS);
 }
 
-async function md5Of(part: FilePart): Promise<string> {
-  const hash = createHash("md5");
+/**
+ * Returns the checksum that the server verifies, and that buckets with object lock require. MD5 is the only
+ * one that every S3 implementation supports, but AWS's directory buckets reject it.
+ */
+async function checksumOf(part: FilePart, bucket: string): Promise<Checksum> {
+  const usesSha256 = isDirectoryBucket(bucket);
+  const hash = createHash(usesSha256 ? "sha256" : "md5");
   for await (const chunk of streamOf(part)) hash.update(chunk as Buffer);
-  return hash.digest("base64");
+  const digest = hash.digest("base64");
+  return usesSha256 ? { ChecksumSHA256: digest } : { ContentMD5: digest };
+}
+
+/** AWS reserves these suffixes for directory buckets and their access points. */
+function isDirectoryBucket(bucket: string): boolean {
+  return /--xa?-s3$/.test(bucket);
 }
 
 /** Returns true if the error is transient, so that a retry may succeed. */

@@ -165,8 +165,13 @@ cache_size_kib = -1048576
 addr = "127.0.0.1:8787"
 plaintext = true
 disable_gso = true
-broadcast = { plumtree = { prune_threshold = 3, eager_ratios = [50, 30, 20] } }
+allow_mixed_ip = true
+client_addr_v4 = "0.0.0.0:0"
+client_addr_v6 = "[::]:0"
+broadcast = { plumtree = { prune_threshold = 3, eager_ratios = [50, 30, 20], ring_locked_radius = 2 } }
 [perf]
+partial_retries = 1
+plumtree_send_queue_len = 30000
 wal_threshold_mb = 5120
 min_sync_backoff = 2
 [reaper]
@@ -176,8 +181,14 @@ open-telemetry = "from_env"
 `);
   expect(warnings.map((line) => line.slice(line.indexOf(": ") + 2)).toSorted()).toEqual([
     "db.cache_size_kib: Corrosion key, ignored: the SQLite page cache is fixed at 64 MiB",
+    expect.stringMatching(/^gossip\.allow_mixed_ip: /),
     expect.stringMatching(/^gossip\.broadcast\.eager_ratios: /),
+    expect.stringMatching(/^gossip\.broadcast\.ring_locked_radius: /),
+    expect.stringMatching(/^gossip\.client_addr_v4: /),
+    expect.stringMatching(/^gossip\.client_addr_v6: /),
     expect.stringMatching(/^gossip\.disable_gso: /),
+    expect.stringMatching(/^perf\.partial_retries: /),
+    expect.stringMatching(/^perf\.plumtree_send_queue_len: /),
     expect.stringMatching(/^perf\.wal_threshold_mb: /),
     expect.stringMatching(/^reaper: /),
     expect.stringMatching(/^telemetry\.open-telemetry: /),

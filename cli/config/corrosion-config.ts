@@ -130,9 +130,13 @@ const PROTECTION = /auth|tls|token|secret|passw|cert|crypt|verify|allow|deny|rea
 const IGNORED_KEYS: readonly (readonly [RegExp, string])[] = [
   [/^db\.cache_size_kib$/, "the SQLite page cache is fixed at 64 MiB"],
   [/^api\.pg$/, "Patina has no PostgreSQL listener"],
-  [/^gossip\.client_addr$/, "replicas connect from the address they listen on"],
+  [/^gossip\.client_addr(?:_v[46])?$/, "replicas connect from the address they listen on"],
+  [/^gossip\.allow_mixed_ip$/, "bootstrap addresses must have this replica's IP version"],
   [/^gossip\.disable_gso$/, "Patina sends packets individually, without GSO"],
-  [/^gossip\.broadcast\.eager_ratios$/, "eager peers are chosen by the order of actor IDs"],
+  [
+    /^gossip\.broadcast\.(?:eager_ratios|ring_locked_radius)$/,
+    "eager peers are chosen by the order of actor IDs",
+  ],
   [/^perf\.\w+$/, "queues and batches are sized automatically"],
   [/^telemetry\.open-telemetry$/, "traces of proxied requests are configured in [tracing]"],
   [/^log\.(?:format|colors)$/, "logs are always written as JSON lines"],

@@ -4,7 +4,8 @@
  * `consul sync`. Rows with a `source` belong to another writer and are not touched.
  *
  * A change in a check's output is ignored, because most checks produce different output on every
- * run. A check can opt in through its notes: `{"hash_include": ["status", "output"]}`.
+ * run. A check can opt in through its notes: `{"hash_include": ["status", "output"]}`. With
+ * `{"critical_as_warning": true}`, a critical status is stored as a warning.
  */
 import { z } from "zod";
 import { tryParseJson } from "#base/text/json.ts";
@@ -33,7 +34,13 @@ export interface ConsulTable {
   readonly read: (answer: unknown) => readonly SeenRow[];
 }
 
-const directives = z.object({ hash_include: z.array(z.enum(["status", "output"])) });
+/** The directives in a check's notes. As in Corrosion, one invalid directive disables both. */
+const directives = z
+  .object({
+    hash_include: z.array(z.enum(["status", "output"])).nullish(),
+    critical_as_warning: z.boolean().optional(),
+  })
+  .catch({});
 
 export const CONSUL_TABLES: readonly ConsulTable[] = [
   {
@@ -60,17 +67,21 @@ export const CONSUL_TABLES: readonly ConsulTable[] = [
     columns: ["id", "service_id", "service_name", "name", "status", "output"],
     path: "/v1/agent/checks",
     read: (answer) =>
-      Object.values(agentChecks.parse(answer)).map((check) => ({
-        row: {
-          id: check.CheckID,
-          service_id: check.ServiceID,
-          service_name: check.ServiceName,
-          name: check.Name,
-          status: check.Status,
-          output: check.Output,
-        },
-        watched: ["service_name", "service_id", ...watchedBy(check.Notes ?? "")],
-      })),
+      Object.values(agentChecks.parse(answer)).map((check) => {
+        const notes = directives.parse(tryParseJson(check.Notes ?? ""));
+        const isDowngraded = check.Status === "critical" && notes.critical_as_warning === true;
+        return {
+          row: {
+            id: check.CheckID,
+            service_id: check.ServiceID,
+            service_name: check.ServiceName,
+            name: check.Name,
+            status: isDowngraded ? "warning" : check.Status,
+            output: check.Output,
+          },
+          watched: ["service_name", "service_id", ...(notes.hash_include ?? ["status"])],
+        };
+      }),
   },
 ];
 
@@ -135,15 +146,6 @@ function upsertOf({ name, columns }: ConsulTable, hasSource: boolean): string {
 
 function deleteOf({ name }: ConsulTable, hasSource: boolean): string {
   return `DELETE FROM ${name} WHERE node = ? AND id = ?${hasSource ? " AND source IS NULL" : ""}`;
-}
-
-/**
- * Returns the columns that a check's notes select with `hash_include`. Free-text notes select only
- * `status`.
- */
-function watchedBy(notes: string): readonly string[] {
-  const parsed = directives.safeParse(tryParseJson(notes));
-  return parsed.success ? parsed.data.hash_include : ["status"];
 }
 
 function sortedByKey(meta: Readonly<Record<string, string>>): Record<string, string> {

@@ -33,20 +33,21 @@ interface Deviation {
 
 /**
  * Intentional differences from Corrosion, by transcript title. Patina's errors name the failing
- * statement and omit internal layers such as `rusqlite:`.
+ * statement and omit internal layers such as `rusqlite:`. The recording predates Corrosion's commit
+ * `3899c6b8`, since which a client's error gets 400 instead of 500.
  */
 const DEVIATIONS: ReadonlyMap<string, Deviation> = new Map<string, Deviation>([
   ["named parameters without the colon", refusal("Invalid parameter name: id")],
   [
     "two statements, second fails: nothing is written",
-    refusal("no such table: nope", "statement 2"),
+    { ...refusal("no such table: nope", "statement 2"), status: 500 },
   ],
   ["constraint error", refusal("UNIQUE constraint failed: t.id")],
   ["syntax error", refusal("incomplete input")],
   ["select in a transaction", refusal("Execute returned results - did you mean to call query?")],
   // Corrosion runs these without creating a version, so its peers never receive them.
-  ["create table over the API", { ...refusal("CREATE is not allowed: only "), status: 400 }],
-  ["pragma over the API", { ...refusal("PRAGMA is not allowed: only "), status: 400 }],
+  ["create table over the API", refusal("CREATE is not allowed: only ")],
+  ["pragma over the API", refusal("PRAGMA is not allowed: only ")],
   ["begin inside", refusal("BEGIN is not allowed: only ")],
   // Patina reports the position in the JSON value, not serde's line and column.
   ...[
@@ -62,6 +63,13 @@ const DEVIATIONS: ReadonlyMap<string, Deviation> = new Map<string, Deviation>([
   ["not an array", wrongShape("invalid type: map, expected a sequence")],
   // The syntax error is worded by V8, not by serde.
   ["broken JSON", { body: "Failed to parse the request body as JSON: ", isContained: true }],
+  [
+    "query wrong number of parameters",
+    {
+      status: 400,
+      body: '{"error":"Wrong number of parameters passed to query. Got 2, needed 1"}',
+    },
+  ],
   // better-sqlite3 does not report the error's offset.
   ["query syntax error", { body: '{"error":"near \\"SELEC\\": syntax error"}' }],
   // Subscription errors also lack the offset.
@@ -159,7 +167,7 @@ CREATE TABLE kinds (a TEXT NOT NULL, b INTEGER NOT NULL, i INTEGER, r REAL, s TE
 `;
 
 function refusal(error: string, place = "statement 1"): Deviation {
-  return { body: `{"results":[{"error":"${place}: ${error}`, isContained: true };
+  return { status: 400, body: `{"results":[{"error":"${place}: ${error}`, isContained: true };
 }
 
 function wrongShape(error: string): Deviation {

@@ -15,8 +15,7 @@ export const QUERY_ERRORS = {
     meaning: "the supplied parameters do not match the statement's placeholders",
     effect: "none",
     retryable: false,
-    // Corrosion returns 500 here, because it binds parameters after validating the statement.
-    httpStatus: 500,
+    httpStatus: 400,
   },
   QUERY_EMPTY: {
     meaning: "the SQL contains no statement",

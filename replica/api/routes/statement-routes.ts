@@ -45,8 +45,9 @@ async function handleTransaction(request: ApiRequest): Promise<void> {
     await sendResults(request, answer.results, rest);
   } catch (error) {
     if (!(error instanceof PatinaError)) throw error;
-    // Corrosion returns 500 for invalid SQL here. Other routes treat it as a client error.
-    refuse(error.code === "STORE_SQL" ? 500 : httpStatusOf(error), error.message);
+    // As in Corrosion, a missing table is a server error. A retry can succeed after a schema change.
+    const lacksTable = /^statement \d+: no such table: /.test(error.message);
+    refuse(lacksTable ? 500 : httpStatusOf(error), error.message);
   }
 }
 

@@ -77,7 +77,7 @@ export const PEERS = {
     "gateway-api",
     join(import.meta.dirname, "..", "peers", "kubernetes", "gateway-conformance"),
     {
-      commands: ["sigs.k8s.io/gateway-api/conformance/echo-basic"],
+      commands: ["sigs.k8s.io/gateway-api-conformance-images/echo-basic"],
       data: { module: "sigs.k8s.io/gateway-api", path: "config/crd/standard" },
     },
   ),

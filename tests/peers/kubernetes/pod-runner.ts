@@ -1,6 +1,7 @@
 /**
  * Stands in for the scheduler and the kubelet, which need a container runtime. Each pod is the conformance
- * suite's echo server in its own network namespace. A pod with volumes becomes ready without a process.
+ * suite's echo server in its own network namespace. Volumes are not mounted, so the servers that need TLS
+ * and those for UDP become ready without a process.
  */
 import { spawn } from "node:child_process";
 import { join } from "node:path";
@@ -103,12 +104,15 @@ export class PodRunner {
       "link set eth0 up",
       `route add default via ${POD_NETWORK}.1`,
     ]);
-    if (spec.volumes === undefined) {
-      const fields = {
-        "metadata.name": metadata.name,
-        "metadata.namespace": metadata.namespace ?? "",
-      };
-      const env = { ...environmentOf(spec.containers[0]!, fields), PATH: process.env["PATH"] };
+    const fields = {
+      "metadata.name": metadata.name,
+      "metadata.namespace": metadata.namespace ?? "",
+    };
+    const variables = environmentOf(spec.containers[0]!, fields);
+    const needsVolumes = spec.volumes !== undefined && !("GRPC_ECHO_SERVER" in variables);
+    if (!needsVolumes && !("UDP_ECHO_SERVER" in variables)) {
+      const withoutTls = { TLS_SERVER_CERT: undefined, TLS_SERVER_PRIV_KEY: undefined };
+      const env = { ...variables, ...withoutTls, PATH: process.env["PATH"] };
       const command = [`--net=/run/netns/${namespace.name}`, join(GATEWAY_API, "bin/echo-basic")];
       spawn("nsenter", command, { env, stdio: "ignore" });
       await until(`${path} listens`, async () =>

@@ -107,7 +107,13 @@ export class Claims {
       ),
     );
     const serving = active.filter(({ listener }) => !listener.isReservation);
-    listeners.replaceAll(new Map(serving.map(toActive).map((one) => [one.key, one])));
+    const closed = hosts.granted.filter(
+      ({ frontend, listener }) =>
+        listener.isClosed === true && (frontend.rejection ?? frontend.addressFault) === null,
+    );
+    listeners.replaceAll(
+      new Map([...serving, ...closed].map(toActive).map((one) => [one.key, one])),
+    );
     this.#storeCertificates(certificates.granted, new Map(requests.map(({ id }, at) => [id, at])));
   }
 
@@ -336,9 +342,9 @@ function isFallback({ frontend, name }: Claim): boolean {
 
 function toActive({ frontend, listener, sponsors }: Claim): ActiveListener {
   const { id, address, isIngress, namespace } = frontend;
-  const { name, hostname, scheme, secretFault } = listener;
+  const { name, hostname, scheme, rejection, secretFault } = listener;
   // Other controllers serve an Ingress whose Secret is missing, and cert-manager's users rely on that.
-  const isServing = isIngress || secretFault === null;
+  const isServing = isIngress || (rejection ?? secretFault) === null;
   const [key, isGuest] = [listenerKey(id, name), isIngress && sponsors.length > 0];
   return { key, hostname, scheme, address, isIngress, namespace, isGuest, isServing };
 }

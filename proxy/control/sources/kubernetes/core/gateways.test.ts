@@ -146,3 +146,77 @@ test("with saved claims, a Secret that is edited while the source is down takes 
   cluster.put("Secret b/tls", { data: { names: "b.test c.test" } }).settle();
   expect(cluster.outputs.get("certificates/c.test")?.body).toEqual({ names: "c.test" });
 });
+
+test.each([
+  ["requests", "ExternalAuth"],
+  ["requests", "ExtensionRef"],
+  ["connection", "Future"],
+])(
+  "a listener whose filters.%s has an %s filter is rejected, and serves nothing",
+  (phase, type) => {
+    const cluster = new TranslatorFixture().services("infra/web");
+    const withFilters = (filters: object) =>
+      cluster.gateway("infra/main", [
+        { hostname: "admin.test", filters },
+        { hostname: "www.test" },
+      ]);
+    withFilters({ [phase]: [{ type }] }).route("infra/r", [], [ruleTo("web")]);
+    expect(cluster.request("http://admin.test/")).toBe(404);
+    expect(cluster.request("http://www.test/")).toBe("infra.web");
+    expect(cluster.conditions("Gateway infra/main")).toContain("Accepted=False/UnsupportedValue");
+    expect(cluster.translator.problems().join()).toContain(`The filter ${type} is not supported`);
+    expect(withFilters({ [phase]: [] }).request("http://admin.test/")).toBe("infra.web");
+  },
+);
+
+test.each([
+  ["a filter", { filters: { requests: [{ type: "ExternalAuth" }] } }],
+  ["TLS options", { tls: { options: { "other.test/mtls": "on" } } }],
+])("a wider listener does not serve the hostname of a listener with %s", (_title, fields) => {
+  const cluster = new TranslatorFixture().services("infra/web");
+  cluster.gateway("infra/main", [
+    { hostname: "admin.shop.test", ...fields },
+    { hostname: "*.shop.test" },
+  ]);
+  cluster.route("infra/r", [], [ruleTo("web")]);
+  expect(cluster.request("http://www.shop.test/")).toBe("infra.web");
+  expect(cluster.request("http://admin.shop.test/")).toBe(404);
+});
+
+test("a Gateway that requests a cluster-internal address is rejected, and serves nothing", () => {
+  const cluster = new TranslatorFixture().services("infra/web");
+  const withScope = (routability: string) =>
+    cluster.gateway("infra/main", [{}], { addresses: [{ type: "IPAddress", routability }] });
+  withScope("Cluster").route("infra/r", ["shop.test"], [ruleTo("web")]);
+  expect(cluster.request("http://shop.test/")).toBe(404);
+  expect(cluster.conditions("Gateway infra/main")).toContain("Accepted=False/UnsupportedAddress");
+  expect(withScope("").request("http://shop.test/")).toBe("infra.web");
+});
+
+test("a ListenerSet's route is not served by a Gateway of the same name, which lacks its filters", () => {
+  const cluster = new TranslatorFixture().services("infra/web").gateway("infra/main");
+  const parentRefs = [{ kind: "ListenerSet", name: "main" }];
+  cluster.put("HTTPRoute infra/r", { spec: { parentRefs, rules: [ruleTo("web")] } });
+  expect(cluster.request("http://shop.test/")).toBe(404);
+});
+
+test("a rule with retry is served, and its route's status lists the ignored fields", () => {
+  const cluster = new TranslatorFixture().services("infra/web").gateway("infra/main");
+  const withRetries = (...retries: object[]) =>
+    cluster.route(
+      "infra/r",
+      ["shop.test"],
+      retries.map((retry) => ruleTo("web", "/", { retry })),
+    );
+  withRetries({ codes: [503], attempts: 3, backoff: "1s" }, {}, { codes: [], attempts: 0 });
+  expect(cluster.request("http://shop.test/")).toBe("infra.web");
+  const accepted = ["Accepted=True/Accepted", "ResolvedRefs=True/ResolvedRefs"];
+  expect(cluster.conditions("HTTPRoute infra/r")).toEqual([
+    ...accepted,
+    "RetryApplied=False/UnsupportedValue",
+  ]);
+  expect(JSON.stringify(cluster.objects.get("HTTPRoute infra/r")?.status)).toContain(
+    "rules[0].retry (codes, attempts, backoff), rules[2].retry (attempts).",
+  );
+  expect(withRetries({}).conditions("HTTPRoute infra/r")).toEqual(accepted);
+});

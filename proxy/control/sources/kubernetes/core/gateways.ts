@@ -30,6 +30,9 @@ export function readGateway(model: Model, gateway: Gateway): FrontendRequest | u
     rejection = NO_PARAMETERS;
   else if (addresses.some(({ type = "IPAddress" }) => type !== "IPAddress"))
     rejection = { reason: "UnsupportedAddress", message: "Only IP addresses are supported" };
+  // The edges' addresses may be public, and would expose a Gateway that is meant to be internal.
+  else if (addresses.some(({ routability }) => routability))
+    rejection = { reason: "UnsupportedAddress", message: "routability is not supported" };
   return {
     frontend: {
       id: `Gateway ${keyOf(metadata)}`,
@@ -123,6 +126,8 @@ function readListener(model: Model, gateway: Gateway, listener: GatewayListener)
   const secrets = references.map((one) => readReference(model, gateway, one, hostname));
   if (scheme === "https" && secrets.length === 0)
     secrets.push(failure({ reason: "InvalidCertificateRef", message: "certificateRefs is empty" }));
+  const portFault = findPortFault(model, listener);
+  const protectionFault = findProtectionFault(gateway, listener);
   return {
     name,
     hostname,
@@ -130,7 +135,8 @@ function readListener(model: Model, gateway: Gateway, listener: GatewayListener)
     port,
     kinds: supported.filter((kind) => wanted.length === 0 || wanted.includes(kind)),
     allowed: allowedRoutes?.namespaces ?? {},
-    rejection: findListenerFault(model, gateway, listener),
+    rejection: portFault ?? protectionFault ?? findDomainFault(model, hostname),
+    isClosed: portFault === null && protectionFault !== null,
     kindFault: wanted.includes(undefined)
       ? { reason: "InvalidRouteKinds", message: "Only HTTPRoute and GRPCRoute are supported" }
       : null,
@@ -140,12 +146,7 @@ function readListener(model: Model, gateway: Gateway, listener: GatewayListener)
   };
 }
 
-function findListenerFault(
-  model: Model,
-  { spec }: Gateway,
-  listener: GatewayListener,
-): Fault | null {
-  const { protocol, port, hostname = "" } = listener;
+function findPortFault(model: Model, { protocol, port }: GatewayListener): Fault | null {
   if (protocol !== "HTTP" && protocol !== "HTTPS")
     return { reason: "UnsupportedProtocol", message: "Only HTTP and HTTPS are supported" };
   const served = model.settings.ports[protocol === "HTTP" ? "http" : "https"];
@@ -153,13 +154,22 @@ function findListenerFault(
     const where = served === null ? "on no port" : `only on port ${served}`;
     return { reason: "PortUnavailable", message: `The edges serve ${protocol} ${where}` };
   }
+  return null;
+}
+
+/** Returns a fault for a field that may restrict access to the listener, and that Patina cannot apply. */
+function findProtectionFault({ spec }: Gateway, listener: GatewayListener): Fault | null {
   // Serving the listener would admit clients without a certificate.
-  if (protocol === "HTTPS" && spec.tls?.frontend !== undefined)
+  if (listener.protocol === "HTTPS" && spec.tls?.frontend !== undefined)
     return { reason: "UnsupportedValue", message: "tls.frontend is not supported" };
   // Other controllers' options can require client certificates, too.
   if (Object.keys(listener.tls?.options ?? {}).length > 0)
     return { reason: "UnsupportedValue", message: "tls.options is not supported" };
-  return findDomainFault(model, hostname);
+  // A filter may authenticate the listener's requests (GEP-5224).
+  const [filter] = Object.values(listener.filters ?? {}).flat();
+  if (filter !== undefined)
+    return { reason: "UnsupportedValue", message: `The filter ${filter.type} is not supported` };
+  return null;
 }
 
 function readReference(

@@ -116,6 +116,8 @@ export interface Listener {
   readonly allowed: AllowedNamespaces;
   /** The reason why the listener is not accepted. */
   readonly rejection: Fault | null;
+  /** The rejection concerns a protection, so wider listeners must not receive this one's requests. */
+  readonly isClosed?: boolean;
   readonly kindFault: Fault | null;
   readonly secretFault: Fault | null;
   /** The names to store certificates for, each with the key of its Secret. */
@@ -211,6 +213,8 @@ export interface RouteReport {
   readonly backendFault: Fault | null;
   /** Describes each rule that cannot be honoured. */
   readonly unsupported: readonly string[];
+  /** Describes the `retry` fields that a route is served without. */
+  readonly retryFault?: Fault | null;
   /** The keys of a route's Services and of its accepting Gateways, for the status of policies. */
   readonly services?: readonly string[];
   readonly gateways?: readonly string[];

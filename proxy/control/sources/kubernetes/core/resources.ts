@@ -58,6 +58,8 @@ export interface GatewayListener {
   readonly port: number;
   readonly protocol: string;
   readonly tls?: { readonly certificateRefs?: readonly Reference[]; readonly options?: object };
+  /** The filters of each phase. Gateway API 1.7 has only `requests`. */
+  readonly filters?: Readonly<Record<string, readonly { readonly type: string }[]>>;
   readonly allowedRoutes?: {
     readonly namespaces?: AllowedNamespaces;
     readonly kinds?: readonly { readonly group?: string; readonly kind: string }[];
@@ -67,6 +69,7 @@ export interface GatewayListener {
 interface GatewayAddress {
   readonly type?: string;
   readonly value?: string;
+  readonly routability?: string;
 }
 
 export interface Gateway extends KubeObject {
@@ -149,7 +152,11 @@ export interface RouteRule {
   readonly filters?: readonly RouteFilter[];
   readonly backendRefs?: readonly BackendReference[];
   readonly timeouts?: { readonly request?: string; readonly backendRequest?: string };
-  readonly retry?: object;
+  readonly retry?: {
+    readonly codes?: readonly number[];
+    readonly attempts?: number;
+    readonly backoff?: string;
+  };
   readonly sessionPersistence?: object;
 }
 

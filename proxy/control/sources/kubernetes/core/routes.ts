@@ -16,6 +16,7 @@ import {
   type ParentReference,
   type Route,
   type RouteKind,
+  type RouteRule,
 } from "./resources.ts";
 import { RuleConverter } from "./rules.ts";
 import { SettingsFilters } from "./settings-filter.ts";
@@ -59,11 +60,35 @@ export function translateRoute(
   const gateways = attached
     .filter(({ rejection }) => rejection === null)
     .map(({ reference }) => keyOf({ namespace, ...reference }));
-  const notes = [...filters.notes];
+  const retryFault = findRetryFault(rules);
+  const notes = [...filters.notes, ...(retryFault === null ? [] : [retryFault.message])];
   return {
     attachment: bindings.length === 0 ? undefined : attachment,
-    report: { parents, backendFault, unsupported, notes, services: [...services], gateways },
+    report: {
+      parents,
+      backendFault,
+      unsupported,
+      retryFault,
+      notes,
+      services: [...services],
+      gateways,
+    },
   };
+}
+
+/** Edges apply their own retry rules, under which a request that has received a response is never sent again. */
+function findRetryFault(rules: readonly RouteRule[]): Fault | null {
+  const ignored = rules.flatMap(({ retry: { codes = [], attempts, backoff } = {} }, at) => {
+    const fields = Object.entries({ codes: codes[0], attempts, backoff });
+    const names = fields.flatMap(([name, value]) => (value === undefined ? [] : name));
+    return names.length === 0 ? [] : `rules[${at}].retry (${names.join(", ")})`;
+  });
+  if (ignored.length === 0) return null;
+  const message =
+    `The route is served, but these fields are ignored: ${ignored.join(", ")}. Edges retry a` +
+    " failed connection immediately, on up to proxy.attempts_max pods, and never retry a" +
+    " response or a response timeout";
+  return { reason: "UnsupportedValue", message };
 }
 
 function attach(

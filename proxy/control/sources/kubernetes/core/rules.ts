@@ -115,7 +115,6 @@ function findUnsupported(rule: RouteRule): string | null {
     return `the header ${header} cannot be changed, because Patina manages it`;
   if (rule.backendRefs?.some(({ filters = [] }) => filters.length > 0) === true)
     return "filters of a backend are not supported";
-  if (rule.retry !== undefined) return "retry is not supported";
   return rule.sessionPersistence === undefined ? null : "sessionPersistence is not supported";
 }
 

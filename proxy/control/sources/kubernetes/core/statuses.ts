@@ -34,6 +34,7 @@ import { isSame } from "./tables.ts";
 export const SUPPORTED_FEATURES = [
   "GRPCRoute",
   "GRPCRouteNamedRouteRule",
+  "GRPCRouteRequestHeaderModifier",
   "Gateway",
   "GatewayHTTPListenerIsolation",
   "HTTPRoute",
@@ -128,7 +129,7 @@ export class StatusBuilder {
     const report = this.#model.reports.get(this.#id);
     const before = object.status?.parents ?? [];
     const own = (report?.parents ?? []).map(({ reference: parentRef, rejection, bindings }) => {
-      const { backendFault = null, unsupported = [] } = report ?? {};
+      const { backendFault = null, unsupported = [], retryFault = null } = report ?? {};
       const verdicts = [
         this.#verdict("Accepted", rejection),
         this.#verdict("ResolvedRefs", backendFault),
@@ -138,6 +139,8 @@ export class StatusBuilder {
         const fault = { reason: "UnsupportedValue", message };
         verdicts.push({ ...this.#verdict("PartiallyInvalid", fault), status: "True" });
       }
+      if (rejection === null && retryFault !== null)
+        verdicts.push(verdictOf("RetryApplied", retryFault));
       const unpublished = this.#findUnpublished(bindings);
       if (unpublished !== null) verdicts.push(this.#verdict("Programmed", unpublished));
       const previous = before.find(
@@ -356,6 +359,7 @@ const OCCASIONAL_TYPES: ReadonlySet<string> = new Set([
   "PartiallyInvalid",
   "Programmed",
   "CertificateMatches",
+  "RetryApplied",
 ]);
 /** The limit in the Gateway's schema. */
 const ADDRESSES_MAX = 16;

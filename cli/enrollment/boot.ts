@@ -1,6 +1,4 @@
 /** The parts of `patina join` and `patina init` that let an autoscaler run them at every boot. */
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { dirname, join } from "node:path";
@@ -167,15 +165,6 @@ export function addSigners(file: string, config: PatinaConfig, added: readonly s
 export function isOwnAddress(ip: string): boolean {
   // Linux lists only one address of the loopback network, but accepts all of them.
   return ip.startsWith("127.") || isInterfaceAddress(ip);
-}
-
-/** Returns the local IP address that routes to an IP address and port. It sends nothing. */
-export async function sourceIpFor(address: string): Promise<string> {
-  const { host, port } = splitHostPort(address);
-  await using socket = createSocket(isIP(host) === 6 ? "udp6" : "udp4");
-  socket.connect(port, host);
-  await once(socket, "connect");
-  return socket.address().address;
 }
 
 /** Validates IP addresses or DNS names, and adds `defaultPort` to those without a port. Throws `USAGE`. */

@@ -4,10 +4,11 @@
  *
  * It prefers the first non-loopback interface in the operating system's order. A socket on `::`
  * also accepts IPv4, so an IPv4 address is the fallback. Link-local addresses are skipped, because
- * they are valid on one link only and need a zone ID.
+ * they are valid on one link only and need a zone ID. Temporary IPv6 addresses come last.
  */
 import { networkInterfaces } from "node:os";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { isUnstable, listIpv6Addresses } from "#base/net/stable-address.ts";
 import type { Logger } from "#base/logger.ts";
 import type { GossipConfig } from "../config.ts";
 import { STANDALONE_ADDRESS } from "../types.ts";
@@ -39,10 +40,15 @@ export function isWildcard(host: string): boolean {
 export function chooseHost(
   wildcard: string,
   interfaces: ReturnType<typeof networkInterfaces>,
+  ipv6 = listIpv6Addresses(),
 ): string {
   const outward = Object.values(interfaces)
     .flatMap((addresses) => addresses ?? [])
-    .filter(({ internal, address }) => !internal && !LINK_LOCAL.test(address));
+    .filter(({ internal, address }) => !internal && !LINK_LOCAL.test(address))
+    .sort(
+      (one, other) =>
+        Number(isUnstable(one.address, ipv6)) - Number(isUnstable(other.address, ipv6)),
+    );
   const first = (family: string): string | undefined =>
     outward.find((one) => one.family === family)?.address;
   if (wildcard === "0.0.0.0") return first("IPv4") ?? "127.0.0.1";

@@ -1,7 +1,15 @@
 /** Sets up and starts hosts whose addresses are translated, late or changed, on the sandbox's loopback. */
 import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import { createServer, type Socket } from "node:net";
 import { beforeAll, expect, test } from "vitest";
 import { wildcardHost } from "#base/net/own-address.ts";
+import { defaultIp } from "../../cli/enrollment/host-address.ts";
+import {
+  type ClientFiles,
+  connectToMember,
+} from "../../proxy/control/hosts/uplink/member-connection.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { Platform } from "../support/enrollment-fixture.ts";
 import { type PatinaProcess, startPatina } from "../support/process-fixture.ts";
@@ -123,6 +131,52 @@ test("a worker host and a signer that lose their addresses recover with the comm
     });
   }
 });
+
+test(
+  "init, join and an uplink use the stable IPv6 address instead of the temporary one",
+  CI,
+  async () => {
+    const ip = (command: string): string =>
+      execFileSync("ip", command.split(" "), { encoding: "utf8" });
+    await using platform = new Platform();
+    using stack = new DisposableStack();
+    ip("link add name privacy up type veth peer name privacy-peer");
+    stack.defer(() => ip("link delete privacy"));
+    writeFileSync("/proc/sys/net/ipv6/conf/privacy/accept_dad", "0");
+    writeFileSync("/proc/sys/net/ipv6/conf/privacy/use_tempaddr", "2");
+    ip("link set privacy-peer up");
+    ip("address add 2001:db8::1/64 dev privacy nodad mngtmpaddr");
+    // Linux uses the destination as the source if it is local, unless the route is for a whole network.
+    ip("-6 route add local 2001:db8:1::/64 dev privacy");
+    await until("the temporary address is usable", () => {
+      const source = /src (\S+)/.exec(ip("route get 2001:db8:1::1"))?.[1];
+      return source !== undefined && ip("address show dev privacy temporary").includes(source);
+    });
+    expect(defaultIp("::")).toBe("2001:db8::1");
+
+    const signer = [
+      "--set=signer.addr=[::]:8790",
+      "--set=signer.external_addr=[2001:db8:1::1]:8790",
+    ];
+    await platform.succeed("first", "init", "--addr=2001:db8::1", ...signer);
+    await platform.startSigner("first");
+    expect((await platform.join("w", await platform.token())).stdout).toContain(" at 2001:db8::1,");
+
+    await using member = createServer().listen(8788, "::");
+    const files = {
+      ca_file: platform.config("w").gossip.tls!.ca_file!,
+      cert_file: platform.config("w").gossip.tls!.cert_file,
+      key_file: platform.config("w").gossip.tls!.key_file,
+    } as ClientFiles;
+    const { signal } = new AbortController();
+    const accepted = once(member, "connection");
+    const client = await connectToMember("[2001:db8:1::1]:8788", "test", { files, signal });
+    const [socket] = (await accepted) as [Socket];
+    const source = socket.remoteAddress;
+    for (const side of [client, socket]) side.destroy();
+    expect(source).toBe("2001:db8::1");
+  },
+);
 
 function changeAddress(action: "add" | "del", ip: string): void {
   execFileSync("ip", ["address", action, `${ip}/32`, "dev", "lo"]);

@@ -468,6 +468,7 @@ const BASE_WITH_IO: ReadonlySet<string> = new Set([
   "replica/base/system-facts.ts",
   "replica/base/net/outbound.ts",
   "replica/base/net/own-address.ts",
+  "replica/base/net/stable-address.ts",
   "replica/base/net/tcp-probe.ts",
   "replica/base/net/pem.ts",
   "replica/base/running-build.ts",

@@ -4,6 +4,7 @@ import { dirname, join as joinPath } from "node:path";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { sourceIpFor } from "#base/net/stable-address.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { usageError } from "../../errors.ts";
 import { ignoredProxyWarning, proxyOf } from "../../../proxy/sockets/outbound-socket.ts";
@@ -184,11 +185,13 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   try {
     const { signer, host, arrival } = await boot.retry(renew, { ...waiting, isTemporary });
     const certified = ipOfHost(host);
-    const local = isMoved ? (localAddress ?? (await boot.sourceIpFor(signer))) : before.local;
+    const local = isMoved
+      ? (localAddress ?? (await sourceIpFor(splitHostPort(signer))))
+      : before.local;
     await boot.readdressConfig(paths.configFile, before, { local, certified });
     boot.addSigners(paths.configFile, config, added);
     if (config.uplink !== undefined && !config.uplink.outbound_only) {
-      const ips = { local: localAddress ?? (await boot.sourceIpFor(signer)), certified };
+      const ips = { local: localAddress ?? (await sourceIpFor(splitHostPort(signer))), certified };
       await boot.saveLocalIp(dirname(cert_file), ips);
     }
     await announceArrival(paths.configFile, { arrival });

@@ -11,6 +11,7 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { allowHandshakeBytes } from "#base/net/outbound.ts";
+import { stableSourceFor } from "#base/net/stable-address.ts";
 import { connectOutbound, proxyOf } from "../../../sockets/outbound-socket.ts";
 import type { CertificatePems } from "../../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
@@ -31,7 +32,7 @@ interface SignerConnection {
   readonly authority: X509Certificate;
   /** The client certificate. A joining host has none. */
   readonly client?: CertificatePems;
-  /** Source IP address. By default, the operating system chooses it. */
+  /** Source IP address. By default, it is the stable one that routes to the signer. */
   readonly localAddress?: string | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -45,13 +46,12 @@ export async function fetchAuthority(
   pin: string,
 ): Promise<{ authority: X509Certificate; localAddress: string }> {
   const { address, localAddress, signal } = connection;
-  const tunnel = await openTunnel(connection).catch((error: unknown) => {
-    throw unreachable(address, error);
+  const transport = await openTransport(connection).catch((error: unknown) => {
+    throw unreachable(address, error, localAddress);
   });
   const options = {
-    ...tunnel,
+    ...transport,
     ...splitHostPort(address),
-    localAddress,
     servername: signerNameOf(pin),
   };
   const socket = connect({ ...options, minVersion: "TLSv1.3", rejectUnauthorized: false });
@@ -178,13 +178,19 @@ function isProxied(address: string, route: Route): boolean {
   return route?.outbound_only === true && proxyOf(splitHostPort(address), route.proxy) !== null;
 }
 
-/** Returns the TLS option for a connection through the forward proxy, or none for a direct one. */
-async function openTunnel({
+/** Returns the TLS option for a connection through the forward proxy, or the source of a direct one. */
+async function openTransport({
   address,
+  localAddress,
   route,
   signal,
-}: Omit<SignerConnection, "authority">): Promise<{ socket?: Socket }> {
-  if (!isProxied(address, route)) return {};
+}: Omit<SignerConnection, "authority">): Promise<{
+  socket?: Socket;
+  localAddress?: string | undefined;
+}> {
+  // The signer certifies the address from which the request arrives.
+  if (!isProxied(address, route))
+    return { localAddress: localAddress ?? (await stableSourceFor(splitHostPort(address))) };
   const options = { signal: withTimeout(signal), proxy: route?.proxy };
   return { socket: await connectOutbound(splitHostPort(address), options) };
 }
@@ -208,8 +214,7 @@ async function post(
   const place = splitHostPort(address);
   const socket = connect({
     ...place,
-    ...(await openTunnel({ address, route, signal })),
-    ...(localAddress !== undefined && { localAddress }),
+    ...(await openTransport({ address, localAddress, route, signal })),
     minVersion: "TLSv1.3",
     // Set explicitly, so that NODE_TLS_REJECT_UNAUTHORIZED cannot expose a token.
     rejectUnauthorized: true,

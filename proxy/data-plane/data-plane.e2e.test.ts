@@ -388,7 +388,7 @@ async function createPlane(
     cautiousUntil: quarantine.cautiousUntil,
   };
   const saved = tableOf === undefined ? null : loadFirstImage(table, source);
-  const rows = tableOf === undefined ? "none" : "any";
+  const rows = tableOf === undefined ? "none" : "database";
   const worker = new TableWorker({ ...parts, quarantine, events }, { saved, rows });
   const plane = new DataPlane({
     loop: "main",

@@ -22,11 +22,8 @@ import { TightenedRows } from "./saved-table/tightened-rows.ts";
 export interface TableInit {
   /** The snapshot's metadata, if the table's memory has already been loaded from one. */
   readonly saved: SavedTable | null;
-  /**
-   * Where to load rows from if `saved` is null. `file` tries a snapshot in the older row format,
-   * and `any` also tries the database.
-   */
-  readonly rows: "none" | "file" | "any";
+  /** Where to load rows from if `saved` is null. */
+  readonly rows: "none" | "database";
 }
 
 export class TableWorker {
@@ -50,7 +47,7 @@ export class TableWorker {
       ...options,
       onRow: (change, previous) => isLoaded && this.#rowChanged(change, previous),
     });
-    const { config, log, quarantine } = options;
+    const { config, quarantine } = options;
     this.#tightened = new TightenedRows({
       table: this.builder.table,
       defaults: config.proxy.app_defaults,
@@ -64,9 +61,8 @@ export class TableWorker {
     } else {
       this.#followRemovals();
       const { cautiousUntil } = quarantine;
-      const source = { databasePath: config.db.path, routing: config.routing, cautiousUntil, log };
-      const isFileOnly = rows === "file";
-      this.first = rows === "none" ? null : loadFirstRows(this.builder, { ...source, isFileOnly });
+      const source = { databasePath: config.db.path, routing: config.routing, cautiousUntil };
+      this.first = rows === "none" ? null : loadFirstRows(this.builder, source);
     }
     isLoaded = true;
     this.builder.history.start();

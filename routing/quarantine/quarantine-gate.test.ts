@@ -107,15 +107,13 @@ test("a change stream reset keeps the quarantine, and drops the deny set entries
   expect(world.table.denied.size).toBe(0);
 });
 
-test("admitFirst substitutes the previous value for a quarantined database row, but accepts rows from the snapshot file", () => {
+test("admitFirst substitutes the previous value for a quarantined database row, and omits a row without one", () => {
   const first = { ...machine("m1", 0, "of the database"), actorId: "" };
   const state = held(machine("m1", 5, "poison"), { previous: OLD });
   const { gate } = new World(state);
-  expect(gate.admitFirst(first, false)?.row).toEqual(OLD);
-  expect(gate.admitFirst(first, true)).toBe(first);
-  // Here a row from the snapshot file itself stalled the previous startup.
+  expect(gate.admitFirst(first)?.row).toEqual(OLD);
   const own = new World(held(first)).gate;
-  expect(own.admitFirst(first, true)).toBe(null);
+  expect(own.admitFirst(first)).toBe(null);
 });
 
 test("a row from the edge's other change stream is not treated as a newer version and does not end a quarantine", () => {

@@ -113,11 +113,9 @@ export class QuarantineGate {
   /**
    * Like `admit`, but for a row in the initial table load, whose writer and version may be unknown.
    */
-  admitFirst(change: RowChange, isFromFile: boolean): RowChange | null {
+  admitFirst(change: RowChange): RowChange | null {
     const hold = this.#holdByRow.get(rowId(change));
-    // The snapshot file contains only rows that were applied successfully. Accept its row, unless
-    // that row itself caused the stall.
-    if (hold === undefined || (isFromFile && hold.change.version > 0)) return change;
+    if (hold === undefined) return change;
     const { isDown: wasDown, previous = null } = hold;
     return wasDown || previous === null || isGrant(change) ? null : { ...change, row: previous };
   }

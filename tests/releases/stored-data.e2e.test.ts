@@ -18,7 +18,6 @@ import { HistoryFile } from "../../proxy/table-builder/history/history-file.ts";
 import { HistoryLog } from "../../proxy/table-builder/history/history-log.ts";
 import { readQuarantine } from "../../proxy/table-builder/quarantine/quarantine-file.ts";
 import { loadTableImage } from "../../proxy/table-builder/saved-table/table-file.ts";
-import { readRowsFile } from "../../proxy/table-builder/saved-table/table-rows-file.ts";
 import { allocateUsage } from "../../proxy/usage/usage-layout.ts";
 import { UsageLedger } from "../../proxy/usage/usage-ledger.ts";
 import { UsageReader } from "../../proxy/usage/usage-reader.ts";
@@ -58,18 +57,19 @@ test.each(find("*/{worker-backup.*,checkpoints}"))(
   },
 );
 
-test.each(find("*/*/patina.db.table"))("the routing table %s loads", (file) => {
-  const path = join(root, file);
-  const latest = fs.existsSync(`${path}.delta`) ? `${path}.delta` : path;
-  const head = JSON.parse(fs.readFileSync(latest, "latin1").split("\n", 1)[0] ?? "");
-  if (head.version === 2)
-    return expect(readRowsFile(path)).toMatchObject({ value: { savedMs: head.savedMs } });
-  const size = { servicesMax: 4_000, hostsMax: 100, readers: 1, salt: [3, 4] } as const;
-  const plan = allocateSharedTable({ bytesMax: 2 ** 22, ...size });
-  expect(loadTableImage(path, plan, { guards: head.guards })).toMatchObject({
-    value: { savedMs: head.savedMs },
-  });
-});
+test.each(find("*/*/patina.db.table"))(
+  "the routing table %s loads, or is ignored if it has format 2",
+  (file) => {
+    const path = join(root, file);
+    const latest = fs.existsSync(`${path}.delta`) ? `${path}.delta` : path;
+    const head = JSON.parse(fs.readFileSync(latest, "latin1").split("\n", 1)[0] ?? "");
+    const size = { servicesMax: 4_000, hostsMax: 100, readers: 1, salt: [3, 4] } as const;
+    const plan = allocateSharedTable({ bytesMax: 2 ** 22, ...size });
+    expect(loadTableImage(path, plan, { guards: head.guards })).toMatchObject({
+      value: head.version === 2 ? null : { savedMs: head.savedMs },
+    });
+  },
+);
 
 test.each(find("*/*/patina.db.tokens"))("%s has all of its API tokens", (file) => {
   const content = readJson(file);

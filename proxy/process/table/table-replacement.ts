@@ -139,13 +139,13 @@ export class TableReplacement {
 
   /**
    * Loads the initial routing table from disk, before any proxy thread reads it. Returns null if
-   * there is nothing to load. A snapshot in the current format is usable immediately, without
+   * there is nothing to load. A snapshot is usable immediately, without
    * waiting for the table thread.
    */
   async loadFirst({ isFileOnly }: { readonly isFileOnly: boolean }): Promise<LoadedTable | null> {
     const { quarantine, loadImage } = this.#options;
     const saved = loadImage();
-    const rows = isFileOnly ? "file" : "any";
+    const rows = isFileOnly ? "none" : "database";
     const beginning = this.#client.begin(quarantine(), { saved, rows });
     if (saved === null) return await beginning.catch(ignoreThreadExit);
     beginning.catch(ignoreThreadExit);

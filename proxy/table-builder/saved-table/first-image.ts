@@ -5,7 +5,6 @@
 import { existsSync } from "node:fs";
 import { renameDamaged } from "#base/atomic-file.ts";
 import type { Logger } from "#base/logger.ts";
-import type { Result } from "#base/result.ts";
 import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import type { RoutingConfig } from "../../config/routing-section.ts";
@@ -22,8 +21,6 @@ export interface FirstTableOptions {
    * process.
    */
   readonly cautiousUntil: number | null;
-  /** Loads only from the snapshot file, because the database's contents may have caused a stall. */
-  readonly isFileOnly?: boolean;
 }
 
 /**
@@ -39,11 +36,11 @@ export function loadFirstImage(
   const path = tableFileOf(databasePath);
   // A snapshot without machines routes nothing, and the database may be more recent.
   const machinesMin = cautiousUntil === null ? 1 : 0;
-  return unwrapOrRenameDamaged(
-    path,
-    log,
-    loadTableImage(path, plan, { machinesMin, guards: guardsKey(routing) }),
-  );
+  const file = loadTableImage(path, plan, { machinesMin, guards: guardsKey(routing) });
+  if (file.ok) return file.value;
+  const msg = `cannot use the routing table snapshot, so it is renamed and ignored: ${file.error}`;
+  log.warn?.("table-file-damaged", msg, { file: path, aside: renameDamaged(path) });
+  return null;
 }
 
 /** Returns whether a saved routing table may be used. */
@@ -51,19 +48,4 @@ export function mayLoad(databasePath: string, cautiousUntil: number | null): boo
   // A snapshot without a database belongs to another replica, or to a database that was deleted on
   // purpose. The few rows of an interrupted join would make the edge ready too early.
   return cautiousUntil !== 0 && existsSync(databasePath) && !isAwaitingSnapshot(databasePath);
-}
-
-/**
- * Unwraps the result of reading a snapshot. If the file is damaged, renames it, logs a warning and
- * returns null.
- */
-export function unwrapOrRenameDamaged<Value>(
-  path: string,
-  log: Logger,
-  file: Result<Value | null, string>,
-): Value | null {
-  if (file.ok) return file.value;
-  const msg = `cannot use the routing table snapshot, so it is renamed and ignored: ${file.error}`;
-  log.warn?.("table-file-damaged", msg, { file: path, aside: renameDamaged(path) });
-  return null;
 }

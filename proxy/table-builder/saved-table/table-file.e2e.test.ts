@@ -10,7 +10,6 @@ import type { RowChange, SqlValue } from "../../../replica/types.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import { allocateSharedTable, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { loadTableImage, saveTableImage, type SavedTable } from "./table-file.ts";
-import { readRowsFile } from "./table-rows-file.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-table-file-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -102,7 +101,6 @@ test("a snapshot is loaded only with the machine_networks and owner_writes_only 
 test("a missing snapshot is not an error", () => {
   const path = join(folder, "none.table");
   expect(loadTableImage(path, planOf())).toEqual({ ok: true, value: null });
-  expect(readRowsFile(path)).toEqual({ ok: true, value: null });
 });
 
 test("a snapshot that is truncated or has one changed byte is rejected, and the routing table stays empty", async () => {
@@ -115,10 +113,7 @@ test("a snapshot that is truncated or has one changed byte is rejected, and the 
   const read = (bytes: Uint8Array): string => {
     writeFileSync(damaged, bytes);
     const file = loadTableImage(damaged, plan);
-    // A file that claims an earlier format version is parsed as a list of rows instead of a memory
-    // dump.
-    const rows = file.ok && file.value === null ? readRowsFile(damaged) : file;
-    return rows.ok ? "accepted" : rows.error;
+    return file.ok ? "accepted" : file.error;
   };
   for (let length = 0; length < whole.length; length += length < firstLine ? 1 : 41) {
     expect(read(whole.subarray(0, length)), `truncated at ${length}`).toBe("the file is truncated");
@@ -155,38 +150,11 @@ test("a snapshot with a newer format version, a different memory layout or an ov
     read(/"layout":-?\d+/, '"layout":7'),
     read(/patina-table/, "patina-tabby"),
   ];
-  // A version 3 snapshot has a different memory layout and no rows to rebuild from, so the edge
-  // loads from the database.
+  // An older format is not damage. The edge keeps the file, and loads from the database.
   expect(read(/"version":4/, '"version":3')).toEqual({ ok: true, value: null });
-  expect(readRowsFile(path)).toEqual({ ok: true, value: null });
   expect(later).toEqual({ ok: false, error: "unsupported format version 5" });
   expect(layout).toMatchObject({ ok: false });
   expect(format).toEqual({ ok: false, error: "the file is not a routing table snapshot" });
-});
-
-test("a version 2 snapshot is read row by row, and corruption in it is detected", () => {
-  const path = join(folder, "rows.table");
-  writeFileSync(path, VERSION_2);
-  expect(loadTableImage(path, planOf())).toEqual({ ok: true, value: null });
-  const file = readRowsFile(path);
-  expect(file.ok && file.value).toMatchObject({
-    watermark: { databaseId: "d820", dbVersion: 7 },
-    savedMs: 1_797_777_606_674,
-  });
-  const table = new RoutingTable({ standpoint: HERE });
-  apply(table, file.ok ? (file.value?.rows ?? []) : []);
-  const [candidate] = table.explain("hello.test", 0).candidates;
-  expect(candidate?.candidate).toMatchObject({ key: "hello-1/web@127.0.0.1:3000", hardLimit: 25 });
-  for (let at = 0; at < VERSION_2.length; at += 1) {
-    writeFileSync(path, VERSION_2.slice(0, at));
-    expect(readRowsFile(path).ok, `truncated at ${at}`).toBe(false);
-    const changed = Buffer.from(VERSION_2);
-    changed[at] = (changed[at] ?? 0) ^ 1;
-    writeFileSync(path, changed);
-    const damaged = readRowsFile(path);
-    // A changed version number yields null rather than an error.
-    expect(damaged.ok && damaged.value, `byte ${at} changed`).toBeOneOf([false, null]);
-  }
 });
 
 async function save(path: string, machines: number): Promise<void> {
@@ -239,12 +207,3 @@ function apply(table: RoutingTable, rows: readonly RowChange[]): void {
 }
 
 const HERE = { region: "r" };
-/** A snapshot as written by the first release, with shortened names. */
-const VERSION_2 = `{"format":"patina-table","version":2,"databaseId":"d820","dbVersion":7,"savedMs":1797777606674,"build":"0c92","shapes":{},"notices":[["h","a",5]]}
-["nodes",["worker-1","ffba","fra","worker",null,null]]
-["hostnames",["hello.test","hello"]]
-["machines",["hello-1","hello","worker-1","fra","started"]]
-["services",["hello-1","web","http","127.0.0.1:3000",20,25]]
-["checks",["hello-1","web","alive","passing"]]
-{"rows":5,"sha256":"f86692b723b526f8ad582dada812830adb189931b1f908b2920bb49a48783eed"}
-`;

@@ -15,7 +15,7 @@
  *
  * The file is written under a temporary name, fsynced and renamed. A file that is truncated,
  * corrupt or in a newer format is renamed to `.damaged`, which only slows down startup.
- * `table-rows-file.ts` reads format versions before 3.
+ * A file in an older format is ignored but kept, because it also marks the edge as having been ready.
  *
  * A delta file (see `table-delta.ts`) can hold later changes. Its header replaces the snapshot's, and names
  * that snapshot in `base`.
@@ -391,17 +391,10 @@ function sumText(sum: number): string {
 
 const DELTA_DAMAGED = "the checksum of its delta file does not match";
 const FORMAT = "patina-table";
-/**
- * Format version. Versions 1 and 2 store rows (see `table-rows-file.ts`), 3 stores the table's
- * memory, and 4 adds the position in each change stream.
- */
 const VERSION = 4;
 /** Version of the rows that `tableRowsOf` derives. Increase it when a global row yields further ones. */
 const GLOBAL_ROWS = 2;
-/**
- * Length of the checksum. It has no trailing newline, which makes a version 2 reader reject the
- * file without parsing it.
- */
+/** Length of the checksum, which has no trailing newline. */
 const SUM_BYTES = 8;
 /** Initial buffer size for the header line, which is normally far shorter. */
 const FIRST_LINE_BYTES = 2 ** 16;

@@ -11,7 +11,6 @@ import { QuarantineGate } from "../../../routing/quarantine/quarantine-gate.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import type { RowChange, StreamNumber } from "../../../routing/types.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
-import type { RowsFile } from "../saved-table/table-rows-file.ts";
 
 interface TableFeedOptions {
   readonly table: RoutingTable;
@@ -154,21 +153,16 @@ export class TableFeed {
     this.#report();
   }
 
-  /**
-   * Adds some or all of a change stream's initial rows, as of the position `watermark`. Rows
-   * from a snapshot were already in use, whereas rows from the database may be quarantined.
-   */
+  /** Adds some or all of a change stream's initial rows from its database, as of the position `watermark`. */
   load(
-    { rows, watermark }: Pick<RowsFile, "rows" | "watermark">,
-    { isFromFile, stream = 0 }: { readonly isFromFile: boolean; readonly stream?: StreamNumber },
+    { rows, watermark }: { readonly rows: readonly RowChange[]; readonly watermark: Watermark },
+    stream: StreamNumber,
   ): void {
     const { table, beat } = this.#options;
     const position = this.#at(stream);
     beat.enter("load");
     const { gate } = position;
-    const admitted = gate.isActive
-      ? rows.flatMap((row) => gate.admitFirst(row, isFromFile) ?? [])
-      : rows;
+    const admitted = gate.isActive ? rows.flatMap((row) => gate.admitFirst(row) ?? []) : rows;
     table.apply({ kind: "rows", rows: admitted, watermark }, stream);
     beat.advanceStartup();
     beat.done();

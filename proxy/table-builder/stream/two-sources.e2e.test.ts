@@ -129,7 +129,7 @@ function createWorker(names = { region: "region", global: "global" }) {
       events: { superseded: () => undefined, cautionEnded: () => undefined },
       sources: Object.entries(names).map(([name, of]) => ({ name, databasePath: pathOf(of) })),
     },
-    { saved, rows: saved === null && names.region === "region" ? "none" : "any" },
+    { saved, rows: saved === null && names.region === "region" ? "none" : "database" },
   );
   /** Returns the IDs of the machines that can receive requests for the app's hostname. */
   const machines = (): string[] =>

@@ -35,7 +35,7 @@ test.each([false, true])(
     const metrics = MetricSlots.allocate(PROXY_METRICS, 1).writer(0);
     const events = { superseded: () => undefined, cautionEnded: () => undefined };
     const options = { config, metrics, beat, log, table, quarantine: NO_QUARANTINE, events };
-    const worker = new TableWorker(options, { saved: null, rows: "any" });
+    const worker = new TableWorker(options, { saved: null, rows: "database" });
     onTestFinished(() => worker.stop());
     const { machineCount, stats } = worker.builder.table;
     expect([machineCount, stats.rowsApplied]).toEqual([1_200, 8_000]);

@@ -1,5 +1,5 @@
 /**
- * Checks the bytes of each topic with requests and responses against those of version 0.7, in both directions.
+ * Checks the bytes of each topic with requests and responses against those of version 0.8, in both directions.
  * The test plays the host of that version, `old`.
  */
 import { deflateRawSync, inflateRawSync } from "node:zlib";
@@ -74,7 +74,7 @@ const deflate = (value: unknown) => deflateRawSync(JSON.stringify(value)).toStri
 const inflate = (text: string): unknown =>
   JSON.parse(inflateRawSync(Buffer.from(text, "latin1")).toString());
 
-test("acme keeps the bytes of 0.7", async () => {
+test("acme keeps the bytes of 0.8", async () => {
   const link = new EdgeLink({ direct, accept: () => true, answer: () => null });
   const question = '"question":{"kind":"http-01","hostname":"a.test","token":"t"}';
   expect(await send("acme", `{"id":7,${question}}`)).toEqual(['{"id":7,"answer":null}']);
@@ -83,7 +83,7 @@ test("acme keeps the bytes of 0.7", async () => {
   expect(await answer).toBe("t.key");
 });
 
-test("acme-settings keeps the bytes of 0.7", async () => {
+test("acme-settings keeps the bytes of 0.8", async () => {
   const json =
     '{"defaultTls":"auto","isLetsEncrypt":false,"hasDnsAccess":false,"target":null,"addresses":[]}';
   const replica = { direct, query: () => Promise.resolve([["old"]]) };
@@ -101,7 +101,7 @@ test("acme-settings keeps the bytes of 0.7", async () => {
   expect(await send("acme-settings", "")).toEqual([json]);
 });
 
-test("addresses keeps the bytes of 0.7", async () => {
+test("addresses keeps the bytes of 0.8", async () => {
   const pings = { ping: () => Promise.resolve("192.0.2.1:8787") };
   const versions = { head: () => 3, wait: () => Promise.resolve() };
   const book = { holders: new Map([["h", { isUp: true, member: "old" }]]) };
@@ -120,7 +120,7 @@ test("addresses keeps the bytes of 0.7", async () => {
   await applied;
 });
 
-test("claims keeps the bytes of 0.7", async () => {
+test("claims keeps the bytes of 0.8", async () => {
   const options = {
     defaultNames: ["ip_allow"],
     isCatchingUp: () => false,
@@ -149,7 +149,7 @@ test("deletions keeps the bytes of 0.9", async () => {
   ]);
 });
 
-test("clock keeps the bytes of 0.7", async () => {
+test("clock keeps the bytes of 0.8", async () => {
   const watch = new ClockWatch({ node: "n", direct, log, wallMs: () => 9 });
   expect(await send("clock", '{"sentMs":1.5}')).toEqual(['{"sentMs":1.5,"wallMs":9,"node":"n"}']);
   expect(await send("clock", '{"sentMs":0,"wallMs":9,"node":"o"}')).toEqual([]);
@@ -157,7 +157,7 @@ test("clock keeps the bytes of 0.7", async () => {
   expect(await received("clock")).toEqual([`{"sentMs":${performance.now()}}`]);
 });
 
-test("drain keeps the bytes of 0.7", async () => {
+test("drain keeps the bytes of 0.8", async () => {
   const listObjects = () => Promise.resolve([{ id: "old", actorId: "old", kind: "edge" }]);
   const drains = new MachineDrains({
     store: { actorId: "new", listObjects } as never,
@@ -179,7 +179,7 @@ test("drain keeps the bytes of 0.7", async () => {
   expect(await result).toMatchObject({ isDrained: true, edges: [{ inFlight: 0 }] });
 });
 
-test("edge-contact keeps the bytes of 0.7", async () => {
+test("edge-contact keeps the bytes of 0.8", async () => {
   const contact = new EdgeContact(direct);
   expect(await send("edge-contact", "\x00")).toEqual(["\x01"]);
   for (let tick = 0; tick < 5; tick++) contact.tick(["old"], ["old"]);
@@ -192,11 +192,11 @@ test.each([
   ["request", '["expired","host","actor",7]'],
   ["request", '["edge","name"]'],
   ["response", '["absences",["a",1],["b",2]]'],
-] as const)("expiry accepts the %s %s of 0.7", (kind, text) => {
+] as const)("expiry accepts the %s %s of 0.8", (kind, text) => {
   expect(EXPIRY_TOPIC[kind].decode(Buffer.from(text))).toEqual(JSON.parse(text));
 });
 
-test("fleet keeps the bytes of 0.7", async () => {
+test("fleet keeps the bytes of 0.8", async () => {
   const lists = { problems: [], flows: [], rtts: [], points: [] };
   const report = { timeMs: 0, isStale: false, connections: 4, ...lists };
   const peer = { cluster: "global", actorId: "old" } as const;
@@ -218,7 +218,7 @@ test("fleet keeps the bytes of 0.7", async () => {
   expect(exchange.reportOf(peer)).toMatchObject(report);
 });
 
-test.each(["grants", "outbound-only"] as const)("%s keeps the bytes of 0.7", async (topic) => {
+test.each(["grants", "outbound-only"] as const)("%s keeps the bytes of 0.8", async (topic) => {
   const poll = new EdgePoll({ direct, topic, isSupported: true, listEdges });
   expect(await send(topic, "\x00")).toEqual(["\x01"]);
   const unconfirmed = poll.unconfirmed();
@@ -228,7 +228,7 @@ test.each(["grants", "outbound-only"] as const)("%s keeps the bytes of 0.7", asy
   expect(await unconfirmed).toEqual([]);
 });
 
-test("host-requests keeps the bytes of 0.7", async () => {
+test("host-requests keeps the bytes of 0.8", async () => {
   const result = success({ problems: ["x".repeat(700)] } as never);
   const base64 = Buffer.from(JSON.stringify(result)).toString("base64");
   const fetcher = new RequestFetcher({
@@ -254,7 +254,7 @@ test("host-requests keeps the bytes of 0.7", async () => {
     expect(await send("host-requests", withId(one.request))).toEqual([withId(one.response)]);
 });
 
-test("host-sessions keeps the bytes of 0.7", async () => {
+test("host-sessions keeps the bytes of 0.8", async () => {
   const listOwn = () => Promise.resolve([{ host: "h", rttMs: 1.26 }]);
   const poll = new SessionPoll({ self: "new", direct, listOwn });
   expect(await send("host-sessions", '{"id":7,"hosts":["qqlAJmTx","other"]}')).toEqual([
@@ -265,7 +265,7 @@ test("host-sessions keeps the bytes of 0.7", async () => {
   expect(await collected).toMatchObject([{ sessions: [{ state: "connected", rtt_ms: 2 }] }]);
 });
 
-test("problem-list keeps the bytes of 0.7", async () => {
+test("problem-list keeps the bytes of 0.8", async () => {
   const problems = [{ kind: "source", severity: "warning", subject: "s", message: "m" } as const];
   const fetcher = new ProblemFetcher({ node: "n", direct, list: () => Promise.resolve(problems) });
   const [part = ""] = await send("problem-list", "abcd");
@@ -276,7 +276,7 @@ test("problem-list keeps the bytes of 0.7", async () => {
   expect(await fetched).toEqual(problems);
 });
 
-test("purge-poll keeps the bytes of 0.7", async () => {
+test("purge-poll keeps the bytes of 0.8", async () => {
   const self = { id: "new", actorId: "new" };
   const survey = new EdgeSurvey({ self, direct, listEdges, hasApplied: () => true });
   const poll = `{"kind":"poll","id":${PURGE_JSON}}`;
@@ -288,7 +288,7 @@ test("purge-poll keeps the bytes of 0.7", async () => {
   expect(await survey.poll(PURGE)).toContainEqual({ node: "old", state: "confirmed" });
 });
 
-test("purge-survey keeps the bytes of 0.7", async () => {
+test("purge-survey keeps the bytes of 0.8", async () => {
   const edges = [{ node: "e", state: "confirmed" } as const];
   const survey = `{"kind":"survey","id":${PURGE_JSON}}`;
   const response = `{"kind":"edges","id":${PURGE_JSON},"total":1,"edges":[{"node":"e","state":"confirmed"}]}`;
@@ -306,7 +306,7 @@ test.each([
   ["+", true],
   ["-", false],
   ["an unknown sign", null],
-])("relay-reach keeps the bytes of 0.7, where %s means %s", async (sign, result) => {
+])("relay-reach keeps the bytes of 0.8, where %s means %s", async (sign, result) => {
   const reach = new RelayReach({ direct, actorId: "new" });
   const isReached = reach.test("192.0.2.2:8790", ["old"]);
   expect(await received("relay-reach")).toEqual(["?192.0.2.2:8790"]);

@@ -16,12 +16,12 @@ import { afterAll, expect, onTestFinished, test } from "vitest";
 import { errorText } from "#base/errors.ts";
 import { freePorts } from "../../cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
-import { earlierTree, RELEASE_0_8 } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { runPatina, startPatina } from "../support/process-fixture.ts";
 import { get, send, until } from "../support/request-fixture.ts";
 import { Traffic } from "../support/traffic-fixture.ts";
 
-const tree = await earlierTree(RELEASE_0_8);
+const tree = await earlierTree(RELEASES["0.8"]);
 const OLD = tree.ok
   ? { code: tree.value, env: { NODE_COMPILE_CACHE: join(tree.value, "cache") } }
   : {};

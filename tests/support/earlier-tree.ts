@@ -25,13 +25,11 @@ export const RELEASES = {
   "0.5": "94e994a",
   "0.6": "11b0ece",
   "0.7": "e7958bc",
+  "0.8": "d32ac894",
 } as const;
 
 /** The only release whose hosts must work in one cluster with those of this version. */
-export const PREVIOUS_RELEASE = RELEASES["0.7"];
-
-/** The last release whose API needs no token by default. */
-export const RELEASE_0_8 = "d32ac894";
+export const PREVIOUS_RELEASE = RELEASES["0.8"];
 
 /**
  * Extracts `commit` and returns the directory, which the caller must remove. Fails with a reason if

@@ -370,7 +370,6 @@ test.runIf(IS_FULL)(
       expect(await patina(host, line)).toMatchObject({ code: 0, stderr: "" });
       expect((await old.request(`${name}.test`)).text).toBe("new");
     }
-    // An earlier host cannot run the handover of `apply`, so the command takes its steps.
     const path = join(directory, "mixed.json");
     for (const text of ["first", "second"]) {
       const backends = `127.0.0.1:${(await startApp(text)).port}`;

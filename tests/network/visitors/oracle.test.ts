@@ -207,12 +207,12 @@ describe("promise 2", () => {
     expect(findingsOf({ rules, requests, faults: crashAt(23) })).toEqual([2]);
   });
 
-  test("a draining process has two seconds to follow a rule, unless it is of the previous release", () => {
+  test("a draining process has two seconds to follow a rule, also if it is of the previous release", () => {
     const requests = [{ at: 20.3, ...DENIED }, { at: 21 }, { at: 23 }, { at: 50 }];
     const during = (kind: Fault["kind"]) =>
       findingsOf({ rules, requests, faults: [fault(kind, "edge-1", 18, 19)] });
     expect(during("upgrade")).toEqual(["rule in transit", 2, 2]);
-    expect(during("new-release")).toEqual(["rule in transit", "rule in transit", 2]);
+    expect(during("new-release")).toEqual(during("upgrade"));
   });
 });
 

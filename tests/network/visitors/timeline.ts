@@ -43,17 +43,14 @@ export class Timeline<Value> {
   }
 
   #deadlineOf(change: Change<Value>, edge: string | null): number {
-    const { spreadMs, saveMs, drainMs } = this.#limits;
+    const { spreadMs, saveMs } = this.#limits;
     let deadlineMs = Math.min(change.atMs + spreadMs, change.settledMs + saveMs);
     for (const fault of this.#faults) {
       if (fault.startMs > deadlineMs || !canDelay(fault, change)) continue;
       // A wiped edge has no earlier routes, so it gets no more time to replace them.
       const isOnEdge = fault.host === edge && fault.kind !== "wipe";
       if (!isOnEdge && !change.hosts.includes(fault.host)) continue;
-      // The previous release's process keeps its routes and rules while it drains.
-      const isFrozen = isOnEdge && fault.kind === "new-release";
-      const endMs = isFrozen ? fault.endMs + drainMs : untilRecovered(fault, this.#limits).endMs;
-      deadlineMs = Math.max(deadlineMs, endMs);
+      deadlineMs = Math.max(deadlineMs, untilRecovered(fault, this.#limits).endMs);
     }
     return deadlineMs;
   }
@@ -68,7 +65,6 @@ export class Timeline<Value> {
       if (LOSES_UNSAVED_TABLE.has(kind) && overlaps({ startMs, endMs: appliedMs }, unsaved))
         return Infinity;
       if (!overlaps({ startMs, endMs: endMs + drainMs }, unsaved)) continue;
-      if (kind === "new-release") return Infinity;
       if (RUNS_TWO_PROCESSES.has(kind)) fromMs = unsaved.endMs;
     }
     return fromMs;
@@ -93,4 +89,9 @@ const LOSES_UNSAVED_TABLE = new Set<Fault["kind"]>([
   "crash-main",
   "freeze-main",
 ]);
-const RUNS_TWO_PROCESSES = new Set<Fault["kind"]>(["reload", "upgrade", "freeze-main"]);
+const RUNS_TWO_PROCESSES = new Set<Fault["kind"]>([
+  "reload",
+  "upgrade",
+  "new-release",
+  "freeze-main",
+]);

@@ -3,7 +3,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { parse } from "yaml";
-import { earlierTree, RELEASE_0_8, RELEASES } from "../../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../../support/earlier-tree.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { IS_FULL } from "../../support/rounds.ts";
 import { ROOT } from "../../support/source-tree.ts";
@@ -108,7 +108,7 @@ test(
   "a Helm upgrade from 0.8 stops until the values decide about each new default",
   OPTIONS,
   async (context) => {
-    const tree = await earlierTree(RELEASE_0_8);
+    const tree = await earlierTree(RELEASES["0.8"]);
     if (!tree.ok) return context.skip(tree.error);
     context.onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
     const { code, output } = await runScenario("decisions-scenario.ts", context.signal, tree.value);

@@ -225,7 +225,6 @@ async function fetchHostRequests(): Promise<void> {
       member: cluster.host("worker").gossip,
       ca: cluster.authorityPem,
       credentials,
-      hello: { canDescribe: true },
       onMessage: (message) =>
         message.kind === "describe" &&
         host?.send({ kind: "described", seq: message.seq, requests: { apps } }),

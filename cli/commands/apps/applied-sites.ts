@@ -3,7 +3,7 @@
  * their handover in the same order as for a watched directory.
  */
 import { visibleText } from "#base/text/visible-text.ts";
-import type { DeployEvent } from "../../../proxy/control/deploys/operations.ts";
+import { type DeployEvent, PUBLISH_MAX } from "../../../proxy/control/deploys/operations.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import type { FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import type { AppHandover } from "../../../proxy/control/deploys/handover-route.ts";
@@ -25,7 +25,7 @@ import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
-import { listObjects, objectPath } from "../client/objects-client.ts";
+import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
 import { type DeployLimits, followDeploy, requestDeploy } from "./deploy.ts";
 
 export interface AppliedSites {
@@ -104,7 +104,7 @@ export async function matchBackends(
 
 /**
  * Lets the host publish the new machines and hand over to them. Returns false if the caller must do so, because
- * the host runs 0.7 or the order is `switch`.
+ * the order is `switch` or the machines exceed the limit of a deploy.
  */
 export async function handOver(
   api: ApiOptions,
@@ -112,16 +112,14 @@ export async function handOver(
   limits: DeployLimits,
 ): Promise<boolean> {
   const { app, old, next, added, order } = handover;
-  if (order === "switch") return false;
+  if (order === "switch" || added.length > PUBLISH_MAX) return false;
   const publish = added.map(({ body, declaration }) => ({
     ...(body as object),
     id: declaration.document.id,
   }));
   const kept = next.flat().filter((id) => !publish.some((one) => one.id === id));
   const body = { publish, replace: [...old], ...(kept.length > 0 && { wait_for: kept }) };
-  const response = await requestDeploy(api, app, body, limits);
-  if (response.status === 422) return (await response.text(), false);
-  await followDeploy(response, remark);
+  await followDeploy(await requestDeploy(api, app, body, limits), remark);
   return true;
 }
 
@@ -147,7 +145,7 @@ export async function warnAboutFailingBackends(
   const probe = async ({ id, appId }: MachineDocument): Promise<void> => {
     const response = await requestDeploy(api, appId, { wait_for: [id] }, { timeout: "1ms" });
     const last = (await response.text()).trim().split("\n").at(-1) ?? "";
-    // A failure before the first progress line has status 504. An earlier release may not have the route.
+    // A failure before the first progress line has status 504. Other statuses do not concern the backend.
     if (response.status !== 200 && response.status !== 504) return;
     const [failure] = /the check of .*/.exec((JSON.parse(last) as DeployEvent).error ?? "") ?? [];
     if (failure) remark(`warning: app ${appId}: ${visibleText(failure)}`);
@@ -203,8 +201,8 @@ function machineOf({ site, declaration: { kind, document } }: FileObject): Machi
 
 async function listSourceMachines(api: ApiOptions, app: string): Promise<string[]> {
   const path = `/v1/apps/${encodeURIComponent(app)}/handover`;
-  // A host of 0.6 does not have the route.
-  return (await getIfExists<AppHandover>(api, path))?.machines.map(({ id }) => id) ?? [];
+  const { machines } = await callJson<AppHandover>(api, { method: "GET", path });
+  return machines.map(({ id }) => id);
 }
 
 /** Number of concurrent probes, each of which uses one of the API's connections. */

@@ -55,14 +55,12 @@ export async function add(paths: readonly string[], options: AddOptions): Promis
 
 export async function list(options: ObjectOptions & { readonly state?: string }): Promise<void> {
   const { state } = options;
-  const all = await listObjects<HostnameView>(
+  const certificates = await listObjects<HostnameView>(
     apiTarget(options),
     KIND,
     { state },
     rowsMax(options),
   );
-  // Version 0.6 ignores the parameter.
-  const certificates = all.filter(({ status }) => state === undefined || status?.state === state);
   if (options.json === true) return printJson({ certificates });
   if (certificates.length === 0 && state !== undefined) return remark(`no hostname is ${state}`);
   if (certificates.length === 0) return remark('there are no certificates; see "patina certs add"');
@@ -171,10 +169,9 @@ export async function reseal(
   throw edgeKeyError(`this edge cannot decrypt the keys of ${examples}; restore the old edge key`);
 }
 
-/** Lists the DNS records that a hostname still needs. Version 0.6 does not report them. */
-function recordRows({ dns, status }: Partial<HostnameView>): string[][] {
-  if (dns === undefined || !status || (status.state === "active" && dns.problems.length === 0))
-    return [];
+/** Lists the DNS records that a hostname still needs. */
+function recordRows({ dns, status }: HostnameView): string[][] {
+  if (!status || (status.state === "active" && dns.problems.length === 0)) return [];
   const isSame = JSON.stringify(dns.subdomain) === JSON.stringify(dns.apex);
   const sets = isSame ? { DNS: dns.apex } : { DNS: dns.subdomain, "or at an apex": dns.apex };
   return Object.entries(sets).flatMap(([label, records]) =>

@@ -307,8 +307,6 @@ async function requestJoin(
     const body: protocol.JoinRequest = {
       token: { id: token.id, secret: token.secret, terms: token.terms },
       name,
-      canBeRestricted: true,
-      canBeOutboundOnly: true,
       ...files.keyRequestsOf(keys, addressesAt(localAddress)),
     };
     const message = { path: "/v1/join", body, response: protocol.joinResponse };

@@ -35,9 +35,8 @@ export async function showUsage(app: string | undefined, options: ObjectOptions)
   printFirst(rows, (shown) => print(formatListing([HEADINGS, ...shown, ...rest])));
 }
 
-function rowOf(app: string, totals: Partial<Totals>): string[] {
-  // An older edge does not report the totals that were added after its version.
-  return [app, ...COLUMNS.map(({ name }) => String(totals[name] ?? 0))];
+function rowOf(app: string, totals: Totals): string[] {
+  return [app, ...COLUMNS.map(({ name }) => String(totals[name]))];
 }
 
 const COLUMNS = TOTALS.flatMap(({ name, heading }) =>

@@ -50,11 +50,9 @@ export type SavedObjects = z.infer<typeof savedObjects>;
 export function saveObjects(path: string, generation: number): string | null {
   if (!existsSync(path)) return null;
   enableCorrosionDialect(sqlDeadlinePath());
-  const approvals = readList(path, "records of approvals", readApprovals);
   const lists = {
     grants: readList(path, "grants", readGrants),
-    // Version 0.7 rejects a file that has this key.
-    ...(approvals.length > 0 && { approvals }),
+    approvals: readList(path, "records of approvals", readApprovals),
     certificates: readList(path, "certificates", readCertificates),
     checks: readList(path, "check definitions", readChecks),
   };

@@ -54,7 +54,6 @@ export class EdgeWatch {
       polled,
     );
     this.edges = edges;
-    if (isDrained && edges.some(({ isOutdated }) => isOutdated)) await sleep(OUTDATED_EDGE_MS);
     if (isDrained) return { reason: null, streams: 0 };
     const open = edges.filter(({ state }) => state !== "drained" && state !== "down");
     if (open.some(({ reason }) => reason === SAVING)) return null;
@@ -67,8 +66,7 @@ export class EdgeWatch {
 
 /** Returns the warnings about the edges whose confirmation is missing or incomplete. */
 export function describeUnconfirmed(edges: readonly EdgeProgress[]): string[] {
-  return edges.flatMap(({ node, state, reason, isOutdated, isUnsaved }) => {
-    if (isOutdated) return `${node} runs an earlier version, and cannot confirm the change`;
+  return edges.flatMap(({ node, state, reason, isUnsaved }) => {
     if (state === "down") return `edge ${node} was skipped: ${reason ?? "it is down"}`;
     if (!isUnsaved) return [];
     return `${node} has not saved its routing table yet, so its standby process may still use the old address`;
@@ -80,5 +78,3 @@ const ROUND_MS = 1_000;
 const PAUSE_MS = 50;
 /** Each round polls every edge, and an edge handles 256 polls at a time. */
 const ROUNDS_MAX = 128;
-/** Time for a change to reach an edge that cannot confirm it. */
-const OUTDATED_EDGE_MS = 2_000;

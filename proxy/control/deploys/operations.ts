@@ -3,6 +3,9 @@ import { z } from "zod";
 import type { ApiDescription, JsonOf } from "../../../replica/api/api-description.ts";
 import { timeoutParameter } from "../shared-schemas.ts";
 
+/** Maximum number of new machines in one deploy. */
+export const PUBLISH_MAX = 1_000;
+
 const text = z.string().min(1).max(1024).optional();
 
 export const DeployRequest = z
@@ -17,7 +20,7 @@ export const DeployRequest = z
       .describe("Waits until one of these machines of this host is in service."),
     publish: z
       .array(z.looseObject({ id: z.string() }))
-      .max(1_000)
+      .max(PUBLISH_MAX)
       .optional()
       .describe(
         "New machines, each of which receives traffic once it is healthy. Needs the admin token.",

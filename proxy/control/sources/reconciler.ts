@@ -557,13 +557,13 @@ export class Reconciler {
       log.info?.("source-applied", text, { source, published, removed });
     }
     this.#counts = { published: 0, removed: 0 };
-    const { appByProblem = [], warnings: ofPolicy = [], remedyByMessage } = admission ?? {};
+    const { appByProblem = [], warnings: ofPolicy = [] } = admission ?? {};
     const appByMessage = new Map(appByProblem);
     for (const [text, app] of this.#appByMessage)
       appByMessage.getOrInsert(files.describe(text), app);
     for (const { text, app } of files.errors) appByMessage.set(files.describe(text), app);
     const warnings = [...this.#sourceWarnings, ...ofPolicy, ...(this.#steps?.audit.warnings ?? [])];
-    onPass?.({ objects, problems: [...problems], warnings, appByMessage, remedyByMessage });
+    onPass?.({ objects, problems: [...problems], warnings, appByMessage });
     return {
       errors: [...errors, ...(admission?.problems ?? []).map((text) => ({ text }))],
       appByMessage,

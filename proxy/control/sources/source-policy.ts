@@ -37,8 +37,6 @@ export interface Admission {
   readonly retained?: ReadonlySet<string>;
   readonly problems: readonly string[];
   readonly warnings?: readonly string[];
-  /** See `SourceMessages`. */
-  readonly remedyByMessage?: ReadonlyMap<string, string>;
   /** The app of each problem or warning that concerns only one. */
   readonly appByProblem: ReadonlyMap<string, string>;
   /** True if a change in another source may admit more declarations. */

@@ -52,7 +52,7 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
   const incomplete = 8 * INCOMPLETE_STATES.indexOf(stamp.incomplete);
-  writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0) + AUDITS_FLAG + incomplete);
+  writer.u8((stamp.isWithholding ? 2 : 0) + (stamp.isJoining ? 4 : 0) + incomplete);
   if (stamp.snapshot !== undefined) writer.u8(SNAPSHOT_STATES.indexOf(stamp.snapshot));
 }
 
@@ -205,8 +205,6 @@ const KINDS = [
 ] as const;
 const INCOMPLETE_STATES = [undefined, "founding", "waiting", "lacking"] as const;
 const SNAPSHOT_STATES = [undefined, "offered", "awaited"] as const;
-/** Always set, because peers of 0.7 and earlier audit only a replica that sends it. */
-const AUDITS_FLAG = 128;
 const MODES = ["new", "existing", "off"] as const;
 /** "PTC1" in little-endian order. */
 const STAMP_MAGIC = 0x31435450;

@@ -210,7 +210,6 @@ test("grants approve rejects malformed and excessive requests, and names a host 
     requestsJson = JSON.stringify({ apps }).replace('"DEEP"', deep);
     expect((await approve("asker", "--app=a", "--yes")).stderr).toContain("malformed or too large");
   }
-  expect((await approve("good")).stderr).toContain("it runs 0.6");
   expect((await approve("unknown")).stderr).toContain("no restricted host named unknown");
   await expectOthersUnaffected();
 });
@@ -377,8 +376,6 @@ async function connectAs(name: string, known?: CertificatePems): Promise<Simulat
       member: edge.gossip,
       ca: cluster.authorityPem,
       credentials,
-      // The neighbour stands for a host of 0.6.
-      hello: { canDescribe: name !== "good" },
       onMessage,
     });
     return host.accepted;

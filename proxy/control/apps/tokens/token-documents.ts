@@ -56,16 +56,10 @@ function readTokenFile(content: unknown): Result<readonly StoredToken[], readonl
   return parsed.ok ? success(parsed.value.tokens) : parsed;
 }
 
-/**
- * Returns the content of the token file. Format 1 is a plain list without quotas. It is used whenever
- * possible, so that the tokens survive a rollback to version 0.1.
- */
+/** Returns the content of the token file. */
 export function toTokenFile(tokens: readonly StoredToken[]): unknown {
-  const hasQuota = (token: StoredToken): boolean =>
-    token.scope === "app" &&
-    (token.machines_max ?? token.hostnames_max ?? token.writes_per_minute) !== undefined;
-  const older = tokens.map((token) => selectFields(token, { isNewer: false }));
-  return tokens.some(hasQuota) ? { version: FILE_VERSION, tokens: older } : older;
+  const stored = tokens.map((token) => selectFields(token, { isNewer: false }));
+  return { version: FILE_VERSION, tokens: stored };
 }
 
 /** Returns the content of the file that has the tokens' `newerFields`, by the hash of their secret. */
@@ -118,7 +112,7 @@ const ofApp = {
     .max(100, "at most 100")
     .optional(),
 };
-/** Fields that are stored in a separate file, because version 0.6 would reject all tokens if one had them. */
+/** Fields that are stored in a separate file, because version 0.8 would reject all tokens if one had them. */
 const newerFields = {
   custom_domains: z.boolean().optional(),
   settings_bytes_max: z.int().min(0).optional(),

@@ -421,7 +421,7 @@ test.each([
   expect((await patina(`tokens create ${words}`)).stderr).toContain(message);
 });
 
-test("a token file of version 0.1 loads without quotas, and keeps its format until a token has one", async () => {
+test("a token file of version 0.1 loads without quotas, and is rewritten in format 2", async () => {
   const path = join(directory, "old");
   const content = (): unknown => JSON.parse(fs.readFileSync(path, "utf8"));
   fs.writeFileSync(path, JSON.stringify([OLD]));
@@ -431,17 +431,17 @@ test("a token file of version 0.1 loads without quotas, and keeps its format unt
   expect(content()).toMatchObject({ version: 2, tokens: [OLD, { machines_max: 3 }] });
   expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject({ machines_max: 3 });
   await tokens.revoke("new");
-  expect(content()).toEqual([OLD]);
+  expect(content()).toEqual({ version: 2, tokens: [OLD] });
 });
 
-test("custom_domains survives a restart, and is not in the file that version 0.6 reads", async () => {
+test("custom_domains survives a restart, and is not in the main token file", async () => {
   const path = join(directory, "newer");
   const secret = await (await ApiTokens.open(path, log)).create({ ...OLD, custom_domains: true });
-  expect(JSON.parse(fs.readFileSync(path, "utf8"))).toEqual([
+  expect(JSON.parse(fs.readFileSync(path, "utf8")).tokens).toEqual([
     { ...OLD, sha256: hash("sha256", secret) },
   ]);
   expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject({ custom_domains: true });
-  // Version 0.6 replaces the token with another one of the same name.
+  // The fields belong to the secret, so another token of the same name does not get them.
   fs.writeFileSync(path, JSON.stringify([OLD]));
   expect((await ApiTokens.open(path, log)).find("old")).not.toHaveProperty("custom_domains");
   fs.writeFileSync(`${path}-fields`, JSON.stringify({ [OLD.sha256]: { later_limit: 1 } }));
@@ -454,7 +454,7 @@ test("a metrics token survives a restart, and is not in the file that version 0.
   const secret = await (await ApiTokens.open(path, log)).create(info);
   expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject(info);
   await (await ApiTokens.open(path, log)).create(OLD);
-  expect(JSON.parse(fs.readFileSync(path, "utf8"))).toMatchObject([{ name: OLD.name }]);
+  expect(JSON.parse(fs.readFileSync(path, "utf8")).tokens).toMatchObject([{ name: OLD.name }]);
   // Version 0.8 creates a token with the same name.
   fs.writeFileSync(path, JSON.stringify([{ ...OLD, name: "scraper" }]));
   await (await ApiTokens.open(path, log)).revoke("scraper");

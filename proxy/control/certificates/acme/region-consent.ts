@@ -59,5 +59,5 @@ const HOSTNAME = `SELECT node_id,
   FROM patina_hostnames WHERE hostname = ?`;
 const EDGES = "SELECT actor_id FROM patina_nodes WHERE kind = 'edge' AND lower(region) = ?";
 const EDGES_MAX = 8;
-/** Edges of 0.7, and those without `[acme]`, never respond. They have copied their records by this time. */
+/** Edges without `[acme]` never respond. They have copied their records by this time. */
 const SILENCE_MS = 60_000;

@@ -1,6 +1,6 @@
 /**
  * Gives every host the keys of `[acme]` that the certificate routes need. Only edges have that section, so
- * other hosts request the keys by direct message. Edges of version 0.6 do not respond.
+ * other hosts request the keys by direct message.
  */
 import { isIP } from "node:net";
 import { z } from "zod";

@@ -82,7 +82,7 @@ export const removalStatement = z.object({
 export const hostList = z
   .object({
     hosts: z.array(hostRecord).max(HOSTS_MAX),
-    /** Signers of 0.7 and earlier list restricted hosts separately. */
+    /** A list that 0.7 has stored in a Kubernetes Secret has the restricted hosts here. */
     restricted: z.array(hostRecord).max(HOSTS_MAX).default([]),
     removed: z.array(hostId).max(HOSTS_MAX),
     statements: z.array(removalStatement).max(HOSTS_MAX).default([]),
@@ -120,9 +120,6 @@ export const joinRequest = z.object({
   name,
   cluster: keyRequest,
   global: keyRequest,
-  /** Only signers of 0.7 and earlier read these two, and they require them for a restricted host. */
-  canBeRestricted: z.boolean().optional(),
-  canBeOutboundOnly: z.boolean().optional(),
 });
 export type JoinRequest = z.infer<typeof joinRequest>;
 

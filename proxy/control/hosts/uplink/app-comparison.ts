@@ -11,7 +11,7 @@ export interface AppQuery {
   /** Digests by path. A path is a setting, one key of a map, or `DEFAULT_SERVICE`. */
   readonly settings: Readonly<Record<string, string>>;
   readonly hostnames: readonly WantedHostname[];
-  /** Access rules that differ from the cluster's, with null for those that must be unset. Members of 0.7 ignore them. */
+  /** Access rules that differ from the cluster's, with null for those that must be unset. */
   readonly rules?: Readonly<Record<string, unknown>> | undefined;
 }
 

@@ -11,7 +11,7 @@ export interface AppRequest {
   readonly app: string;
   readonly set: Readonly<Record<string, unknown>>;
   readonly unset: readonly string[];
-  /** The digests of the values that the host claims to have replaced with those in `set`. 0.7 omits them. */
+  /** The digests of the values that the host claims to have replaced with those in `set`. */
   readonly previous?: Readonly<Record<string, string>> | undefined;
   readonly hostnames: readonly WantedHostname[];
 }
@@ -28,7 +28,7 @@ export interface AppRequests {
   readonly apps: readonly AppRequest[];
   /** The host uses nothing except `apps` and these names. Null if that is unknown. */
   readonly reserved: readonly ReservedNames[] | null;
-  /** The reason why `reserved` is null. It is absent if the host or its member runs 0.7. */
+  /** The reason why `reserved` is null. */
   readonly gap?: (typeof GAPS)[number] | undefined;
   /** Whether the host has omitted an app that waits for approval, because of the limits. */
   readonly is_partial: boolean;

@@ -30,6 +30,7 @@ export type HostMessage =
       /** See `CopyDetector`. */
       readonly isCopy?: true;
       readonly isResuming?: true;
+      /** Only members of 0.8 read this, and they require it for `patina grants approve`. */
       readonly canDescribe?: true;
     }
   /** `machine` is null for a delete. */
@@ -41,7 +42,6 @@ export type HostMessage =
     }
   | { readonly kind: "listed" }
   | { readonly kind: "pong"; readonly nonce: string }
-  /** Members of 0.6 ignore `goal`, so their result is null. */
   | { readonly kind: "drain"; readonly id: string; readonly goal?: EdgeGoal | undefined }
   | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage }
   /** Requests a `reached`. */
@@ -65,15 +65,11 @@ export type MemberMessage =
       readonly kind: "offer";
       readonly nonce: string;
       readonly member: string;
-      /** Only hosts of 0.7 and earlier read this, and they require it. */
-      readonly canListRelays: true;
     } & Offer)
   | {
       readonly kind: "welcome";
-      /** Only hosts of 0.7 and earlier read `canReach` and `canCompare`. */
-      readonly canReach: true;
-      readonly canCompare: true;
-      readonly canApprove?: boolean;
+      /** Only hosts of 0.8 read this, and they require it. */
+      readonly canApprove: true;
     }
   /** Requests a `described`, optionally for only one app and its auth app. */
   | { readonly kind: "describe"; readonly seq: number; readonly app?: string | undefined }
@@ -139,7 +135,6 @@ export function readHostMessage(value: unknown): HostMessage | null {
             ...(value["hasRelay"] === true && { hasRelay: true }),
             ...(value["isCopy"] === true && { isCopy: true }),
             ...(value["isResuming"] === true && { isResuming: true }),
-            ...(value["canDescribe"] === true && { canDescribe: true }),
           }
         : null;
     case "machine":

@@ -37,8 +37,6 @@ export interface SourceMessages {
   readonly warnings: readonly string[];
   /** The app of each message that concerns only one. */
   readonly appByMessage?: ReadonlyMap<string, string>;
-  /** The command that resolves a message. It can contain secrets, so it is not logged or sent to other hosts. */
-  readonly remedyByMessage?: ReadonlyMap<string, string> | undefined;
 }
 
 /** The hostname that is being explained, and its app or null. */
@@ -73,16 +71,12 @@ export class ProblemBoard {
   }
 
   /** Replaces the problems of one of this host's sources. */
-  setSource(
-    source: string,
-    { problems, warnings, appByMessage, remedyByMessage }: SourceMessages,
-  ): void {
+  setSource(source: string, { problems, warnings, appByMessage }: SourceMessages): void {
     const { node, onSource } = this.#options;
     const problemOf = (severity: Problem["severity"], text: string): Problem => {
       const message = `The ${source} source on ${node} reports: ${text}`;
       const app = appByMessage?.get(text);
-      const remedy = remedyByMessage?.get(text);
-      return { kind: "source", severity, subject: node, message, app, ...(remedy && { remedy }) };
+      return { kind: "source", severity, subject: node, message, app };
     };
     const all = [
       ...problems.map((text) => problemOf("critical", text)),

@@ -4,7 +4,7 @@ import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
 import { until } from "../../../../tests/support/request-fixture.ts";
 import { listPath, watchedKinds } from "./api-paths.ts";
 import { ApiServerFixture } from "./api-server-fixture.ts";
-import { type Kind, SETTINGS_KEY } from "./core/resources.ts";
+import type { Kind } from "./core/resources.ts";
 import { createObjectStore } from "./object-store.ts";
 import { Session } from "./session.ts";
 import { ruleTo, settingsOf, TranslatorFixture } from "./translator-fixture.ts";
@@ -168,26 +168,6 @@ test("a hostname of an app from elsewhere is neither replaced nor removed, and t
   cluster.delete("HTTPRoute a/shop");
   await runSession();
   expect(await replica.backend.get("hostnames", "shop.test")).toMatchObject({ appId: "legacy" });
-});
-
-test("without permission to list ConfigMaps, only the rule that needs one fails, until it is granted", async () => {
-  forbidden = "ConfigMap";
-  const filters = [{ type: "ExtensionRef", extensionRef: { kind: "ConfigMap", name: "office" } }];
-  cluster.put("ConfigMap a/office", { data: { [SETTINGS_KEY]: "ip_allow: [192.0.2.0/24]" } });
-  cluster.route("a/office", ["office.test"], [ruleTo("web", "/", { filters })]);
-  const session = startSession();
-  const rulesOf = async (host: string) =>
-    JSON.stringify(await replica.backend.get("apps", `k8s:host:${host}`));
-  await until("the routes are published", () => session.isCurrent);
-  expect(await rulesOf("shop.test")).toContain("k8s:service:a.web.80");
-  expect(await rulesOf("office.test")).not.toContain("k8s:service:");
-  expect(session.problems()).toEqual([]);
-  expect(session.warnings().join()).toContain("allow it to list and watch ConfigMaps");
-  forbidden = null;
-  await until("the rule works", async () =>
-    (await rulesOf("office.test")).includes("k8s:service:"),
-  );
-  expect(session.warnings().join()).not.toContain("ConfigMaps");
 });
 
 test("a namespace's mistakes are warnings, and not problems of the source", async () => {

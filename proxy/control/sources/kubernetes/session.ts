@@ -1,7 +1,7 @@
 /**
  * Runs the source for as long as this host holds the Lease. It connects the watches to the
  * translator, and the translator to the writers of objects, statuses and Events. Nothing is written until
- * every kind has been listed, apart from the `OPTIONAL_KINDS` that the source is forbidden to list.
+ * every kind has been listed.
  */
 import { setMaxListeners } from "node:events";
 import { errorText } from "#base/errors.ts";
@@ -37,8 +37,6 @@ export class Session {
   readonly #awaited = new Set<string>();
   readonly #abort = new AbortController();
   readonly #unlisted: Set<Kind>;
-  /** The optional kinds that are treated as empty until they can be listed. */
-  readonly #forbidden = new Set<Kind>();
   readonly #readProblems = new Map<Kind, string>();
   readonly #running: Promise<unknown>;
   #auditProblem: string | null = null;
@@ -94,21 +92,15 @@ export class Session {
       ...(this.#auditProblem === null ? [] : [this.#auditProblem]),
       ...(performance.now() < this.#regionProblem.untilMs ? [this.#regionProblem.text] : []),
       ...this.#translator.failures().filter((text) => !isObjectFault(text)),
-      ...[...this.#statuses.problems.values()].filter((text) => !isOfPolicy(text)),
+      ...this.#statuses.problems.values(),
     ];
   }
 
   /** Returns the faults of single objects, and the missing permissions that routing does not need. */
   warnings(): string[] {
-    const forbidden = [...this.#forbidden].map((kind) => {
-      const resource = OPTIONAL_KINDS[kind];
-      return `the source may not list ${resource}, so the routes that need one respond with an error; allow it to list and watch ${resource}`;
-    });
     return [
-      ...forbidden,
       ...this.#translator.faults(),
       ...this.#translator.failures().filter(isObjectFault),
-      ...[...this.#statuses.problems.values()].filter(isOfPolicy),
       ...this.#events.problems(),
       ...[this.#options.claims.problem].filter((text) => text !== null),
     ];
@@ -131,7 +123,6 @@ export class Session {
         replace: (objects) => {
           translator.replace(kind, objects);
           this.#unlisted.delete(kind);
-          this.#forbidden.delete(kind);
           this.#wake();
         },
         put: (object) => (translator.put(kind, object), this.#wake()),
@@ -142,13 +133,8 @@ export class Session {
   }
 
   #setReadProblem(kind: Kind, problem: string | null, error: unknown): void {
-    const isForbidden = kind in OPTIONAL_KINDS && hasStatus(error, 403);
     const hint = hasStatus(error, 404) ? `; ${INSTALL_HINT}` : "";
-    if (isForbidden && this.#unlisted.delete(kind)) {
-      this.#forbidden.add(kind);
-      this.#wake();
-    }
-    if (problem === null || this.#forbidden.has(kind)) this.#readProblems.delete(kind);
+    if (problem === null) this.#readProblems.delete(kind);
     else this.#readProblems.set(kind, problem + hint);
   }
 
@@ -268,16 +254,6 @@ function isObjectFault(failure: string): boolean {
   return failure.endsWith(FOREIGN_APP);
 }
 
-/** A policy applies without its status, and earlier charts do not permit writing that. */
-function isOfPolicy(statusProblem: string): boolean {
-  return statusProblem.startsWith("BackendTLSPolicy ");
-}
-
-/** The kinds that earlier releases did not list. A rule that refers to a missing one fails closed. */
-const OPTIONAL_KINDS: Partial<Record<Kind, string>> = {
-  ConfigMap: "ConfigMaps",
-  PasswordSecret: "Opaque Secrets",
-};
 const INSTALL_HINT =
   "install Gateway API 1.4 or later, or set sources.kubernetes.gateway_api = false";
 /** Maximum wait before the writer checks for retries and audits that are due. */

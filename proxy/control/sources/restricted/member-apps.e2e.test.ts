@@ -28,7 +28,6 @@ let stateFolder: string;
 let reconciler: Reconciler;
 const queries = {
   obstacle: null as string | null,
-  canApprove: true,
   sources: new Map<string, () => SourceDefinitions>(),
   compare: (query: AppQuery) =>
     findDifferences(query, query.app.startsWith("shop"), member.base.store),

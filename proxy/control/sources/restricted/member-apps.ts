@@ -16,7 +16,7 @@ import type { Admission, DeclarationsByUnit, SourceState } from "../source-polic
 import type { SourceName } from "../source-update.ts";
 import { createEarlyCheck, findApprovedBackends } from "./approved-backends.ts";
 import { ConfirmedRules } from "./confirmed-rules.ts";
-import { describeMissing, type MissingParts } from "./missing-parts.ts";
+import { describeMissing } from "./missing-parts.ts";
 import { listReservedNames, listWantedApps, type WantedApp } from "./wanted-apps.ts";
 
 interface State {
@@ -49,7 +49,8 @@ const STATES = {
 /** The latest response about a definition. */
 interface Comparison {
   readonly differences: AppDifferences;
-  readonly missing: MissingParts | null;
+  /** See `describeMissing`. */
+  readonly missing: string | null;
   dueMs: number;
 }
 
@@ -58,7 +59,7 @@ export interface MemberAppsOptions {
   /** The name of this host. */
   readonly node: string;
   readonly stateFolder: string;
-  readonly queries: Pick<AppQueries, "compare" | "obstacle" | "canApprove" | "sources">;
+  readonly queries: Pick<AppQueries, "compare" | "obstacle" | "sources">;
   readonly holds: AppHolds;
   readonly nowMs: () => number;
   /** Called when a response changes the result of `apply`. */
@@ -92,7 +93,6 @@ export class MemberApps {
     const messages = { problems: [...appByProblem.keys()], warnings };
     const closed = new Set(appByProblem.values());
     const withheldUnits = new Set<string>();
-    const remedyByMessage = new Map<string, string>();
     for (const one of this.#wanted) {
       const { isClosed, report } = this.#stateOf(one);
       if (!one.isActive) {
@@ -102,10 +102,9 @@ export class MemberApps {
       }
       if (isClosed) closed.add(one.query.app);
       if (report === null) continue;
-      const { message, command } = this.#missingPartsOf(one);
+      const message = this.#missingPartsOf(one);
       if (!appByProblem.has(message)) messages[report].push(message);
       appByProblem.set(message, one.query.app);
-      if (command !== null) remedyByMessage.set(message, command);
     }
     holds.setClosed(source, closed);
     const isEarly = createEarlyCheck(this.#wanted, this.#confirmed);
@@ -115,7 +114,7 @@ export class MemberApps {
         all.filter((one) => one.kind === "machines" && !withheldUnits.has(unit) && !isEarly(one)),
       ]),
     );
-    return { admitted, ...messages, appByProblem, remedyByMessage, isWaiting: false };
+    return { admitted, ...messages, appByProblem, isWaiting: false };
   }
 
   /** Returns the removed backends that approved sites still need, and their warnings. Never rejects. */
@@ -124,8 +123,6 @@ export class MemberApps {
     backend: Pick<ObjectBackend, "list">,
   ): Promise<{ retained: Set<string>; warnings: string[] }> {
     const warnings: string[] = [];
-    // The commands for a member of 0.6 remove no setting, so the backends would stay forever.
-    if (!this.#options.queries.canApprove) return { retained: new Set(), warnings };
     try {
       const all = [...declarations.values()].flat();
       this.#retained = await findApprovedBackends(all, this.#confirmed.approved, backend);
@@ -156,10 +153,10 @@ export class MemberApps {
     return STATES.approved;
   }
 
-  #missingPartsOf({ key, query }: WantedApp): MissingParts {
+  #missingPartsOf({ key, query }: WantedApp): string {
     const reason = this.#options.queries.obstacle ?? "waiting for the response";
     const message = `the app ${query.app} is closed until a member confirms its access rules: ${reason}`;
-    return this.#comparisons.get(key)?.missing ?? { message, command: null };
+    return this.#comparisons.get(key)?.missing ?? message;
   }
 
   /** Returns the paths of the confirmed settings that a definition no longer has. */
@@ -228,8 +225,7 @@ export class MemberApps {
     const before = [this.#confirmed.covers(one), this.#comparisons.get(one.key)?.missing ?? null];
     this.#confirmed.record(one, { ...differences, coversRules }, replaced);
     const isOpen = this.#confirmed.covers(one);
-    const { canApprove } = queries;
-    const missing = describeMissing(one, differences, { host: node, isOpen, canApprove });
+    const missing = describeMissing(one, differences, { host: node, isOpen });
     const comparison = { differences, missing, dueMs: nowMs() };
     this.#comparisons.set(one.key, comparison);
     comparison.dueMs += this.#stateOf(one).intervalMs;

@@ -22,10 +22,7 @@ export interface Cordon {
  */
 export type EdgeGoal = "routed" | "removed" | "applied";
 
-/**
- * With a `goal`, `cordonedAtMs` is 0. An edge omits a goal that it does not know from its report. Version 0.6
- * knows none, and 0.7 lacks `applied`.
- */
+/** With a `goal`, `cordonedAtMs` is 0. An edge omits a goal that it does not know from its report. */
 export interface Poll extends Cordon {
   readonly goal?: EdgeGoal | undefined;
 }
@@ -36,7 +33,7 @@ export interface Report extends Poll {
   /** See `RoutingObstacle`. */
   readonly reason?: string | undefined;
   readonly isUnaffected?: boolean | undefined;
-  /** True if every request in flight is a WebSocket or an event stream. An edge of 0.7 never sets it. */
+  /** True if every request in flight is a WebSocket or an event stream. */
   readonly hasOnlyStreams?: boolean | undefined;
   /** True if the edge confirms although it could not save its routing table in time. */
   readonly isUnsaved?: boolean | undefined;

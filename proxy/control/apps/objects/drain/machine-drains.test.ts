@@ -67,17 +67,17 @@ test("a machine is routed once every affected edge can use it, and at least one 
   expect(await wait()).toBe("waiting: a down, b down");
 });
 
-test("an edge of 0.6, whose report omits the goal, is marked as outdated and does not block the wait", async () => {
+test("a report that omits the goal does not confirm it", async () => {
   const { worker, hosts } = createCluster(["a"]);
   const report = DRAIN_TOPIC.response.encode({
     kind: "report",
     machineId: "m",
     cordonedAtMs: 0,
-    inFlight: null,
+    inFlight: 0,
   });
   hosts.get("a")!.receive = () => hosts.get("worker")!.receive("a", report);
-  const result = await worker.wait("m", NEVER, "routed");
-  expect(result).toMatchObject({ isDrained: true, edges: [{ node: "a", isOutdated: true }] });
+  const result = await worker.wait("m", AbortSignal.timeout(1), "routed");
+  expect(statesOf(result)).toBe("waiting: a silent");
 });
 
 test.each([

@@ -50,8 +50,6 @@ export interface EdgeProgress extends Pick<Report, "hasOnlyStreams" | "isUnsaved
   readonly inFlight: number | null;
   /** Why the edge cannot route to the machine. */
   readonly reason?: string | undefined;
-  /** True if the edge's version cannot report on a goal. Its state is then `drained`. */
-  readonly isOutdated?: boolean;
 }
 
 interface Drain extends Pick<Poll, "goal"> {
@@ -114,13 +112,11 @@ export class MachineDrains {
   }
 
   /** Sends a poll to each edge that has not finished, and returns the progress so far. */
-  #poll({ goal, reports, awaited }: Drain, poll: OpenRequest, all: readonly Edge[]): DrainResult {
+  #poll({ reports, awaited }: Drain, poll: OpenRequest, all: readonly Edge[]): DrainResult {
     awaited.clear();
     const edges = all.map(({ id: node, actorId }): EdgeProgress => {
       const report = reports.get(actorId);
       const { inFlight, reason, isUnaffected, hasOnlyStreams, isUnsaved } = report ?? {};
-      if (report !== undefined && report.goal !== goal)
-        return { node, state: "drained", inFlight: null, isOutdated: true };
       if (inFlight === 0) return { node, state: "drained", inFlight, isUnsaved };
       const isMember = poll.send(actorId);
       if (!isMember || isUnaffected) return { node, state: "down", inFlight: null, reason };
@@ -157,7 +153,7 @@ export class MachineDrains {
 }
 
 function addReport({ goal, reports, awaited, wake }: Drain, report: Report, sender: ActorId): void {
-  if (report.goal !== undefined && report.goal !== goal) return;
+  if (report.goal !== goal) return;
   if (reports.get(sender)?.inFlight !== 0) reports.set(sender, report);
   if (report.inFlight === 0 && awaited.delete(sender) && awaited.size === 0) wake?.();
 }

@@ -348,7 +348,7 @@ export class OrderSchedule {
     if (this.#start(entry, step, task)) entry.lookup = { purpose, step, atMs: nowMs };
   }
 
-  /** The state and the reason stay the same, because an edge of version 0.6 would restore them. */
+  /** Reports new DNS findings. They do not change the state or the reason. */
   #inspected(entry: Entry, problem: DnsProblem | null, nowMs: number): void {
     const problems = problem?.findings ?? [];
     if (this.#findings.inspected(entry, problems, nowMs))

@@ -20,11 +20,6 @@ export class AppQueries {
     return this.#link === null ? "no member is connected" : null;
   }
 
-  /** False while the host is connected to a member of 0.6, which lacks `patina grants approve`. */
-  get canApprove(): boolean {
-    return this.#link === null || this.#link.canApprove === true;
-  }
-
   describe({ seq, app }: Extract<MemberMessage, { kind: "describe" }>): void {
     const all = [...this.sources.values()].map((list) => list());
     this.#link?.frames.send({ kind: "described", seq, requests: listRequests(all, app) });

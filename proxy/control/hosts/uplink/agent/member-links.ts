@@ -28,7 +28,6 @@ export interface Link {
   offer: Extract<MemberMessage, { kind: "offer" }> | null;
   /** The pin of the member's key, once its offer has arrived. */
   pin: string;
-  canApprove?: boolean;
 }
 
 /** The reason why a connection has ended or could not be made. */
@@ -169,7 +168,6 @@ export class MemberLinks {
       link.frames.send({ kind: "pong", nonce: message.nonce });
       this.#run({ ...message, link: id });
     } else if (message.kind === "welcome") {
-      link.canApprove = message.canApprove === true;
       this.#copy.accepted();
       this.#welcomed = link;
       this.#options.onLink(link);

@@ -210,13 +210,7 @@ export class Uplink {
           "UPLINK_REJECTED",
           `the machine ${id} is not published: ${this.rejectionOf(id)}`,
         );
-      const link = this.#link;
-      const request = isCurrent ? this.#requestDrain(id, goal) : null;
-      const result = await request;
-      // A member of 0.6 cannot poll the edges for a goal.
-      if (goal && request !== null && result === null && link === this.#link)
-        return { isDrained: true, edges: [OUTDATED_MEMBER] };
-      last = result ?? last;
+      if (isCurrent) last = (await this.#requestDrain(id, goal)) ?? last;
       const machine = await replica.readMachine(id);
       if (!goal && (cordonedAtMs === undefined || machine?.cordonedAtMs !== cordonedAtMs))
         throw cancelledError(id);
@@ -360,11 +354,5 @@ async function assertOwnDatabase({ replica, config }: ControlContext): Promise<v
 const CONFIRM_MS = 2_000;
 const NO_RESPONSE = "the member has not responded";
 const CUT_OFF = "the member has stored it, but reaches no other member of the cluster";
-const OUTDATED_MEMBER = {
-  node: "the member",
-  state: "drained",
-  inFlight: null,
-  isOutdated: true,
-} as const;
 const DRAIN_PAUSE_MS = 50;
 const REMOVAL_UPKEEP_MS = 10_000;

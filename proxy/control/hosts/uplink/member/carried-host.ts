@@ -131,7 +131,7 @@ export class CarriedHost {
     connection.socket.once("close", () => {
       if (this.session === session) this.close("the connection was closed");
     });
-    connection.frames.send({ kind: "welcome", canReach: true, canCompare: true, canApprove: true });
+    connection.frames.send({ kind: "welcome", canApprove: true });
     if (this.#isDue("restricted-host-connected"))
       log.info?.("restricted-host-connected", `the restricted host ${this.#name} has connected`, {
         host: this.#name,

@@ -79,9 +79,9 @@ export class Carrier {
       const hello = readHostMessage(frame.value);
       if (hello?.kind !== "hello" || hello.nonce !== nonce)
         return this.#reject(connection, "the first message is not a valid hello");
-      const { instance, isCopy, isResuming, canDescribe } = hello;
+      const { instance, isCopy, isResuming } = hello;
       void this.#open(
-        { ...connection, isCopy, isResuming, canDescribe },
+        { ...connection, isCopy, isResuming },
         instance,
         performance.now() - sentMs,
       ).then((session) => {
@@ -101,7 +101,6 @@ export class Carrier {
       member: self.node,
       isNear,
       isImpaired: isImpaired(),
-      canListRelays: true,
     });
   }
 

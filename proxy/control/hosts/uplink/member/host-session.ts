@@ -41,7 +41,6 @@ export interface Connection {
   /** From the host's hello. */
   readonly isCopy?: boolean | undefined;
   readonly isResuming?: boolean | undefined;
-  readonly canDescribe?: boolean | undefined;
 }
 
 export interface SessionOptions extends Connection {
@@ -162,8 +161,6 @@ export class HostSession {
 
   /** Fetches the host's requests for an operator. Never rejects. */
   async describe(app?: string): Promise<FetchedRequests> {
-    if (this.options.canDescribe !== true)
-      return failure("it runs 0.6; upgrade it, or run patina status on it for the commands");
     let requests: AppRequests | null;
     try {
       requests = await this.#describeCalls.call(app);

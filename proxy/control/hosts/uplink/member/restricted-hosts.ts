@@ -177,8 +177,6 @@ export class RestrictedHosts {
     const { api, proxy } = this.#context.config;
     return success({
       ...fetched.value,
-      // A member of 0.7 omits the field.
-      reserved: fetched.value.reserved ?? null,
       pool: identity.pool,
       reserved_domains: api.reserved_domains ?? [],
       app_defaults: proxy.app_defaults,

@@ -8,7 +8,7 @@ gatewayAPIChannel: standard
 gatewayAPIVersion: v1.7.1
 implementation:
   contact:
-  - SECURITY.md
+    - SECURITY.md
   organization: patina
   project: patina
   url: https://patina.invalid
@@ -16,76 +16,76 @@ implementation:
 kind: ConformanceReport
 mode: address-pool
 profiles:
-- core:
-    result: success
-    statistics:
-      Failed: 0
-      Passed: 40
-      Skipped: 0
-  extended:
-    result: success
-    statistics:
-      Failed: 0
-      Passed: 15
-      Skipped: 0
-    supportedFeatures:
-    - GatewayHTTPListenerIsolation
-    - HTTPRouteBackendProtocolH2C
-    - HTTPRouteBackendProtocolWebSocket
-    - HTTPRouteBackendTimeout
-    - HTTPRouteDestinationPortMatching
-    - HTTPRouteHostRewrite
-    - HTTPRouteMethodMatching
-    - HTTPRouteNamedRouteRule
-    - HTTPRoutePathRedirect
-    - HTTPRoutePathRewrite
-    - HTTPRoutePortRedirect
-    - HTTPRouteQueryParamMatching
-    - HTTPRouteRequestTimeout
-    - HTTPRouteResponseHeaderModification
-    - HTTPRouteSchemeRedirect
-    unsupportedFeatures:
-    - BackendTLSPolicy
-    - BackendTLSPolicySANValidation
-    - ClusterTrustBundle
-    - GatewayAddressEmpty
-    - GatewayAddressRoutability
-    - GatewayAddressRoutabilityCluster
-    - GatewayBackendClientCertificate
-    - GatewayFrontendClientCertificateValidation
-    - GatewayFrontendClientCertificateValidationInsecureFallback
-    - GatewayHTTPSListenerDetectMisdirectedRequests
-    - GatewayInfrastructure
-    - GatewayListenerFilters
-    - GatewayPort8080
-    - GatewayRouteHostnameIntersectionPrecedence
-    - GatewayStaticAddresses
-    - HTTPRoute303RedirectStatusCode
-    - HTTPRoute307RedirectStatusCode
-    - HTTPRoute308RedirectStatusCode
-    - HTTPRouteBackendRequestHeaderModification
-    - HTTPRouteBackendURLRewrite
-    - HTTPRouteCORS
-    - HTTPRouteExternalAuth
-    - HTTPRouteExternalAuthForwardBody
-    - HTTPRouteExternalAuthHTTP
-    - HTTPRouteParentRefPort
-    - HTTPRouteRequestMirror
-    - HTTPRouteRequestMultipleMirrors
-    - HTTPRouteRequestPercentageMirror
-    - HTTPRouteRetryCodes
-    - HTTPRouteRetryConnectionError
-    - ListenerSet
-  name: GATEWAY-HTTP
-  summary: Core tests succeeded. Extended tests succeeded.
-- core:
-    result: success
-    statistics:
-      Failed: 0
-      Passed: 17
-      Skipped: 0
-  name: GATEWAY-GRPC
-  summary: Core tests succeeded.
+  - core:
+      result: success
+      statistics:
+        Failed: 0
+        Passed: 40
+        Skipped: 0
+    extended:
+      result: success
+      statistics:
+        Failed: 0
+        Passed: 15
+        Skipped: 0
+      supportedFeatures:
+        - GatewayHTTPListenerIsolation
+        - HTTPRouteBackendProtocolH2C
+        - HTTPRouteBackendProtocolWebSocket
+        - HTTPRouteBackendTimeout
+        - HTTPRouteDestinationPortMatching
+        - HTTPRouteHostRewrite
+        - HTTPRouteMethodMatching
+        - HTTPRouteNamedRouteRule
+        - HTTPRoutePathRedirect
+        - HTTPRoutePathRewrite
+        - HTTPRoutePortRedirect
+        - HTTPRouteQueryParamMatching
+        - HTTPRouteRequestTimeout
+        - HTTPRouteResponseHeaderModification
+        - HTTPRouteSchemeRedirect
+      unsupportedFeatures:
+        - BackendTLSPolicy
+        - BackendTLSPolicySANValidation
+        - ClusterTrustBundle
+        - GatewayAddressEmpty
+        - GatewayAddressRoutability
+        - GatewayAddressRoutabilityCluster
+        - GatewayBackendClientCertificate
+        - GatewayFrontendClientCertificateValidation
+        - GatewayFrontendClientCertificateValidationInsecureFallback
+        - GatewayHTTPSListenerDetectMisdirectedRequests
+        - GatewayInfrastructure
+        - GatewayListenerFilters
+        - GatewayPort8080
+        - GatewayRouteHostnameIntersectionPrecedence
+        - GatewayStaticAddresses
+        - HTTPRoute303RedirectStatusCode
+        - HTTPRoute307RedirectStatusCode
+        - HTTPRoute308RedirectStatusCode
+        - HTTPRouteBackendRequestHeaderModification
+        - HTTPRouteBackendURLRewrite
+        - HTTPRouteCORS
+        - HTTPRouteExternalAuth
+        - HTTPRouteExternalAuthForwardBody
+        - HTTPRouteExternalAuthHTTP
+        - HTTPRouteParentRefPort
+        - HTTPRouteRequestMirror
+        - HTTPRouteRequestMultipleMirrors
+        - HTTPRouteRequestPercentageMirror
+        - HTTPRouteRetryCodes
+        - HTTPRouteRetryConnectionError
+        - ListenerSet
+    name: GATEWAY-HTTP
+    summary: Core tests succeeded. Extended tests succeeded.
+  - core:
+      result: success
+      statistics:
+        Failed: 0
+        Passed: 17
+        Skipped: 0
+    name: GATEWAY-GRPC
+    summary: Core tests succeeded.
 succeededProvisionalTests:
-- GatewayPreserveForeignConditions
-- HTTPRoutePreserveForeignStatus
+  - GatewayPreserveForeignConditions
+  - HTTPRoutePreserveForeignStatus

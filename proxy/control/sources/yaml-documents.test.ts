@@ -35,8 +35,8 @@ test("comments do not raise the limit of a site file or of check-ingresses", () 
 
 test("readYaml accepts a template that 5,000 objects merge", () => {
   const read = readYaml(`a: &a ${mappingOf(20)}\nb:\n${"- <<: *a\n".repeat(5_000)}`);
-  const { a, b } = (read.ok ? read.value[0]?.value : {}) as { a: object; b: object[] };
-  expect([b.length, b.at(-1)]).toEqual([5_000, a]);
+  const a: unknown = parse(mappingOf(20));
+  expect(read.ok && read.value[0]?.value).toEqual({ a, b: Array.from({ length: 5_000 }, () => a) });
 });
 
 test.each([

@@ -67,7 +67,7 @@ export default {
             fuzzy: (term) => (/\d/.test(term) || term.length < 5 ? false : 0.2),
             // Most readers are operators, so their pages come first.
             boostDocument: (id) => {
-              if (/\/(?:internals|bench|tests)\/|CHANGELOG|older-releases/.test(id)) return 0.3;
+              if (/\/(?:internals|bench|tests)\/|CHANGELOG/.test(id)) return 0.3;
               return id.includes("troubleshooting") ? 1.6 : 1;
             },
             // The filler words of a question would match almost every page.

@@ -13,7 +13,7 @@ import { basename, dirname, extname, resolve } from "node:path";
 import { parse as parseToml, TomlError } from "smol-toml";
 import type { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { decodeUserText, TOML_COMMENTS } from "#base/text/user-text.ts";
+import { decodeUserText } from "#base/text/user-text.ts";
 import { agentConfigFile, configFile, type PatinaConfig } from "../../proxy/config/config.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import type { Mode } from "../../proxy/config/host-role.ts";
@@ -247,7 +247,7 @@ function readToml(file: string): { raw: Record<string, unknown>; text: string } 
     );
   }
   try {
-    const text = decodeUserText(bytes, TOML_COMMENTS);
+    const text = decodeUserText(bytes);
     return { raw: parseToml(text), text };
   } catch (error) {
     const invalid = (text: string): PatinaError =>

@@ -125,7 +125,8 @@ export async function readParts({ path, passwordPath, size }: ListedFile): Promi
     throw invalidCertificate(`${path} is larger than ${FILE_BYTES_MAX} bytes`);
   }
   const password =
-    passwordPath && decodeUserText(await readFile(passwordPath)).replace(/\r?\n$/, "");
+    passwordPath &&
+    decodeUserText(await readFile(passwordPath), passwordPath).replace(/\r?\n$/, "");
   const parts = await decodeSafely({ name: path, bytes: await readFile(path), password });
   if (parts === null && !isText) throw invalidCertificate(unknownFormatText(path));
   return parts ?? [];

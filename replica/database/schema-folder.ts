@@ -1,8 +1,7 @@
 /** Reads schema files from disk, either a single file or all files in a directory. */
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { errorText } from "#base/errors.ts";
-import { decodeUserText, SQL_COMMENTS } from "#base/text/user-text.ts";
+import { decodeUserText } from "#base/text/user-text.ts";
 import type { SchemaFile } from "../store/schema/schema-files.ts";
 
 /**
@@ -17,12 +16,7 @@ export function readSchemaFolder(path: string): SchemaFile[] {
 }
 
 function readFile(path: string): SchemaFile {
-  const bytes = readFileSync(path);
-  try {
-    return { name: path, text: decodeUserText(bytes, SQL_COMMENTS) };
-  } catch (error) {
-    throw new Error(`${path}: ${errorText(error)}`, { cause: error });
-  }
+  return { name: path, text: decodeUserText(readFileSync(path), path) };
 }
 
 /**

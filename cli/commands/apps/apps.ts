@@ -3,6 +3,7 @@ import { quotableValue } from "#base/text/secrets.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { findRepeatedKey } from "#base/text/key-positions.ts";
 import { formatPem } from "#base/net/pem.ts";
+import { decodeUserText } from "#base/text/user-text.ts";
 import { isPkcs7 } from "#base/net/pkcs7.ts";
 import { errorText } from "#base/errors.ts";
 import { isObject } from "#model/settings/setting-values.ts";
@@ -233,7 +234,9 @@ function readValueFile(path: string): string {
   try {
     const bytes = readFileSync(path);
     // A .p7b file is usually binary, and settings are text.
-    return isPkcs7(bytes) ? formatPem("PKCS7", bytes) : bytes.toString().replace(/^\uFEFF/, "");
+    if (isPkcs7(bytes)) return formatPem("PKCS7", bytes);
+    // Other DER starts with these bytes. The setting's parser rejects it, and explains how to convert it.
+    return bytes[0] === 0x30 && bytes[1] === 0x82 ? bytes.toString() : decodeUserText(bytes);
   } catch (error) {
     throw usageError(`cannot read the value from ${path}: ${errorText(error)}`);
   }

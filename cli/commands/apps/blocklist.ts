@@ -90,7 +90,7 @@ function rangeOf(written: string, place: string): string {
 
 function readText(file: string): string {
   try {
-    return decodeUserText(readFileSync(file === "-" ? 0 : file), COMMENTS);
+    return decodeUserText(readFileSync(file === "-" ? 0 : file));
   } catch (cause) {
     throw usageError(`cannot read ${file}: ${errorText(cause)}`, { cause });
   }

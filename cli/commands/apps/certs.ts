@@ -34,7 +34,9 @@ export async function add(paths: readonly string[], options: AddOptions): Promis
   const { passwordFile } = options;
   const { chain, key, names, notAfterMs, warnings } = assemble({
     files: paths.map((name) => ({ name, base64: readFileSync(name, "base64") })),
-    password: passwordFile && decodeUserText(readFileSync(passwordFile)).replace(/\r?\n$/, ""),
+    password:
+      passwordFile &&
+      decodeUserText(readFileSync(passwordFile), passwordFile).replace(/\r?\n$/, ""),
   });
   const hostnames = options.hostname ?? names;
   if (hostnames.length === 0) throw usageError("the certificate names no hostname");

@@ -6,7 +6,7 @@ import { parse, stringify } from "yaml";
 import { parseObjects } from "../../../proxy/control/sources/kubernetes/migration/cluster-objects.ts";
 import { checkIngresses } from "../../../proxy/control/sources/kubernetes/migration/ingress-check.ts";
 import { print, remark } from "../../terminal/output.ts";
-import { decodeOutput, describeClasses, printIngressCheck } from "./check-ingresses.ts";
+import { describeClasses, printIngressCheck } from "./check-ingresses.ts";
 
 vi.mock("../../terminal/output.ts");
 
@@ -237,12 +237,10 @@ test("a failure changes the exit code only with --strict, and --values prints a 
   expect(remark).toHaveBeenLastCalledWith(expect.stringContaining("with these values: 1."));
 });
 
-test("check-ingresses reads the API server's list, saved as UTF-16", () => {
+test("check-ingresses reads the API server's list", () => {
   const items = [{ ...ingressOf("a/plain", "a.test"), kind: undefined }];
-  const bytes = Buffer.from(`\uFEFF${stringify({ kind: "IngressList", items })}`, "utf16le");
-  expect(parseObjects(decodeOutput(bytes)).ingresses).toMatchObject([
-    { metadata: { name: "plain" } },
-  ]);
+  const text = stringify({ kind: "IngressList", items });
+  expect(parseObjects(text).ingresses).toMatchObject([{ metadata: { name: "plain" } }]);
 });
 
 test("check-ingresses warns about skipped Ingresses without a class, and about merged classes", () => {

@@ -90,16 +90,10 @@ function classOf({ metadata, spec }: Ingress): string | undefined {
 async function readInput(file: string): Promise<string> {
   if (file === "-" && process.stdin.isTTY) throw usageError(HINT);
   try {
-    return decodeOutput(await (file === "-" ? buffer(process.stdin) : readFile(file)));
+    return decodeUserText(await (file === "-" ? buffer(process.stdin) : readFile(file)));
   } catch (error) {
     throw usageError(`cannot read ${file === "-" ? "stdin" : file}: ${errorText(error)}`);
   }
-}
-
-/** Also accepts UTF-16, in which Windows PowerShell saves a command's output. */
-export function decodeOutput(bytes: Buffer): string {
-  const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
-  return isUtf16 ? bytes.toString("utf16le", 2) : decodeUserText(bytes);
 }
 
 const HINT =

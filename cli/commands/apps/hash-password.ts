@@ -3,8 +3,8 @@
  * argument, because arguments appear in the shell's history and in the process list.
  */
 import { createInterface } from "node:readline";
-import { isUtf8 } from "node:buffer";
 import { hash, truncates } from "bcryptjs";
+import { decodeUserText } from "#base/text/user-text.ts";
 import { COST_MAX, COST_MIN, isUserName } from "#model/settings/password-lines.ts";
 import { usageError } from "../../errors.ts";
 import { print, remark } from "../../terminal/output.ts";
@@ -41,8 +41,11 @@ async function readPiped(): Promise<string> {
     bytes = Buffer.concat([bytes, chunk as Buffer]);
     if (bytes.length > INPUT_BYTES_MAX) throw usageError(TOO_LONG);
   }
-  if (!isUtf8(bytes)) throw usageError("the password must be encoded in UTF-8");
-  return bytes.toString().replace(/^\uFEFF|\r?\n$/g, "");
+  try {
+    return decodeUserText(bytes).replace(/\r?\n$/, "");
+  } catch (cause) {
+    throw usageError("the password must be encoded in UTF-8", { cause });
+  }
 }
 
 /** Returns one line for each prompt. Throws `USAGE` if the user presses Ctrl-C or Ctrl-D. */

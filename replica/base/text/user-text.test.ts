@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { decodeUserText, SQL_COMMENTS, TOML_COMMENTS } from "./user-text.ts";
+import { decodeUserText } from "./user-text.ts";
 
 test("decodeUserText decodes UTF-8 and strips a byte order mark", () => {
   expect(decodeUserText(bytes("\uFEFF{}"))).toBe("{}");
@@ -8,29 +8,26 @@ test("decodeUserText decodes UTF-8 and strips a byte order mark", () => {
   expect(decodeUserText(bytes("\n"))).toBe("\n");
 });
 
-test("decodeUserText rejects UTF-16 and UTF-32 by name, with or without a byte order mark", () => {
+test("decodeUserText rejects UTF-16 by name, with or without a byte order mark", () => {
   const little = Buffer.from('{"id": 1}', "utf16le");
   const big = Buffer.from(little).swap16();
-  for (const file of [little, big, bytes("\uFEFF{}", "utf16le"), bytes("\uFEFFö", "utf16le")]) {
+  for (const file of [
+    little,
+    big,
+    bytes("\uFEFF{}", "utf16le").swap16(),
+    bytes("\uFEFF{}", "utf16le"),
+    bytes("\uFEFFö", "utf16le"),
+  ]) {
     expect(() => decodeUserText(file)).toThrow("the file is encoded as UTF-16; save it as UTF-8");
   }
-  for (const file of [
-    [0xff, 0xfe, 0, 0],
-    [0, 0, 0xfe, 0xff],
-    [0x7b, 0, 0, 0],
-  ]) {
-    expect(() => decodeUserText(Uint8Array.from(file))).toThrow("the file is encoded as UTF-32");
-  }
 });
 
-test("decodeUserText rejects a Latin-1 character with its line number, except in a comment", () => {
-  const config = 'a = 1 # K\xf6ln\npath = "caf\xe9"\n';
-  expect(() => decodeUserText(bytes(config, "latin1"), TOML_COMMENTS)).toThrow("line 2 has a");
-  expect(() => decodeUserText(bytes(config, "latin1"))).toThrow("line 1 has a");
-  const schema = "-- K\xf6ln\n/* Gr\xf6\xdfe\n \xfcber alles */ CREATE TABLE t";
-  expect(decodeUserText(bytes(schema, "latin1"), SQL_COMMENTS)).toMatch(/CREATE TABLE t$/);
+test("decodeUserText rejects a Latin-1 character with the file's name and the line number", () => {
+  expect(() => decodeUserText(bytes("a = 1\n# K\xf6ln\n", "latin1"), "patina.toml")).toThrow(
+    "patina.toml: line 2 has a character that is not UTF-8; save the file as UTF-8",
+  );
 });
 
-function bytes(text: string, encoding?: BufferEncoding): Uint8Array {
+function bytes(text: string, encoding?: BufferEncoding): Buffer {
   return Buffer.from(text, encoding);
 }

@@ -10,7 +10,7 @@ import {
   type Position,
 } from "#base/text/key-positions.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { decodeUserText, TOML_COMMENTS } from "#base/text/user-text.ts";
+import { decodeUserText } from "#base/text/user-text.ts";
 import { readYaml, type YamlProblem } from "../yaml-documents.ts";
 import type { FileFormat } from "./file-extensions.ts";
 
@@ -31,9 +31,8 @@ export function parseFile(
 ): Result<readonly ParsedValue[], SyntaxProblem> {
   let text: string;
   try {
-    const comments = format === "json" ? undefined : TOML_COMMENTS;
     // The TOML and YAML parsers do not accept a lone carriage return as a line break.
-    text = decodeUserText(bytes, comments).replaceAll(/\r(?!\n)/g, "\n");
+    text = decodeUserText(bytes).replaceAll(/\r(?!\n)/g, "\n");
   } catch (error) {
     return failure({ position: null, message: errorText(error) });
   }

@@ -73,6 +73,10 @@ test.each([
   ["a syntax error", '{"apps":[{"id":"staff","settings":{"ip_allow":'],
   ["a misspelled list", '{"app":[{"id":"staff","settings":{"ip_allow":[]}}]}'],
   ["UTF-16", Buffer.from(JSON.stringify(PROTECTED), "utf16le")],
+  [
+    "Latin-1",
+    Buffer.from(JSON.stringify(PROTECTED).replace('"id"', '"name":"B\xfcro","id"'), "latin1"),
+  ],
 ])("an app file with %s keeps only that app unreachable until it is fixed", async (_name, text) => {
   fs.writeFileSync(join(directory, "app.json"), text);
   write("routes.json", ROUTES);

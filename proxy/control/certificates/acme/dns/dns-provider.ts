@@ -31,7 +31,7 @@ export async function readSecret(config: DnsProviderConfig): Promise<string> {
   const bytes = await readFile(file).catch((cause: unknown) => {
     throw new Error(`secret_file cannot be read: ${errorText(cause)}`, { cause });
   });
-  const text = decodeUserText(bytes).trim();
+  const text = decodeUserText(bytes, file).trim();
   if (text === "") throw new Error(`${file} is empty`);
   return text;
 }

@@ -57,6 +57,8 @@ interface AcmeAccount {
   readonly key: string;
   /** The account's URL at the CA, or null if it is not registered yet. */
   readonly url: string | null;
+  /** Unix time at which this key replaced that of a revoked or deactivated account. */
+  readonly replacedAtMs?: number | undefined;
 }
 
 /** The internal CA, with the name under which `getAccount` returns its key. */
@@ -250,18 +252,26 @@ export class CertificateStore {
     if (account === null) return null;
     const der = unseal(account.key, directoryUrl, this.#edgeKeys());
     const key = createPrivateKey({ key: der, format: "der", type: "pkcs8" });
-    return { key: key.export({ type: "pkcs8", format: "pem" }), url: account.url };
+    const { url, replacedAtMs } = account;
+    return { key: key.export({ type: "pkcs8", format: "pem" }), url, replacedAtMs };
   }
 
   /** Stores the account at a CA. If several edges do so concurrently, one account survives. */
-  async putAccount(directoryUrl: string, { key, url }: AcmeAccount): Promise<boolean> {
+  async putAccount(
+    directoryUrl: string,
+    { key, url, replacedAtMs }: AcmeAccount,
+  ): Promise<boolean> {
     const der = createPrivateKey(key).export({ type: "pkcs8", format: "der" });
     const previous = parseRecord("account", await this.#read(directoryUrl, "account"));
     const edgeKey = await this.#sealingKey(previous?.key);
     const isSame =
       previous?.url === url && unseal(previous.key, directoryUrl, this.#edgeKeys()).equals(der);
     if (isSame) return false;
-    return this.#put(directoryUrl, "account", { key: seal(der, directoryUrl, edgeKey), url });
+    return this.#put(directoryUrl, "account", {
+      key: seal(der, directoryUrl, edgeKey),
+      url,
+      replacedAtMs,
+    });
   }
 
   /** Returns the internal CA that is in use, which is the oldest, or null if none has been created. */

@@ -66,6 +66,7 @@ export interface ContentByKind {
   readonly account: {
     readonly key: string;
     readonly url: string | null;
+    readonly replacedAtMs?: number | undefined;
     readonly root?: StoredRoot;
   };
   /** Intermediates as base64 DER. They are stored once for all certificates of a CA. */

@@ -3,9 +3,11 @@
  * never waits for a rate limit, and leaves every retry except that of a bad nonce to its caller.
  */
 import { z } from "zod";
+import { HOUR_MS } from "#base/text/duration.ts";
+import { tryParseJson } from "#base/text/json.ts";
 import { AcmeError, unavailable } from "./acme-error.ts";
 import { type CaConnectionOptions, type CaResponse, send } from "./ca-connection.ts";
-import { errorOf, isDeactivated, readJson } from "./ca-problems.ts";
+import { errorOf, isAccountClosed, readJson } from "./ca-problems.ts";
 import type { RenewalInfo } from "./core/types.ts";
 import { generateKey, publicJwk, signBinding, signRequest } from "./jws.ts";
 import { NoncePool } from "./nonce-pool.ts";
@@ -20,6 +22,8 @@ interface StoredAccount {
   readonly key: string;
   /** Null until the CA has registered the key. */
   readonly url: string | null;
+  /** Unix time at which this key replaced that of a closed account. */
+  readonly replacedAtMs?: number | undefined;
 }
 
 interface AcmeClientOptions extends CaConnectionOptions {
@@ -30,6 +34,8 @@ interface AcmeClientOptions extends CaConnectionOptions {
     getAccount(directoryUrl: string): Promise<StoredAccount | null>;
     putAccount(directoryUrl: string, account: StoredAccount): Promise<unknown>;
   };
+  /** Called when the key of a closed account has been discarded. */
+  readonly onAccountReplaced: (oldUrl: string | null) => void;
 }
 
 export class AcmeClient {
@@ -39,8 +45,10 @@ export class AcmeClient {
   #fetchingDirectory: Promise<Directory> | null = null;
   #caaIdentities: readonly string[] | null = null;
   #opening: Promise<Account> | null = null;
-  /** The account that the CA has deactivated, or does not know. */
-  #lost: { readonly url: string; readonly isDeactivated: boolean } | null = null;
+  /** The key of an account that is deactivated or revoked. The CA never accepts it again. */
+  #closedKey: string | null = null;
+  /** The URL of an account that the CA does not know. */
+  #unknownUrl: string | null = null;
 
   constructor(options: AcmeClientOptions) {
     this.options = options;
@@ -87,9 +95,12 @@ export class AcmeClient {
       return await this.#post(account.key, { kid: account.url, url }, payload);
     } catch (error) {
       if (!(error instanceof AcmeError)) throw error;
-      const lost = { url: account.url, isDeactivated: isDeactivated(error) };
-      if (lost.isDeactivated || error.failure.cause === "accountDoesNotExist") this.#lost = lost;
-      throw error;
+      const { scope, cause } = error.failure;
+      if (cause === "accountDoesNotExist") this.#unknownUrl = account.url;
+      const isAmbiguous = cause === "unauthorized" && scope !== "ca";
+      if (!(isAmbiguous ? await this.#isClosed(account) : isAccountClosed(error))) throw error;
+      this.#closedKey = account.key;
+      throw error.forAllHostnames();
     }
   }
 
@@ -106,8 +117,22 @@ export class AcmeClient {
     return { startMs: start, endMs: end, retryAfterMs: response.retryAfterMs };
   }
 
+  /**
+   * Reads the account to find out whether it is closed. RFC 8555 section 7.3.6 gives that case the same
+   * problem type as a request for another account's resource, and each CA words it differently.
+   */
+  async #isClosed({ key, url }: Account): Promise<boolean> {
+    try {
+      const { body } = await this.#post(key, { kid: url, url }, null);
+      return closedAccountSchema.safeParse(tryParseJson(body)).success;
+    } catch (error) {
+      if (!(error instanceof AcmeError)) throw error;
+      return error.failure.cause === "unauthorized";
+    }
+  }
+
   async #open(): Promise<Account> {
-    const { accounts, directoryUrl, email, binding, profile } = this.options;
+    const { accounts, directoryUrl, binding, profile } = this.options;
     const { newAccount: url, meta } = await this.#getDirectory();
     if (profile !== undefined && !Object.hasOwn(meta.profiles, profile)) {
       const offered = Object.keys(meta.profiles).join(", ") || "none";
@@ -119,7 +144,11 @@ export class AcmeClient {
     }
     // Edges that register concurrently converge on one account, so it is read for every order.
     const stored = await accounts.getAccount(directoryUrl);
-    if (stored?.url && stored.url !== this.#lost?.url) return { key: stored.key, url: stored.url };
+    // The time is replicated, so a CA that closes every new account gets one an hour from all edges together.
+    const isRecent = Math.abs(Date.now() - (stored?.replacedAtMs ?? 0)) < HOUR_MS;
+    const shouldReplace = stored?.key === this.#closedKey && !isRecent;
+    if (stored?.url && stored.url !== this.#unknownUrl && !shouldReplace)
+      return { key: stored.key, url: stored.url };
     if (meta.externalAccountRequired && binding === undefined) {
       throw new AcmeError(
         "ca",
@@ -128,10 +157,22 @@ export class AcmeClient {
       );
     }
     // If the account only seemed to be missing, registering its key again returns it.
-    const canReuseKey = stored !== null && (stored.url === null || !this.#lost?.isDeactivated);
-    const key = canReuseKey ? stored.key : generateKey();
+    if (stored !== null && !shouldReplace) return await this.#register(stored, url);
+    const created = {
+      key: generateKey(),
+      url: null,
+      replacedAtMs: shouldReplace ? Date.now() : undefined,
+    };
     // Store the key first. A binding may be valid only once, and the CA's response can get lost.
-    if (!canReuseKey) await accounts.putAccount(directoryUrl, { key, url: null });
+    await accounts.putAccount(directoryUrl, created);
+    if (stored !== null) this.options.onAccountReplaced(stored.url);
+    return await this.#register(created, url);
+  }
+
+  /** `url` is the directory's `newAccount`. */
+  async #register(account: StoredAccount, url: string): Promise<Account> {
+    const { accounts, directoryUrl, email, binding } = this.options;
+    const { key } = account;
     const { location } = await this.#post(
       key,
       { jwk: publicJwk(key), url },
@@ -140,10 +181,13 @@ export class AcmeClient {
         contact: email === undefined ? undefined : [`mailto:${email}`],
         externalAccountBinding: binding && signBinding(key, url, binding.key_id, binding.hmac_key),
       },
-    );
+    ).catch((error: unknown) => {
+      if (error instanceof AcmeError && isAccountClosed(error)) this.#closedKey = key;
+      throw error;
+    });
     if (location === undefined) throw unavailable("the CA did not return the URL of the account");
-    await accounts.putAccount(directoryUrl, { key, url: location });
-    this.#lost = null;
+    await accounts.putAccount(directoryUrl, { ...account, url: location });
+    this.#unknownUrl = null;
     return { key, url: location };
   }
 
@@ -207,6 +251,8 @@ const directorySchema = z.object({
     .catch({ externalAccountRequired: false, profiles: {}, caaIdentities: [] }),
 });
 type Directory = z.infer<typeof directorySchema>;
+
+const closedAccountSchema = z.object({ status: z.enum(["deactivated", "revoked"]) });
 
 const time = z.string().transform((text) => Date.parse(text));
 const renewalSchema = z.object({

@@ -75,10 +75,10 @@ export function validationError(
   );
 }
 
-/** Returns whether the account has been deactivated, so that its key can never be used again. */
-export function isDeactivated({ failure, message }: AcmeError): boolean {
+/** Returns whether an error states that the account is deactivated or revoked, which is permanent (RFC 8555 section 7.1.6). */
+export function isAccountClosed({ failure, message }: AcmeError): boolean {
   const { scope, cause } = failure;
-  return scope === "ca" && cause === "unauthorized" && message.includes("deactivated");
+  return scope === "ca" && cause === "unauthorized" && /deactivated|revoked/i.test(message);
 }
 
 function errorOfProblem(problem: Problem, status: number, headerMs: number): AcmeError {
@@ -132,7 +132,7 @@ const BUSY = /service busy|too many requests|is over quota/i;
 const TRY_AGAIN = /try again in (\d+(?:\.\d+)?)s\b/i;
 /** Anchored, because the error of a validation can quote the response of a customer's server. */
 const ACCOUNT_UNUSABLE =
-  /^(?:[\w ]+ :: )?(?:\w+ )?account\b.*(?:is not valid|blocked|deactivated)/i;
+  /^(?:[\w ]+ :: )?(?:\w+ )?account\b.*(?:is not valid|blocked|deactivated|revoked)/i;
 const PAUSED = /temporarily prevented from requesting certificates/i;
 const PAUSED_REASON =
   "rateLimited: the CA has paused this hostname after many failed validations; the platform's" +

@@ -1,6 +1,7 @@
 /** Tests orders against the responses in which real CAs differ from Pebble. */
 import type { ServerResponse } from "node:http";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { HOUR_MS } from "#base/text/duration.ts";
 import { DemoCa } from "../../../../cli/demo/demo-ca.ts";
 import { certificateBackendOf } from "../../../certificates/certificate-backend.ts";
 import { useIssuers } from "./issuer-fixture.ts";
@@ -10,6 +11,8 @@ const SHOP = "shop.test";
 const TYPE = "urn:ietf:params:acme:error:";
 const UNPAUSE = `https://portal.ca.test/sfe/v1/unpause?jwt=${"SECRET".repeat(100)}`;
 const PAUSED = `Your account is temporarily prevented from requesting certificates for ${SHOP} and possibly others. Please visit: ${UNPAUSE}`;
+
+const REVOKED = 'Unable to validate JWS :: Account is not valid, has status "revoked"';
 
 interface Reply {
   readonly status?: number;
@@ -210,7 +213,9 @@ test.each([
     'Unable to validate JWS :: Account is not valid, has status "deactivated"',
     false,
   ],
-])("after %s, the account is registered again", async (type, detail, isSameKey) => {
+  ["unauthorized", REVOKED, false],
+  ["unauthorized", "Account has been deactivated", false],
+])("after %s (%s), the account is registered again", async (type, detail, isSameKey) => {
   const replies = [{ status: 400, body: { type: TYPE + type, detail } }];
   const { order, store, ca } = await start(
     (path) => (path === "/new-order" && replies.pop()) || null,
@@ -219,6 +224,66 @@ test.each([
   const before = await store.getAccount(ca.directoryUrl);
   expect(await order(SHOP)).toEqual({ kind: "issued" });
   expect((await store.getAccount(ca.directoryUrl))?.key === before?.key).toBe(isSameKey);
+});
+
+test.each([
+  ["is rejected too", { status: 401, body: { type: `${TYPE}unauthorized` } }, true],
+  ["shows that it is revoked", { body: { status: "revoked" } }, true],
+  ["shows that it is valid", { body: { status: "valid" } }, false],
+  ["fails", { status: 500, body: {} }, false],
+])(
+  "after an unexplained 401, reading the account decides whether to replace it: the request %s",
+  async (_, reply, isReplaced) => {
+    const replies = [{ status: 401, body: { type: `${TYPE}unauthorized`, detail: "Not allowed" } }];
+    const { order, store, ca } = await start((path) =>
+      path.startsWith("/account/") ? reply : (path === "/new-order" && replies.pop()) || null,
+    );
+    expect(await order(SHOP)).toMatchObject({ scope: isReplaced ? "ca" : "hostname-at-ca" });
+    const before = await store.getAccount(ca.directoryUrl);
+    expect(await order(SHOP)).toEqual({ kind: "issued" });
+    expect((await store.getAccount(ca.directoryUrl))?.key !== before?.key).toBe(isReplaced);
+  },
+);
+
+test.each([
+  ["An account with the provided public key exists but is deactivated", true],
+  ["The external account binding has been revoked", false],
+])("a key whose registration fails with %j is replaced: %s", async (detail, isReplaced) => {
+  const replies = [{ status: 403, body: { type: `${TYPE}unauthorized`, detail } }];
+  const { order, store, ca } = await start(
+    (path) => (path === "/account" && replies.pop()) || null,
+  );
+  expect(await order(SHOP)).toMatchObject({ scope: "ca" });
+  const before = await store.getAccount(ca.directoryUrl);
+  expect(await order(SHOP)).toEqual({ kind: "issued" });
+  expect((await store.getAccount(ca.directoryUrl))?.key !== before?.key).toBe(isReplaced);
+});
+
+test("a CA that revokes every account gets one new account an hour from all edges together", async () => {
+  const revoked = { status: 403, body: { type: `${TYPE}unauthorized`, detail: REVOKED } };
+  const first = await start((path) => (path === "/new-order" ? revoked : null));
+  const second = issuerWith({ directory: first.ca.directoryUrl });
+  second.store.getAccount = (url) => first.store.getAccount(url);
+  second.store.putAccount = (url, account) => first.store.putAccount(url, account);
+  const fail = async () => {
+    for (const edge of [first, second, first, second])
+      await Promise.all(["a.test", "b.test"].map((hostname) => edge.order(hostname)));
+    return {
+      accounts: first.paths.filter((path) => path === "/account").length,
+      writes: first.writes.length,
+    };
+  };
+  // Each account is stored before and after its registration.
+  expect([await fail(), await fail()]).toEqual([
+    { accounts: 2, writes: 4 },
+    { accounts: 2, writes: 4 },
+  ]);
+  expect(
+    [...first.logged, ...second.logged].filter((line) => line.includes("acme-account-replaced")),
+  ).toHaveLength(1);
+  vi.useFakeTimers({ toFake: ["Date"], now: Date.now() + HOUR_MS });
+  onTestFinished(() => void vi.useRealTimers());
+  expect(await fail()).toEqual({ accounts: 3, writes: 6 });
 });
 
 test.each([

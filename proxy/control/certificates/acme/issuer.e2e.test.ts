@@ -1,11 +1,13 @@
 /** Tests orders against Pebble, and against a CA that fails in various ways. */
 import { Resolver } from "node:dns/promises";
+import { readFileSync } from "node:fs";
 import type { ServerResponse } from "node:http";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { DemoCa } from "../../../../cli/demo/demo-ca.ts";
 import { needs } from "../../../../tests/support/peer-tests.ts";
 import { readRetryAfter, retryAfterOf } from "./ca-connection.ts";
 import { useIssuers } from "./issuer-fixture.ts";
+import { AcmeClient } from "./acme-client.ts";
 import { generateKey } from "./jws.ts";
 import { BINDING, type Pebble, startPebble } from "./pebble-fixture.ts";
 
@@ -94,6 +96,28 @@ describe("with Pebble", needs("pebble"), () => {
     });
     expect(await order("lost.test")).toMatchObject({ cause: "accountDoesNotExist" });
     expect(await order("lost.test")).toEqual({ kind: "issued" });
+  });
+
+  test("an account that was deactivated at the CA is replaced, and the renewal succeeds", async () => {
+    const { store, order } = issuerWith(pebble.config);
+    await order("closed.test");
+    const directoryUrl = pebble.config.directory;
+    const client = new AcmeClient({
+      directoryUrl,
+      roots: readFileSync(String(pebble.config["ca_file"]), "utf8"),
+      timeoutMs: 30_000,
+      signal: new AbortController().signal,
+      email: undefined,
+      profile: undefined,
+      binding: undefined,
+      accounts: store,
+      onAccountReplaced: () => expect.unreachable("this client only deactivates the account"),
+    });
+    const account = await client.open();
+    await client.post(account, account.url, { status: "deactivated" });
+    expect(await order("closed.test")).toMatchObject({ scope: "ca", cause: "unauthorized" });
+    expect(await order("closed.test")).toEqual({ kind: "issued" });
+    expect((await store.getAccount(directoryUrl))?.url).not.toBe(account.url);
   });
 
   test("a failed validation has the CA's reason without the token, and the retry uses the next type", async () => {

@@ -30,7 +30,7 @@ export class Issuer {
 
   /** Throws `CERTIFICATE_UNREADABLE` if a `ca_file` cannot be read. */
   constructor(options: IssuerOptions) {
-    const { config, store: accounts, signal } = options;
+    const { config, store: accounts, signal, log } = options;
     const { email, timeout_ms: timeoutMs, fallback } = config;
     this.#options = options;
     this.#clients = [config, ...(fallback ? [fallback] : [])].map(
@@ -45,6 +45,12 @@ export class Issuer {
           timeoutMs,
           signal,
           accounts,
+          onAccountReplaced: (account) => {
+            const text =
+              "the CA has revoked or deactivated the ACME account, so this edge registers a new one;" +
+              " update any CAA record or raised rate limit that names the old account";
+            log.warn?.("acme-account-replaced", text, { ca: directoryUrl, account });
+          },
         });
       },
     );

@@ -46,7 +46,9 @@ export class CertificateLookup {
     }
     const [problem] = problems;
     if (problem !== undefined) this.#report(name, `cannot read the database: ${problem}`);
-    return { kind: stored.length + problems.length > 0 ? "failed" : "none" };
+    if (stored.length + problems.length > 0) return { kind: "failed" };
+    const tls = parseRecord("tls", records.get("tls"));
+    return tls?.mode === "off" ? { kind: "none", tlsOffApp: tls.app } : { kind: "none" };
   }
 
   #open(name: string, record: StoredCertificate): TlsCertificate {

@@ -217,6 +217,20 @@ test("a certificate that is sealed to a newly added edge key is served without a
   expect(await edge.served("b.test")).toBe("new");
 });
 
+test("isTlsOff is true only for the app that has set tls: off, and not if a certificate is merely unreadable", async () => {
+  const edge = await start(NODE_SOCKETS);
+  const record = JSON.stringify({ at: 1, mode: "off", app: "shop" });
+  for (const name of ["x.a.test", "x.b.test"])
+    edge.database
+      .prepare("INSERT INTO patina_certificates (name, kind, record) VALUES (?, 'tls', ?)")
+      .run(name, record);
+  await edge.add("wildcard", "*.b.test");
+  edge.database.exec(`UPDATE patina_certificates SET record = replace(record, '"1.', '"1.ff')`);
+  const isOff = async (name: string, app: string) => await edge.stored.isTlsOff(name, name, app);
+  expect([await isOff("x.a.test", "shop"), await isOff("x.a.test", "blog")]).toEqual([true, false]);
+  expect(await isOff("x.b.test", "shop")).toBe(false);
+});
+
 test("the expiry check reports hostnames whose last certificate is in its last sixth", async () => {
   const edge = await start(NODE_SOCKETS);
   await edge.add("short", "short.test", { hours: 6 });
@@ -327,6 +341,7 @@ async function start(
     });
   return {
     store,
+    stored,
     database,
     keyFile,
     port,

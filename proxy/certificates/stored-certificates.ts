@@ -4,6 +4,7 @@
  */
 import { LruCache } from "#base/lru-cache.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
+import { andThen, type Pending } from "../tls/core/pending.ts";
 import { publishedForm, wildcardFor } from "../tls/core/server-names.ts";
 import type { Certificates, StoredCertificateSource } from "../tls/tls-acceptor.ts";
 import type { ThreadBus } from "../threads/thread-bus.ts";
@@ -18,6 +19,8 @@ import {
 interface Entry {
   readonly certificates: Certificates | null;
   readonly notAfterMs: number;
+  /** The result of a lookup that has shown that there is no certificate. A failed lookup does not show that. */
+  readonly absence?: Extract<LookupResult, { kind: "none" }>;
   /** Unix time of the lookup. The entry is also stale before it, which follows a correction of the clock. */
   readonly loadedAtMs: number;
   /** Unix time from which the name must be looked up again. */
@@ -41,7 +44,7 @@ export class StoredCertificates implements StoredCertificateSource {
     bus.subscribe(RECORDS_CHANGED, (keys) => {
       if (keys === null) return this.#invalidateAll();
       for (const [name, kind] of keys) {
-        if (kind === "uploaded" || kind === "acme") this.#invalidate(name);
+        if (kind === "uploaded" || kind === "acme" || kind === "tls") this.#invalidate(name);
       }
     });
   }
@@ -51,6 +54,18 @@ export class StoredCertificates implements StoredCertificateSource {
     const exact = this.#entryOf(publishedForm(name));
     if (exact instanceof Promise) return exact.then((entry) => this.#orWildcard(name, entry));
     return this.#orWildcard(name, exact);
+  }
+
+  isTlsOff(name: string, hostname: string, app: string): Pending<boolean> {
+    if (name.length > NAME_LENGTH_MAX) return false;
+    const isAbsent = (one: string | null): Pending<boolean> =>
+      one === null || andThen(this.#entryOf(one), ({ absence }) => absence !== undefined);
+    return andThen(
+      this.#entryOf(hostname),
+      ({ absence }) =>
+        absence?.tlsOffApp === app &&
+        andThen(isAbsent(name), (isMissing) => isMissing && isAbsent(wildcardFor(name))),
+    );
   }
 
   async challengeFor(name: string): Promise<TlsCertificate | null> {
@@ -129,7 +144,7 @@ export class StoredCertificates implements StoredCertificateSource {
 function entryOf(result: LookupResult, previous: Entry | undefined): Omit<Entry, "loadedAtMs"> {
   const nowMs = Date.now();
   if (result.kind === "failed") return { ...(previous ?? NOTHING), staleAtMs: nowMs + RETRY_MS };
-  if (result.kind === "none") return { ...NOTHING, staleAtMs: Infinity };
+  if (result.kind === "none") return { ...NOTHING, absence: result, staleAtMs: Infinity };
   const { certificate, notAfterMs } = result;
   // When an uploaded certificate expires, one from ACME may take its place.
   const staleAtMs = notAfterMs > nowMs ? notAfterMs : Infinity;

@@ -6,7 +6,8 @@ import type { RecordKind } from "./records.ts";
 
 /** The outcome of looking up the certificate that is stored under one name. */
 export type LookupResult =
-  | { readonly kind: "none" }
+  /** `tlsOffApp` is the app that has published the name with `tls: off`. */
+  | { readonly kind: "none"; readonly tlsOffApp?: string }
   /** The database cannot be read, or the stored certificate cannot be decrypted. */
   | { readonly kind: "failed" }
   | { readonly kind: "found"; readonly certificate: TlsCertificate; readonly notAfterMs: number };

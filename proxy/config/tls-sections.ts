@@ -31,7 +31,7 @@ export const tlsSection = z.strictObject({
         " methods. Requests from trusted proxies and requests for" +
         " `/.well-known/acme-challenge/` are not redirected. The value `public` also exempts IP" +
         " addresses and names such as `localhost` or `app.internal`, which no public CA certifies." +
-        " With `[acme]`, a hostname that has no certificate yet gets 503 instead.",
+        " With `[acme]`, a hostname that has no certificate yet gets 503 instead, or plain HTTP if it has `tls: off`.",
     ),
   public_port: z
     .int()

@@ -35,6 +35,8 @@ import { PeerGate } from "../removals/peer-gate.ts";
 import { HOST_POLICIES } from "../tls/host-verifier.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
+import type { HttpsState } from "../filters/redirect/https-redirect.ts";
+import { andThen, type Pending } from "../tls/core/pending.ts";
 import { type ReloadingTls, watchGatewayTls, watchMachineTls } from "../tls/reloading-tls.ts";
 import { type StoredCertificateSource, TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { routerHealthOf } from "./health-reports.ts";
@@ -227,7 +229,8 @@ export class DataPlane {
       onHandshakeStep: () => this.#options.beat.finishStep(),
     });
     const https = this.#prepared.find(({ tls, isGateway }) => tls && isGateway !== true)?.tls;
-    if (https && this.#options.loop === "main") reports.serve(https);
+    if (https && this.#options.loop === "main")
+      reports.serve(https, (host) => this.#httpsStateOf(host));
     const hasFallback =
       config.proxy.tls.certificates.length > 0 || https?.defaultName !== undefined;
     this.#onlyCertificates = hasFallback ? undefined : https?.stored;
@@ -442,8 +445,7 @@ export class DataPlane {
       ...engineConfigOf(proxy, viaNameOf(config), {
         findChallenge: config.acme && challengeLookup(bus),
         hasAcme: config.acme !== undefined,
-        hasCertificate: (host) =>
-          proxy.tls.addr !== undefined && hasCertificate(this.#onlyCertificates, host),
+        httpsStateOf: (host) => this.#httpsStateOf(host),
         cache: config.cache,
         http3Service: this.#http3,
       }),
@@ -466,6 +468,21 @@ export class DataPlane {
       ...(delay ? { delay } : {}),
     });
   }
+
+  #httpsStateOf(host: string): Pending<HttpsState> {
+    const stored = this.#onlyCertificates;
+    if (this.#options.config.proxy.tls.addr === undefined) return "missing";
+    if (stored === undefined) return "ready";
+    return andThen(stored.find(host), (found) => {
+      if (found !== null) return "ready";
+      const isOff = stored.isTlsOff?.(
+        host,
+        this.#router.hostnameOf(host),
+        this.#router.appOf(host),
+      );
+      return andThen(isOff, (result) => (result === true ? "off" : "missing"));
+    });
+  }
 }
 
 function openAccessLog({ config, metrics, outputs, log }: DataPlaneOptions): AccessLog | null {
@@ -481,14 +498,6 @@ function openAccessLog({ config, metrics, outputs, log }: DataPlaneOptions): Acc
     log.warn?.("access-log-unwritable", text, { path });
   };
   return new AccessLog({ path, stdout, format, causes, onDropped, onDiskFault });
-}
-
-function hasCertificate(
-  source: StoredCertificateSource | undefined,
-  host: string,
-): boolean | Promise<boolean> {
-  const found = source?.find(host);
-  return found instanceof Promise ? found.then((one) => one !== null) : found !== null;
 }
 
 function viaNameOf({ proxy, replica }: PatinaConfig): string {

@@ -12,6 +12,7 @@ import { WINDOW_UNIT_BYTES } from "../http2/window-lease.ts";
 import { addressTest } from "../sockets/address-list.ts";
 import type { FilterSetup } from "../exchange/app-policy.ts";
 import { FILTERS } from "../filters/chain.ts";
+import type { HttpsState } from "../filters/redirect/https-redirect.ts";
 import { APP_SETTINGS, type FilterConfig } from "../filters/settings.ts";
 import type { challengeLookup } from "./challenge-lookup.ts";
 
@@ -31,7 +32,7 @@ export interface EngineConfig {
 interface FilterServices {
   readonly findChallenge?: ReturnType<typeof challengeLookup> | undefined;
   readonly hasAcme?: boolean;
-  readonly hasCertificate?: ((host: string) => boolean | Promise<boolean>) | undefined;
+  readonly httpsStateOf?: ((host: string) => HttpsState | Promise<HttpsState>) | undefined;
   readonly cache?: PatinaConfig["cache"];
   readonly http3Service?: { readonly isListening: boolean } | undefined;
 }
@@ -43,7 +44,7 @@ export function engineConfigOf(
   {
     findChallenge,
     hasAcme,
-    hasCertificate,
+    httpsStateOf,
     cache = CACHE_DEFAULTS,
     http3Service,
   }: FilterServices = {},
@@ -60,7 +61,7 @@ export function engineConfigOf(
         ...proxy,
         findChallenge,
         hasAcme,
-        hasCertificate,
+        httpsStateOf,
         cache,
         http3Service,
       } satisfies FilterConfig,

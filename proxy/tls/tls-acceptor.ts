@@ -29,6 +29,7 @@ import { clientAddress } from "../sockets/core/client-address.ts";
 import { readClientHello } from "./core/client-hello.ts";
 import { readFirstBytes } from "../sockets/first-bytes.ts";
 import { GrowingBuffer } from "../sockets/growing-buffer.ts";
+import { andThen, type Pending } from "./core/pending.ts";
 import { plainName } from "./core/server-names.ts";
 import type { LoadedCertificate, TlsCertificates } from "./tls-certificates.ts";
 
@@ -41,6 +42,11 @@ export interface StoredCertificateSource {
   find(name: string): Certificates | null | Promise<Certificates | null>;
   /** Returns the certificate for a TLS-ALPN-01 challenge, or null if none is in progress. */
   challengeFor(name: string): Promise<TlsCertificate | null>;
+  /**
+   * Returns whether a name certainly has no certificate, and `app` has published it with `tls: off`. `hostname`
+   * is the published hostname or pattern that matches the name.
+   */
+  isTlsOff?(name: string, hostname: string, app: string): Pending<boolean>;
 }
 
 /** Decides how a connection continues after its ClientHello. */
@@ -364,13 +370,6 @@ export class TlsAcceptor {
     const urgent = mostUrgent(expiries, Date.now());
     if (urgent !== undefined) this.#expiries.check(urgent, Date.now());
   }
-}
-
-type Pending<Value> = Value | Promise<Value>;
-
-/** Like `Promise.then`, but stays synchronous for a value that is already known. */
-function andThen<From, To>(value: Pending<From>, next: (value: From) => Pending<To>): Pending<To> {
-  return value instanceof Promise ? value.then(next) : next(value);
 }
 
 /** Buffers what the client sends until its certificate is known, and then calls `start`. */

@@ -305,6 +305,10 @@ export class TableRouter implements Router {
     return this.#table.appOf(host);
   }
 
+  hostnameOf(host: string): string {
+    return this.#table.hostnameOf(host);
+  }
+
   broadRouteOf(host: string): RouteParts | null {
     return this.#table.broadRouteOf(host);
   }

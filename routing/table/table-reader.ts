@@ -327,6 +327,15 @@ export class TableReader implements PickContext {
     return route;
   }
 
+  /** Returns the published hostname or pattern that matches `host`, or "". */
+  hostnameOf(host: string): string {
+    this.#begin();
+    const hostname = this.#hostnameAt(host);
+    const text = hostname === 0 ? "" : readText(this.memory, hostname + HOSTNAME.text);
+    this.#epochs.advance(this.#reader);
+    return text;
+  }
+
   /** Returns the ID of the app that serves `host`, or "". Repeated calls for one app allocate nothing. */
   appOf(host: string): string {
     if (isAppRoute(host)) return this.#appRoutes.get(host, this.memory).parts.appId;

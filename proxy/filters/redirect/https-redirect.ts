@@ -13,11 +13,14 @@ import {
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import { declareErrors } from "../../http/proxy-error.ts";
 
+/** Whether a TLS handshake for a host would succeed. `off` means that it would not, and that the hostname has `tls: off`. */
+export type HttpsState = "ready" | "missing" | "off";
+
 interface Config {
   readonly tls: { readonly redirect_http: boolean | "public"; readonly public_port: number };
   readonly hasAcme?: boolean | undefined;
-  /** Returns false if a TLS handshake for the host would fail. Never rejects. */
-  readonly hasCertificate?: ((host: string) => boolean | Promise<boolean>) | undefined;
+  /** Never rejects. */
+  readonly httpsStateOf?: ((host: string) => HttpsState | Promise<HttpsState>) | undefined;
 }
 
 const ERRORS = declareErrors({
@@ -48,12 +51,11 @@ export const httpsRedirect = defineFilter({
   onInvalid: "ignore",
   errors: ERRORS,
   compile({ redirect_https: appChoice }, { config }: FilterThread<Config>) {
-    const { tls, hasAcme, hasCertificate } = config;
+    const { tls, hasAcme, httpsStateOf } = config;
     const setting = appChoice ?? tls.redirect_http;
     if (setting === false) return null;
     const isAppsChoice = appChoice === true || appChoice === "when_ready";
-    // An app that always redirects may be behind a proxy that has the certificate.
-    const needsCertificate = isAppsChoice ? appChoice === "when_ready" : hasAcme === true;
+    const needsCertificate = waitsForCertificate(appChoice, hasAcme === true);
     return {
       onRequest(request) {
         if (request.isSubrequest) return CONTINUE;
@@ -62,31 +64,41 @@ export const httpsRedirect = defineFilter({
         if (isEdge === true || request.isRerouted || (isTrusted && !isAppsChoice)) return CONTINUE;
         // A proxy that names no scheme may have terminated TLS, and a redirect would then loop.
         if (request.scheme !== "http" || !redirectsToHttps(setting, request.host)) return CONTINUE;
-        const check = needsCertificate && !isTrusted ? hasCertificate : undefined;
+        const check = needsCertificate && !isTrusted ? httpsStateOf : undefined;
         return redirect(request, tls.public_port, check);
       },
     };
   },
 });
 
+/** Returns whether the redirect depends on the host's `HttpsState`. `appChoice` is the app's `redirect_https`. */
+export function waitsForCertificate(
+  appChoice: boolean | "when_ready" | null | undefined,
+  hasAcme: boolean,
+): boolean {
+  // An app that always redirects may be behind a proxy that has the certificate.
+  return appChoice === "when_ready" || (appChoice !== true && hasAcme);
+}
+
 function redirect(
   request: RequestView,
   port: number,
-  hasCertificate: Config["hasCertificate"],
+  httpsStateOf: Config["httpsStateOf"],
 ): RequestVerdict {
   const { host, method, target } = request;
   // Certificate authorities fetch this path over plain HTTP (RFC 8555 section 8.3).
   if (target.startsWith("/.well-known/acme-challenge/")) return CONTINUE;
   if (host === "") return request.fail(PROXY_ERRORS.REQUEST_HOST_MISSING);
-  const isReady = request.get(LOOKUP)?.isReady ?? hasCertificate?.(host) ?? true;
-  if (isReady instanceof Promise) {
-    const lookup = { isReady: false };
+  const state = request.get(LOOKUP)?.state ?? httpsStateOf?.(host) ?? "ready";
+  if (state instanceof Promise) {
+    const lookup: Lookup = { state: "missing" };
     request.set(LOOKUP, lookup);
-    const event = isReady.then((result) => (lookup.isReady = result));
+    const event = state.then((result) => (lookup.state = result));
     return request.wait(event, WAIT_MS, PROXY_ERRORS.PROXY_OVERLOAD);
   }
+  if (state === "off") return CONTINUE;
   // Browsers cache the redirect, and would show only a failed handshake. Plain HTTP would expose passwords.
-  if (!isReady) return request.fail(ERRORS.HTTPS_NOT_READY);
+  if (state === "missing") return request.fail(ERRORS.HTTPS_NOT_READY);
   const authority = port === HTTPS_PORT ? host : `${host}:${port}`;
   // The URI of `OPTIONS *` has no path (RFC 9110 section 7.1).
   const path = target === "*" ? "" : target;
@@ -95,7 +107,11 @@ function redirect(
   return request.reply({ status, lines: [`location: https://${authority}${path}`] });
 }
 
-const LOOKUP: RequestSlot<{ isReady: boolean }> = { name: "https-redirect" };
-/** Longer than the lookups of a name and its wildcard, so it expires only if this thread is overloaded. */
-const WAIT_MS = 15_000;
+interface Lookup {
+  state: HttpsState;
+}
+
+const LOOKUP: RequestSlot<Lookup> = { name: "https-redirect" };
+/** Longer than the lookups of a name, its wildcard and its pattern, so it expires only if this thread is overloaded. */
+const WAIT_MS = 20_000;
 const HTTPS_PORT = 443;

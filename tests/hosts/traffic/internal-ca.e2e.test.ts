@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { freePorts } from "../../../cli/demo/ports.ts";
 import { createEdgeKeyFile } from "../../../proxy/certificates/edge-keys.ts";
+import { makeCustomCertificate } from "../../../proxy/testing/custom-certificates.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 
@@ -70,6 +71,31 @@ test("HTTP is redirected only once the hostname has a certificate", async () => 
     .toMatchObject({ status: 503, text: expect.stringContaining("no certificate") });
   await edge.put("/v1/hostnames/office.org", { app: "one", tls: "internal" });
   await expect.poll(request, PATIENT).toMatchObject({ status: 301 });
+});
+
+test("a hostname with tls: off serves HTTP while it has no certificate, and the app's other hostnames do not", async () => {
+  const statusOf = (host: string) => async () => (await edge.request(host)).status;
+  const add = (...words: string[]) =>
+    patina("hostnames", "add", ...words, "--app", "one", "--replace");
+  await add("intranet.org", "*.open.org", "**.deep.open.org", "--tls", "off");
+  await add("closed.open.org");
+  for (const host of ["intranet.org", "a.open.org", "a.b.deep.open.org"])
+    await expect.poll(statusOf(host), PATIENT).toBe(200);
+  for (const host of ["closed.open.org", "shop.org"])
+    await expect.poll(statusOf(host), PATIENT).toBe(503);
+  expect((await patina("explain", "http://intranet.org/")).stdout).not.toMatch(
+    /^ +\w+ +(?:certificate|redirect) /m,
+  );
+  expect((await edge.api("GET", "/v1/apps/one")).text).not.toContain("redirect_https");
+  const { pem: certificate, keyPem: key } = await makeCustomCertificate({
+    subject: "CN=a",
+    names: ["a.open.org"],
+  });
+  await edge.put("/v1/certificates/a.open.org", { certificate, key });
+  await expect.poll(statusOf("a.open.org"), PATIENT).toBe(301);
+  await add("intranet.org", "--tls", "auto");
+  await expect.poll(statusOf("intranet.org"), PATIENT).toBe(503);
+  await patina("hostnames", "rm", "intranet.org", "closed.open.org");
 });
 
 test("without [acme], when_ready redirects only a hostname with a certificate, and true redirects any", async () => {

@@ -63,6 +63,7 @@ async function failuresOf(
       stateFolder: "",
       log: new ConditionsFixture().log,
       findChain: () => Promise.resolve(null),
+      httpsStateOf: () => Promise.resolve("missing"),
       queryCertificates: () => Promise.resolve([]),
       recentRequests: () => [],
       isFailing: () => false,

@@ -6,6 +6,7 @@ import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts
 import { mayCheck } from "../../../../routing/rules/app-consent.ts";
 import { appRouteOf } from "../../../../routing/table/app-routes.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
+import { waitsForCertificate } from "../../../filters/redirect/https-redirect.ts";
 import { limitKeysOf } from "../../../exchange/errors.ts";
 import { REQUEST_ERRORS } from "../../../filters/settings.ts";
 import { certificateStep } from "./certificate-step.ts";
@@ -48,7 +49,13 @@ async function arrivalSteps(
   const { config } = edge;
   const { http, tls } = config.proxy;
   const name = nameOf(query.host);
-  const staysOnHttp = tls.redirect_http === "public" && !redirectsToHttps("public", name);
+  const isTlsOff =
+    tls.addr !== undefined &&
+    waitsForCertificate(owner?.redirectsHttps, config.acme !== undefined) &&
+    // The certificate step reports a data plane that does not respond.
+    (await edge.httpsStateOf(normaliseHost(query.host)).catch(() => "missing")) === "off";
+  const staysOnHttp =
+    isTlsOff || (tls.redirect_http === "public" && !redirectsToHttps("public", name));
   const isHttps = query.isSchemeAssumed
     ? tls.addr !== undefined && !staysOnHttp
     : query.request?.scheme === "https";
@@ -72,7 +79,10 @@ async function arrivalSteps(
     ];
   const isChallenge = query.request?.target.startsWith("/.well-known/acme-challenge/") === true;
   const isRedirected =
-    !isHttps && !isChallenge && redirectsToHttps(owner.redirectsHttps ?? tls.redirect_http, name);
+    !isHttps &&
+    !isChallenge &&
+    !isTlsOff &&
+    redirectsToHttps(owner.redirectsHttps ?? tls.redirect_http, name);
   if (isRedirected) steps.push(...redirectSteps(config, name));
   const needsCertificate =
     (isHttps || isRedirected) && tls.addr !== undefined && service?.tcp !== "passthrough";

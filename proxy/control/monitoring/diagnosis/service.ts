@@ -3,7 +3,11 @@ import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import { every } from "#base/periodic-task.ts";
 import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
-import { FIND_SERVED_CHAIN, NAME_UNMATCHED } from "../../../data-plane/certificate-reports.ts";
+import {
+  FIND_HTTPS_STATE,
+  FIND_SERVED_CHAIN,
+  NAME_UNMATCHED,
+} from "../../../data-plane/certificate-reports.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
@@ -84,6 +88,7 @@ class Diagnosis {
       stateFolder: this.#context.stateFolder,
       log,
       findChain,
+      httpsStateOf: bus.caller(FIND_HTTPS_STATE, CALL_TIMEOUT_MS),
       queryCertificates: config.global
         ? bus.caller(QUERY_GLOBAL, CALL_TIMEOUT_MS)
         : (statement) => replica.query(statement),

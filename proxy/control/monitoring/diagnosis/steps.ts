@@ -3,6 +3,7 @@ import type { Logger } from "#base/logger.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
+import type { HttpsState } from "../../../filters/redirect/https-redirect.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
 
 export interface Step {
@@ -47,6 +48,7 @@ export interface DiagnosedEdge {
   readonly log: Logger;
   /** Returns the PEM chain that the HTTPS listener has for a name, or null. */
   readonly findChain: (name: string) => Promise<string | null>;
+  readonly httpsStateOf: (host: string) => Promise<HttpsState>;
   /** Reads the database that has the certificates of all regions. */
   readonly queryCertificates: (
     ...statement: Parameters<Replica["query"]>

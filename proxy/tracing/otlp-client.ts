@@ -52,7 +52,8 @@ export class OtlpClient {
 
   #post(body: Buffer, signal: AbortSignal): Promise<IncomingMessage> {
     const { caFile, isGzip, timeoutMs } = this.#settings;
-    const [url, hasOwnCas] = [new URL(this.#settings.url), caFile !== undefined];
+    const url = new URL(this.#settings.url);
+    const hasOwnCas = caFile !== undefined;
     this.#agent ??= createOutboundAgent(url, { timeoutMs, hasOwnCas, keepAlive: true });
     const headers = {
       "user-agent": "patina",

@@ -20,7 +20,8 @@ export function supervisorStatus(stateFolder: string): SupervisorStatus | null {
   try {
     const pid = runningSupervisor(stateFolder);
     if (pid === null) return null;
-    const [running, installed] = [recordedBuild(stateFolder, pid), installedBuild()];
+    const running = recordedBuild(stateFolder, pid);
+    const installed = installedBuild();
     const isOutdated = running?.version !== installed.version || running.hash !== installed.hash;
     const processes = listHostProcesses(pid);
     return { pid, version: running?.version ?? null, isOutdated, processes };

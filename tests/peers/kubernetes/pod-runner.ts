@@ -91,10 +91,8 @@ export class PodRunner {
       metadata: { name: metadata.name },
       target: { name: "lab" },
     });
-    const [namespace, ip] = [
-      new Namespace(`${cluster.name}-pod${number}`),
-      `${POD_NETWORK}.${number}`,
-    ];
+    const namespace = new Namespace(`${cluster.name}-pod${number}`);
+    const ip = `${POD_NETWORK}.${number}`;
     await run(["ip", "netns", "add", namespace.name]);
     await cluster.namespace.ip([
       `link add name pod${number} master pods up type veth peer name eth0 netns ${namespace.name}`,

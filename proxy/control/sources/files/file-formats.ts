@@ -92,7 +92,8 @@ function parsePlainJson(text: string): Result<unknown, SyntaxProblem> {
  * shortest prefix that has the same error. Returns the last offset if there is no such token.
  */
 function unexpectedTokenOffset(text: string): number {
-  let [low, high] = [0, text.length - 1];
+  let low = 0;
+  let high = text.length - 1;
   while (low < high) {
     const middle = Math.floor((low + high) / 2);
     try {

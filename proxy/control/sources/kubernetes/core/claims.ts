@@ -63,7 +63,8 @@ export class Claims {
     const claims = addressed.flatMap(({ frontend, standings }) =>
       frontend.listeners.flatMap((listener, at) => {
         const { hostname: standing = "none", certificates = "none" } = standings[at] ?? {};
-        const [scope, name] = [frontend.address ?? "", listener.hostname];
+        const scope = frontend.address ?? "";
+        const name = listener.hostname;
         const claim = { frontend, listener, scope, name, standing, certificates, sponsors: [] };
         return isValid(claim) || this.#reserves(claim) ? [claim] : [];
       }),
@@ -345,7 +346,8 @@ function toActive({ frontend, listener, sponsors }: Claim): ActiveListener {
   const { name, hostname, scheme, rejection, secretFault } = listener;
   // Other controllers serve an Ingress whose Secret is missing, and cert-manager's users rely on that.
   const isServing = isIngress || (rejection ?? secretFault) === null;
-  const [key, isGuest] = [listenerKey(id, name), isIngress && sponsors.length > 0];
+  const key = listenerKey(id, name);
+  const isGuest = isIngress && sponsors.length > 0;
   return { key, hostname, scheme, address, isIngress, namespace, isGuest, isServing };
 }
 

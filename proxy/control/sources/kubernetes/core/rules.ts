@@ -42,7 +42,8 @@ export class RuleConverter {
     labelOf: (at: number) => string,
     obstacle?: string,
   ): ConvertedRules {
-    const [widened, others]: [Rule[], Rule[]] = [[], []];
+    const widened: Rule[] = [];
+    const others: Rule[] = [];
     for (const [at, rule] of rules.entries()) {
       const matches = (rule.matches?.length ? rule.matches : [{}]).map((one) =>
         convertMatch(this.#model, one),
@@ -83,10 +84,8 @@ export class RuleConverter {
     const fields: Rule = Object.assign({}, ...filters.map(filterFields), rule.fields);
     if (fields["respond"] !== undefined) return fields;
     const shares = backendRefs.flatMap((reference) => {
-      const [backend, { weight = 1 }] = [
-        resolveBackend(this.#model, this.#from, reference, attached),
-        reference,
-      ];
+      const backend = resolveBackend(this.#model, this.#from, reference, attached);
+      const { weight = 1 } = reference;
       if (backend.ok || backend.error.reason === "UnsupportedProtocol")
         this.services.add(`${reference.namespace ?? this.#from.namespace}/${reference.name}`);
       if (!backend.ok) this.backendFault ??= backend.error;

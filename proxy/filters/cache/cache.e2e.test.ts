@@ -311,6 +311,25 @@ test("a header that resembles Content-Length does not disturb the memory account
   expect(await app.bodies({}, {})).toBe("1 1");
 });
 
+test("a cached range has only the digest that is defined for the complete representation", async () => {
+  const names = [
+    "content-md5",
+    "repr-digest",
+    "x-amz-checksum-crc64nvme",
+    "x-amz-checksum-type",
+    "x-goog-hash",
+  ];
+  const checksums = Object.fromEntries(names.map((name) => [name, "1"]));
+  const app = await startCachedApp(stack, (_request, response) =>
+    response.writeHead(200, { ...FRESH, ...checksums }).end("0123456789"),
+  );
+  await app.get();
+  const [range, complete] = [await app.get({ range: "bytes=2-4" }), await app.get()];
+  expect([range.body, app.received.length]).toEqual(["234", 1]);
+  expect(names.filter((name) => range.headers.has(name))).toEqual(["repr-digest"]);
+  expect(names.filter((name) => complete.headers.has(name))).toEqual(names);
+});
+
 test("conditions and ranges are evaluated against the entry", async () => {
   const modified = "Wed, 01 Jan 2020 00:00:00 GMT";
   const app = await startCachedApp(stack, (_request, response) =>

@@ -1,6 +1,7 @@
 /** Holds a response in the form in which it is sent, and derives 304 and 206 responses from it. */
 import type { Header, StoredReply } from "../../exchange/filter.ts";
 import { CDN_CONTROLS, isPrivate, type ValuesOf } from "../../http/cache-restrictions.ts";
+import { isContentDigest, isDigest } from "../../http/digest-headers.ts";
 import { REASONS } from "../../http/reason-phrases.ts";
 import type { CacheRequest } from "./cache-request.ts";
 import type { Freshness } from "./freshness.ts";
@@ -116,7 +117,9 @@ export class StoredResponse implements Validators {
         ["date", this.date],
         ["content-range", `bytes */${length}`],
       ]);
-    const headers = this.headers.filter(([name]) => !ABOUT_THE_CONTENT.includes(name));
+    const headers = this.headers.filter(
+      ([name]) => name !== "content-range" && !isContentDigest(name),
+    );
     headers.push(["content-range", `bytes ${range.start}-${range.end - 1}/${length}`]);
     return derive(206, headers, sliceOf(chunks, range.start, range.end));
   }
@@ -131,7 +134,9 @@ export function storedHeadersOf(headers: readonly Header[]): Header[] {
 
 /** Applies the headers of a 304, except for those that describe the stored bytes (RFC 9111 section 3.2). */
 export function updateHeaders(stored: readonly Header[], received: readonly Header[]): Header[] {
-  const updates = storedHeadersOf(received).filter(([name]) => !NOT_UPDATED.includes(name));
+  const updates = storedHeadersOf(received).filter(
+    ([name]) => !NOT_UPDATED.includes(name) && !isDigest(name),
+  );
   const names = new Set(updates.map(([name]) => name));
   // A stored lifetime for CDNs would override the new restriction.
   if (isPrivate(valuesIn(updates))) for (const name of CDN_CONTROLS) names.add(name);
@@ -194,16 +199,7 @@ const NOT_STORED = [
   "x-request-id",
   "patina-error",
 ];
-const ABOUT_THE_CONTENT = ["content-range", "content-md5", "content-digest"];
-const NOT_UPDATED = [
-  ...ABOUT_THE_CONTENT,
-  "content-encoding",
-  "accept-ranges",
-  "digest",
-  "repr-digest",
-  "etag",
-  "vary",
-];
+const NOT_UPDATED = ["content-range", "content-encoding", "accept-ranges", "etag", "vary"];
 /** See RFC 9110 section 15.4.5. */
 const IN_NOT_MODIFIED = [
   "cache-control",

@@ -146,6 +146,25 @@ test.each([
   },
 );
 
+test("a response loses its checksums only if it is compressed", async () => {
+  const names = [
+    "Content-MD5",
+    "Repr-Digest",
+    "X-Amz-Checksum-Crc32",
+    "X-Amz-Crc32",
+    "X-Goog-Hash",
+  ];
+  const checksums = Object.fromEntries(names.map((name) => [name, "1"]));
+  const edge = await edgeWith((response) =>
+    response.writeHead(200, { ...HTML, ...checksums }).end(PAGE),
+  );
+  const receivedWith = async (coding: string): Promise<string[]> => {
+    const { headers } = await open(edge, coding);
+    return names.filter((name) => name.toLowerCase() in headers);
+  };
+  expect([await receivedWith("gzip"), await receivedWith("identity")]).toEqual([[], names]);
+});
+
 test("an ETag and Accept-Ranges from header rules are adjusted like a machine's own", async () => {
   const edge = await edgeWith((response) => response.writeHead(200, HTML).end(PAGE));
   const response_headers = { etag: '"1"', "accept-ranges": "bytes" };

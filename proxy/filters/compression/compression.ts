@@ -14,6 +14,7 @@ import {
   type RequestView,
   type ResponseView,
 } from "../../exchange/filter.ts";
+import { isDigest } from "../../http/digest-headers.ts";
 import { addVary } from "../../http/vary.ts";
 import { CODINGS } from "./codings.ts";
 import { Compressor } from "./compressor.ts";
@@ -104,7 +105,8 @@ function allowsEncoding(response: ResponseView): boolean {
 
 function describeCompressed(response: ResponseView): void {
   weakenEtag(response);
-  for (const header of ABOUT_THE_BYTES) response.removeHeader(header);
+  for (const [name] of response.allEditedHeaders())
+    if (name === "accept-ranges" || isDigest(name)) response.removeHeader(name);
 }
 
 /** A strong validator promises identical bytes, but the output depends on when the stream was flushed. */
@@ -158,8 +160,6 @@ function createCounts({ config }: FilterThread<Config>): {
 /** Event streams are excluded, because each would hold a compressor's memory for hours. */
 const TEXT_TYPES =
   /^(?:text\/(?!event-stream)|(?:application\/(?:json|x-ndjson|(?:x-)?javascript|xml|wasm)|font\/[ot]tf|(?!application\/grpc)[\w.-]+\/[\w.-]+\+(?:json|xml))\s*(?:;|$))/i;
-/** These headers describe the uncompressed bytes. */
-const ABOUT_THE_BYTES = ["accept-ranges", "content-md5", "digest", "content-digest", "repr-digest"];
 /** A smaller body fits in one packet anyway. */
 const BYTES_MIN = 1_024;
 const OPEN_MIN = 16;

@@ -18,8 +18,6 @@ import { publishApp } from "./publish-app.ts";
 
 export interface ProxyJob {
   readonly plan: ProxyPlan;
-  /** The resolved addresses of the app. */
-  readonly addresses: readonly string[];
   readonly token: string;
   readonly configFile: string;
   readonly effectiveConfigFile: string;
@@ -80,13 +78,9 @@ class QuickProxy {
   }
 
   async #publish(): Promise<void> {
-    const { plan, addresses, token, notes } = this.#job;
+    const { plan, token, notes } = this.#job;
     try {
-      await publishApp(
-        { apiAddr: new URL(this.#follower.urlOf("api")).host, token },
-        plan,
-        addresses,
-      );
+      await publishApp({ apiAddr: new URL(this.#follower.urlOf("api")).host, token }, plan);
     } catch (error) {
       if (!(error instanceof PatinaError)) throw error;
       return this.#stop(error);

@@ -1,17 +1,18 @@
 /** Publishes the app of `patina proxy` through the API of its edge. */
+import { errorCode, errorText } from "#base/errors.ts";
 import {
   type ApiOptions,
   callApi,
   requireSuccess,
   getIfExists,
 } from "../commands/client/api-client.ts";
+import { usageError } from "../errors.ts";
 import type { ProxyPlan } from "./proxy-flags.ts";
 
 /** Resolves once the routing table has the app, so that a request that follows the banner is never a 404. */
 export async function publishApp(
   api: ApiOptions,
-  { hosts, acmeHosts }: ProxyPlan,
-  addresses: readonly string[],
+  { upstreams, hosts, acmeHosts }: ProxyPlan,
 ): Promise<void> {
   // With ACME the database outlives the process, so it has the previous run's objects.
   for (const kind of ["machines", "hostnames"]) await deleteAll(api, kind);
@@ -21,13 +22,16 @@ export async function publishApp(
     await requireSuccess(response);
     version = String(response.headers["patina-version"]);
   };
-  for (const [index, address] of [...new Set(addresses)].entries()) {
+  for (const [index, address] of upstreams.entries()) {
     const services = [{ name: "web", address }];
     await put("machines", `app-${index + 1}`, {
       app: "app",
       region: "local",
       state: "started",
       services,
+    }).catch((cause: unknown) => {
+      if (errorCode(cause) !== "API_REFUSED") throw cause;
+      throw usageError(`--to ${address}: ${errorText(cause)}`, { cause });
     });
   }
   for (const host of hosts) {

@@ -4,13 +4,12 @@
  * module prepares the files, and then replaces the process with `proxy-main.ts`, the supervisor.
  */
 import { randomBytes } from "node:crypto";
-import { lookup } from "node:dns/promises";
 import { mkdtempSync, rmSync, writeFileSync, existsSync, mkdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
-import { errorText, PatinaError } from "#base/errors.ts";
-import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { PatinaError } from "#base/errors.ts";
+import { splitHostPort } from "#base/net/host-port.ts";
 import { usageError } from "../../errors.ts";
 import { configText, nameOf, withLoopback, writeConfigText } from "../../library/library-config.ts";
 import {
@@ -31,14 +30,13 @@ export async function proxy(options: GlobalOptions & ProxyFlags): Promise<void> 
     throw usageError("patina proxy reads no config file; use patina run --config");
   }
   const plan = planProxy(options);
-  const addresses = (await Promise.all(plan.upstreams.map(resolve))).flat();
   let isStopping = false;
   const stop = (): void => void (isStopping = true);
   for (const name of STOP_SIGNALS) process.on(name, stop);
   const directory = mkdtempSync(join(tmpdir(), "patina-proxy-"));
   try {
     const file = join(directory, "job.json");
-    writeFileSync(file, JSON.stringify(await prepareJob({ plan, addresses, directory })));
+    writeFileSync(file, JSON.stringify(await prepareJob({ plan, directory })));
     // A pending signal would be lost. The second iteration of the event loop has certainly polled for it.
     await setImmediate();
     await setImmediate();
@@ -50,9 +48,7 @@ export async function proxy(options: GlobalOptions & ProxyFlags): Promise<void> 
   }
 }
 
-async function prepareJob(
-  job: Pick<ProxyJob, "plan" | "addresses" | "directory">,
-): Promise<ProxyJob> {
+async function prepareJob(job: Pick<ProxyJob, "plan" | "directory">): Promise<ProxyJob> {
   const { plan, directory } = job;
   const token = randomBytes(24).toString("base64url");
   const hasAcme = plan.acmeHosts.length > 0;
@@ -74,15 +70,6 @@ async function prepareJob(
     if (!(cause instanceof PatinaError)) throw cause;
     throw new PatinaError(cause.code, cause.message.replaceAll(`${configFile}: `, ""), { cause });
   }
-}
-
-/** Returns every address of a name, because an app on `localhost` may listen on IPv4 or IPv6 only. */
-async function resolve(upstream: string): Promise<string[]> {
-  const { host, port } = splitHostPort(upstream);
-  const found = await lookup(host, { all: true }).catch((cause: unknown) => {
-    throw usageError(`--to ${upstream}: cannot resolve the name: ${errorText(cause)}`, { cause });
-  });
-  return found.map(({ address }) => joinHostPort(address, port));
 }
 
 function acmeSections({ acmeUrl }: ProxyPlan, folder: string): object {

@@ -13,6 +13,7 @@ import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { runPatina, startPatina } from "../../support/process-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";
+import { HAS_IPV6 } from "../main/serving-cluster.ts";
 import { DemoCa } from "../../../cli/demo/demo-ca.ts";
 
 test("a config is standalone without [gossip], and needs certificates with it", () => {
@@ -79,6 +80,36 @@ test("patina proxy --https serves an app, uses UDP only for HTTP/3, and cleans u
     await proxy.end();
   }
 });
+
+test.runIf(HAS_IPV6)(
+  "patina proxy --to localhost uses one address for each port, at which a program listens",
+  async () => {
+    const [appPort, v6Port, http] = (await freePorts(3)) as [number, number, number];
+    await using app = createServer((_, response) => response.end("app"));
+    await using other = createServer((_, response) => response.end("other"));
+    await using v6 = createServer((_, response) => response.end("v6"));
+    await once(app.listen(appPort, "127.0.0.1"), "listening");
+    await once(other.listen(appPort, "::1"), "listening");
+    await once(v6.listen(v6Port, "::1"), "listening");
+    const args = `proxy --to localhost:${appPort} :${v6Port} --listen 127.0.0.1:${http}`.split(" ");
+    const proxy = startPatina(args, { env: TOLERANT_CONFIG });
+    try {
+      let printed = "";
+      proxy.child.stdout!.on("data", (bytes: Buffer) => (printed += bytes.toString()));
+      await until("the proxy is ready", () => printed.includes("Ctrl-C") || proxy.hasEnded);
+      const request = () => send(http, "/", { headers: { host: "localhost" } });
+      const bodies = new Set<string>();
+      await until("both ports have responded", async () => {
+        for (const one of await Promise.all(Array.from({ length: 30 }, request)))
+          bodies.add(one.text);
+        return bodies.has("app") && bodies.has("v6");
+      });
+      expect(bodies).toEqual(new Set(["app", "v6"]));
+    } finally {
+      await proxy.end();
+    }
+  },
+);
 
 test("patina proxy --acme orders a certificate once, and serves it again after a restart", async () => {
   using directory = fs.mkdtempDisposableSync(join(tmpdir(), "patina-standalone-"));

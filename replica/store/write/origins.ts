@@ -46,6 +46,8 @@ export interface NamedService {
   readonly port: number;
   /** The IP address that the name resolved to. */
   readonly ip: string;
+  /** True if `ip` is private, but the name has had a public address before. */
+  readonly wasPublic?: true | undefined;
 }
 
 /** Returns the origins of a node's objects. A restored backup can contain those of other nodes. */

@@ -25,6 +25,7 @@ import type { LocalServices, ServiceRecords } from "./local-services.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 import type { OriginRecords } from "./origin-records.ts";
+import { hasBeenPublic, historyAfter, withoutLoopback } from "./public-backends.ts";
 
 export interface MachineAddressesOptions {
   readonly backend: ObjectBackend;
@@ -41,7 +42,7 @@ type Document = DocumentByKind[ObjectKind];
 
 export class MachineAddresses {
   readonly #options: MachineAddressesOptions;
-  /** The names whose last lookup failed, so that each failure is logged once. */
+  /** The names whose last lookup failed, with the kind of failure, so that each failure is logged once. */
   #failing = new Set<string>();
 
   constructor(options: MachineAddressesOptions) {
@@ -53,11 +54,15 @@ export class MachineAddresses {
     const known = this.#options.origins.get("machines", machine.id)?.names ?? [];
     return Promise.all(
       namesIn(machine).map(async (name) => {
-        const answer = await this.#options.resolver.resolve(name.host);
-        const current = known.find(({ host }) => host === name.host)?.ip;
-        if (answer.ok)
-          return { ...name, ip: await chooseAddress(answer.value, { ...name, ip: current }) };
-        if (current !== undefined) return { ...name, ip: current };
+        const resolved = await this.#options.resolver.resolve(name.host);
+        const isPublic = (): boolean => this.#publicHosts().has(name.host);
+        const answer = withoutLoopback(name.host, resolved, isPublic);
+        const current = known.find(({ host }) => host === name.host);
+        if (answer.ok) {
+          const ip = await chooseAddress(answer.value, { ...name, ip: current?.ip });
+          return { ...name, ip, ...historyAfter(current, ip) };
+        }
+        if (current !== undefined) return { ...current, ...name };
         throw storeError("STORE_OBJECT", `service ${name.service}: ${answer.error}`);
       }),
     );
@@ -116,13 +121,26 @@ export class MachineAddresses {
     const { origins, resolver } = this.#options;
     const named = [...origins.all.values()].filter(({ names }) => names.length > 0);
     const hosts = new Set(named.flatMap(({ names }) => names.map(({ host }) => host)));
-    const answers = new Map(
+    const resolved = new Map(
       await Promise.all(
         [...hosts].map(async (host) => [host, await resolver.refresh(host)] as const),
       ),
     );
-    this.#logFailures(answers);
+    const publicHosts = this.#publicHosts();
+    const answers = new Map<string, Answer>();
+    for (const [host, answer] of resolved)
+      answers.set(
+        host,
+        withoutLoopback(host, answer, () => publicHosts.has(host)),
+      );
+    this.#logFailures(answers, resolved);
     for (const origin of named) await this.#follow(origin, answers);
+  }
+
+  /** Returns the names that have had a public address for any machine, because a deploy creates a new one. */
+  #publicHosts(): Set<string> {
+    const names = this.#options.origins.all.values().flatMap((origin) => origin.names);
+    return new Set(names.filter(hasBeenPublic).map(({ host }) => host));
   }
 
   async #follow(origin: Origin, answers: ReadonlyMap<string, Answer>): Promise<void> {
@@ -130,9 +148,9 @@ export class MachineAddresses {
     const names = await Promise.all(
       origin.names.map(async (name) => {
         const answer = answers.get(name.host);
-        return answer?.ok === true
-          ? { ...name, ip: await chooseAddress(answer.value, name) }
-          : name;
+        if (answer?.ok !== true) return name;
+        const ip = await chooseAddress(answer.value, name);
+        return { ...name, ip, ...historyAfter(name, ip) };
       }),
     );
     const moved = names.filter(({ ip }, at) => ip !== origin.names[at]?.ip);
@@ -152,14 +170,17 @@ export class MachineAddresses {
     }
   }
 
-  #logFailures(answers: ReadonlyMap<string, Answer>): void {
+  #logFailures(answers: ReadonlyMap<string, Answer>, resolved: ReadonlyMap<string, Answer>): void {
     const failing = new Set<string>();
     for (const [host, answer] of answers) {
       if (answer.ok) continue;
-      failing.add(host);
-      if (this.#failing.has(host)) continue;
+      const isLoopback = resolved.get(host)?.ok === true;
+      const key = `${host} ${isLoopback}`;
+      failing.add(key);
+      if (this.#failing.has(key)) continue;
       const text = `${answer.error}; its services keep their last address`;
-      this.#options.log.warn?.("dns-unresolved", text, { host });
+      if (isLoopback) this.#options.log.warn?.("dns-loopback-rejected", text, { host });
+      else this.#options.log.warn?.("dns-unresolved", text, { host });
     }
     this.#failing = failing;
   }

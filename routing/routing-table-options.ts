@@ -17,6 +17,11 @@ export interface RoutingTableOptions {
    * memory already holds a table (see `ImageLoad`), that table is reused.
    */
   readonly shared?: SharedTablePlan;
+  /**
+   * Whether each region has its own cluster. The table then lacks the other regions' machines, so it cannot
+   * conclude that a service with a private name is its app's only one.
+   */
+  readonly isRegional?: boolean;
   /** Whether to maintain the indexes that the DNS server reads. See `directory/`. */
   readonly hasDirectory?: boolean;
   /**
@@ -45,6 +50,11 @@ export interface RoutingTableOptions {
    * machine in this region.
    */
   readonly onApp?: (appId: string, hasLocal: boolean) => void;
+  /**
+   * Called after a hostname or wildcard has been removed or moved, or may have been removed and added again. A table
+   * that replaces the previous one reports `*`, because it has not seen the removals before its start.
+   */
+  readonly onHostnameLeft?: (hostname: string) => void;
   /** Called after every thousand rows or apps, so that a long load is not mistaken for a stall. */
   readonly onProgress?: () => void;
   /**

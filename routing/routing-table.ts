@@ -96,6 +96,7 @@ export class RoutingTable {
   readonly #updater: TableUpdater;
   readonly #place: number;
   readonly #active: Int32Array;
+  readonly #onHostnameLeft: RoutingTableOptions["onHostnameLeft"];
   /** The table that keeps serving requests until this one is published. */
   #previous: PreviousTable | null;
   #resets = 0;
@@ -111,6 +112,7 @@ export class RoutingTable {
     const cells = (this.#services = new ServiceCells(shared.cells));
     const hosts = new HostCells(shared.hosts);
     this.#place = shared.place;
+    this.#onHostnameLeft = options.onHostnameLeft;
     this.#active = new Int32Array(shared.active);
     const isNext = activeBufferIndex(this.#active[0] as number) !== this.#place;
     const previous = isNext ? new PreviousTable(new TableMemory(shared.spare)) : null;
@@ -124,6 +126,7 @@ export class RoutingTable {
       hosts: hostCells,
       denied,
       region: options.standpoint.region,
+      onHostnameLeft: options.onHostnameLeft,
     });
     this.#rows.apps.restore();
     this.#rows.covered.restore();
@@ -149,6 +152,7 @@ export class RoutingTable {
     this.#candidates = new Candidates({
       grants,
       hasDirectory,
+      isRegional: options.isRegional ?? false,
       autostart: this.autostart,
       memory,
       rows: this.#rows,
@@ -449,8 +453,9 @@ export class RoutingTable {
       tcp ? tcpRouteOf(route.appId, tcp.name) : host,
       nowMs,
     );
-    const service = explainService(this.#rows, route);
-    const excluded = explainExcluded({ rows: this.#rows, candidates: this.#candidates }, route);
+    const parts = { rows: this.#rows, candidates: this.#candidates };
+    const service = explainService(parts, route);
+    const excluded = explainExcluded(parts, route);
     return { host, appId: route.appId, service, candidates, excluded };
   }
 
@@ -482,6 +487,7 @@ export class RoutingTable {
   publish(): void {
     if (this.#previous === null) return;
     activate(this.#active, this.#place);
+    this.#onHostnameLeft?.("*");
     this.#previous = null;
     this.#cells.freeUninherited();
     this.#hostCells.freeUninherited();

@@ -3,7 +3,7 @@
  * against.
  */
 import { guessRttMs } from "./pick/distance.ts";
-import { chooseService } from "./pick/service-choice.ts";
+import { chooseGroup, chooseService, groupOfService } from "./pick/service-choice.ts";
 import {
   isHttp,
   isPassing,
@@ -39,12 +39,15 @@ export class TableModel {
     if (hostname === undefined) return null;
     const { appId, service: named } = readHostname(hostname);
     const app = this.#all("apps").find((row) => row["id"] === appId);
+    const group = this.#groupOf(appId);
     const found = this.#all("machines")
       .map(readMachine)
       .flatMap((machine) => {
         const services = this.#all("services").map(readService);
         const own = services.filter(({ machineId }) => machineId === machine.id);
-        const name = named ?? (app?.["default_service"] || chooseService(own));
+        const offer = chooseService(own);
+        const fallback = offer !== null && groupOfService(offer) === group ? offer : null;
+        const name = named ?? (app?.["default_service"] || fallback);
         const service = own.find((one) => one.name === name);
         const checks = this.#all("checks")
           .map(readCheck)
@@ -69,6 +72,32 @@ export class TableModel {
       (one, other) => one.rttMs - other.rttMs || (one.id < other.id ? -1 : 1),
     );
     return byDistance.map(({ key }) => key);
+  }
+
+  /** Returns the group of services that receives an app's requests if no service is named. */
+  #groupOf(appId: string): string | null {
+    const services = this.#all("services").map(readService);
+    const failing = this.#all("checks")
+      .map(readCheck)
+      .filter(({ status }) => !isPassing(status));
+    const machines = this.#all("machines")
+      .map(readMachine)
+      .filter((one) => one.appId === appId);
+    const offers = machines.flatMap(({ id, state }) => {
+      const name = chooseService(services.filter(({ machineId }) => machineId === id));
+      const isFailing = failing.some(
+        (one) => one.machineId === id && ["", name].includes(one.service),
+      );
+      return name === null
+        ? []
+        : { group: groupOfService(name), isUp: state === "started" && !isFailing };
+    });
+    const isServing = (group: string): boolean =>
+      offers.some((one) => one.group === group && one.isUp);
+    return chooseGroup(
+      offers.map(({ group }) => group),
+      isServing,
+    );
   }
 
   #all(table: string): TableRow["row"][] {

@@ -209,12 +209,12 @@ export interface ExcludedMachine {
 /** The service that receives a hostname's requests, and how it was selected. */
 export interface ServiceChoice {
   /**
-   * The selected service names. There are several if no service is configured and machines differ,
-   * and none if no machine has an HTTP service.
+   * The selected service names. There are several if no service is configured and the chosen group has
+   * several names, and none if no service can be chosen.
    */
   readonly names: readonly string[];
   /**
-   * The source of the selection. `onlyOne` means that no machine has another HTTP service. `order`
+   * The source of the selection. `onlyOne` means that the app has no other HTTP service. `order`
    * means that the fallback order in `pick/service-choice.ts` was used.
    */
   readonly saidBy: "hostname" | "app" | "onlyOne" | "order";

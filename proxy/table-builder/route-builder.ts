@@ -24,6 +24,7 @@ import { noteBatch, noteRow } from "../threads/breadcrumbs.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { standpointOf } from "../config/host-role.ts";
 import { rowFault } from "../data-plane/fault.ts";
+import { PurgeOutbox } from "../filters/cache/purge-channel.ts";
 import { OwnAddressWatch } from "./own-address-watch.ts";
 import { DistanceProber } from "./distance-prober.ts";
 import { machineHostTest } from "./routing-guards.ts";
@@ -135,14 +136,17 @@ export class RouteBuilder {
     });
     const refusals = new RefusalLog(options);
     const lostRules = new LostRules(log, () => this.table);
+    const cache = new PurgeOutbox();
     this.table = new RoutingTable({
       standpoint: standpointOf(config.replica),
       ownNodeId: node,
       build: readBuildId(),
       shared: options.table,
       hasDirectory: config.dns !== undefined,
+      isRegional: config.global !== undefined,
       isMachineHost: machineHostTest(config.routing),
       onProgress: () => (beat.phase === "load" ? beat.advanceStartup() : beat.beat()),
+      onHostnameLeft: (hostname) => cache.dropHostname(hostname),
       onRefused: (...refusal) => refusals.report(...refusal),
       ...(config.global !== undefined && {
         onApp: (appId: string, hasLocal: boolean) => this.#region?.appChanged(appId, hasLocal),

@@ -6,8 +6,8 @@ import { FOREIGN_VALUE } from "#model/rows/foreign-value.ts";
 import { decodeTcpService, isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { CandidateView, ExcludedMachine, ServiceChoice } from "../types.ts";
 import { ownListenerAt } from "../table/own-listeners.ts";
-import { chooseService } from "./service-choice.ts";
 import type { Candidates } from "../table/candidates/candidates.ts";
+import type { ServiceSelector } from "../table/candidates/fallback-services.ts";
 import type { Rows } from "../table/records/rows.ts";
 import type { RouteParts } from "../table/app-routes.ts";
 import { isHttp, isRoutableState, type MachineRow, type ServiceRow } from "../table/table-rows.ts";
@@ -29,28 +29,33 @@ export function isUsable(
  * Returns the service that receives a route's requests and how it was selected. Scans all of the
  * app's machines.
  */
-export function explainService(rows: Rows, { appId, service }: RouteParts): ServiceChoice {
+export function explainService(
+  { rows, candidates }: ExplainedTable,
+  { appId, service }: RouteParts,
+): ServiceChoice {
   const tcp = decodeTcpService(service);
   if (tcp !== null) return { names: [tcp.name], saidBy: "hostname", tcp: tcp.mode };
   if (service !== null) return { names: [service], saidBy: "hostname" };
   const byDefault = rows.defaultServiceOf(appId);
   if (byDefault !== "") return { names: [byDefault], saidBy: "app" };
   const names = new Set<string>();
-  let hasSeveral = false;
+  const selectService = candidates.fallbacks.selectorOf(rows.apps.find(appId));
+  let hasOthers = false;
   for (const machineId of rows.machinesOf(appId)) {
     const services = [...rows.servicesOf(machineId)].filter(({ protocol }) => isHttp(protocol));
-    const chosen = chooseService(services);
-    if (chosen !== null) names.add(chosen);
-    hasSeveral ||= services.length > 1;
+    const chosen = selectService(rows.machines.find(machineId));
+    if (chosen >= 0) names.add(rows.names.text(chosen));
+    hasOthers ||= services.length > Number(chosen >= 0);
   }
-  return { names: [...names].toSorted(), saidBy: hasSeveral ? "order" : "onlyOne" };
+  return { names: [...names].toSorted(), saidBy: hasOthers ? "order" : "onlyOne" };
 }
 
 /** Returns the app's services that receive no requests for this route, each with the reason. */
 export function explainExcluded(parts: ExplainedTable, route: RouteParts): ExcludedMachine[] {
   const { rows } = parts;
+  const selection = selectionOf(parts, route);
   const excluded = [...rows.machinesOf(route.appId)].flatMap((machineId) =>
-    exclusionsOf(parts, route, machineId, () => [...rows.servicesOf(machineId)]),
+    exclusionsOf(parts, selection, machineId, () => [...rows.servicesOf(machineId)]),
   );
   return excluded.toSorted((left, right) => byText(idOf(left), idOf(right)));
 }
@@ -65,8 +70,9 @@ export function explainMachines(
   machineIds: readonly string[],
 ): ExcludedMachine[] {
   const { machines, services } = parts.rows;
+  const selection = selectionOf(parts, route);
   return machineIds.flatMap((machineId) =>
-    exclusionsOf(parts, route, machineId, (chosen) => {
+    exclusionsOf(parts, selection, machineId, (chosen) => {
       const machine = machines.find(machineId);
       const service = chosen === null ? services.first(machine) : services.find(machine, chosen);
       return [services.row(service, machineId)];
@@ -114,10 +120,18 @@ export function findObstacle(parts: ExplainedTable, machineId: string): RoutingO
   return { reason: addressProblem(rows, candidates, service) ?? "", isUnaffected: !usesHost };
 }
 
+interface Selection extends RouteParts {
+  readonly selectService: ServiceSelector;
+}
+
+function selectionOf({ rows, candidates }: ExplainedTable, route: RouteParts): Selection {
+  return { ...route, selectService: candidates.fallbacks.selectorOf(rows.apps.find(route.appId)) };
+}
+
 /** `inspected` receives the name of the selected service, or null if the route selects none. */
 function exclusionsOf(
   { rows, candidates }: ExplainedTable,
-  { appId, service }: RouteParts,
+  { appId, service, selectService }: Selection,
   machineId: string,
   inspected: (chosen: string | null) => readonly ServiceRow[],
 ): ExcludedMachine[] {
@@ -136,6 +150,10 @@ function exclusionsOf(
   }
   const fallback = named === undefined ? rows.fallbackService(record) : -1;
   const chosen = named ?? (fallback < 0 ? null : rows.names.text(fallback));
+  if (fallback >= 0 && selectService(record) < 0) {
+    const reason = `its service is not chosen by name; to use it, set the hostname's "service" or the app's "default_service"`;
+    return [{ machineId, serviceName: chosen ?? "", reason, isMismatch: true }];
+  }
   return inspected(chosen).flatMap((one) => {
     const reason =
       chosen === null || one.name === chosen || one.address === FOREIGN_VALUE

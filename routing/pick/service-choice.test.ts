@@ -2,7 +2,9 @@
  * Tests which of a machine's services receives a hostname's requests, using complete routing
  * tables.
  */
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
+import { CORDON_CHECK } from "#model/rows/cordon.ts";
+import { settingsRow } from "../rows-fixture.ts";
 import { appRouteOf } from "../table/app-routes.ts";
 import { RoutingTable } from "../routing-table.ts";
 import type { RowChange } from "../types.ts";
@@ -50,6 +52,108 @@ test("a machine's only HTTP service receives requests regardless of its name", (
   ]);
   expect(servicesOf(table, "a.test")).toEqual(["v1", "v2"]);
   expect(table.explain("a.test", 0).service).toEqual({ names: ["v1", "v2"], saidBy: "onlyOne" });
+});
+
+test.each([
+  ["web", "admin"],
+  ["web", "api"],
+  ["server", "jobs"],
+  ["app", "console"],
+  ["worker", "metrics"],
+  ["8080", "9090"],
+])(
+  "a machine with only %s receives all requests, and one with only %s receives none",
+  (main, other) => {
+    const rows = [
+      hostname("a.test"),
+      ...machine("m1", { [main]: 1 }),
+      ...machine("m2", { [other]: 2 }),
+    ];
+    for (const ordered of [rows, rows.toReversed()]) {
+      const table = tableOf([]);
+      for (const row of ordered) feed(table, [row]);
+      expect(servicesOf(table, "a.test")).toEqual([main]);
+      expect(table.explain("a.test", 0)).toMatchObject({
+        service: { names: [main], saidBy: "order" },
+        excluded: [
+          { machineId: "m2", serviceName: other, reason: expect.stringContaining("not chosen") },
+        ],
+      });
+    }
+  },
+);
+
+describe.each([
+  ["fails its check", check("m1", "", "critical")],
+  [
+    "is cordoned",
+    change("checks", ["m1", "", CORDON_CHECK.name], {
+      ...CORDON_CHECK,
+      machine_id: "m1",
+      status: "critical",
+    }),
+  ],
+  ["is stopped", change("machines", ["m1"], { id: "m1", app_id: "a", state: "stopped" })],
+])("while the only machine with the service web %s", (_name, down) => {
+  const tableWith = (other: string): RoutingTable => {
+    const table = tableOf([
+      hostname("a.test"),
+      ...machine("m1", { web: 1 }),
+      ...machine("m2", { [other]: 2 }),
+    ]);
+    feed(table, [down]);
+    return table;
+  };
+
+  test.each(["admin", "jobs", "worker-2", "http-metrics"])("%s receives no requests", (other) => {
+    const table = tableWith(other);
+    expect(servicesOf(table, "a.test")).toEqual([]);
+    expect(table.explain("a.test", 0).service?.names).toEqual(["web"]);
+  });
+
+  test.each(["app", "http", "web2"])("a machine that has renamed it to %s serves", (other) => {
+    expect(servicesOf(tableWith(other), "a.test")).toEqual([other]);
+  });
+});
+
+test("the old service keeps serving until a machine with a better name has passed its check", () => {
+  const table = tableOf([hostname("a.test"), ...machine("m1", { server: 1 })]);
+  feed(table, [...machine("m2", { web: 2 }), check("m2", "web", "critical")]);
+  expect(servicesOf(table, "a.test")).toEqual(["server"]);
+  feed(table, [check("m2", "web", "passing")]);
+  expect(servicesOf(table, "a.test")).toEqual(["web"]);
+});
+
+test.each([
+  ["http", "web"],
+  ["api", "api-v2"],
+  ["app-41", "app-42"],
+])("machines with %s and %s share the requests", (one, other) => {
+  const rows = [...machine("m1", { [one]: 1 }), ...machine("m2", { [other]: 2 })];
+  expect(servicesOf(tableOf([hostname("a.test"), ...rows]), "a.test")).toEqual([one, other]);
+});
+
+test("a machine that can be autostarted keeps its service selected", () => {
+  const table = tableOf([
+    hostname("a.test"),
+    settingsRow({ auto_start_machines: true }),
+    ...machine("m1", { web: 1 }),
+    ...machine("m2", { api: 2 }),
+    change("machines", ["m1"], { id: "m1", app_id: "a", node_id: "n", state: "stopped" }),
+  ]);
+  expect(table.pick("a.test", [], 0).candidate).toBeNull();
+});
+
+test("a private name is chosen as an app's only service, unless other regions' machines are unknown", () => {
+  const rows = [hostname("a.test"), ...machine("m1", { admin: 1 })];
+  expect(servicesOf(tableOf(rows), "a.test")).toEqual(["admin"]);
+  const table = new RoutingTable({ standpoint: { region: "x" }, isRegional: true });
+  feed(table, rows);
+  expect([servicesOf(table, "a.test"), table.region.hasLocal("a")]).toEqual([[], false]);
+  feed(table, [hostname("admin.test", "a/admin")]);
+  expect([servicesOf(table, "admin.test"), table.region.hasLocal("a")]).toEqual([["admin"], true]);
+  feed(table, machine("m2", { jobs: 2 }));
+  expect(servicesOf(table, "a.test")).toEqual([]);
 });
 
 test("the service of a site's path is never the fallback, even as a machine's only service", () => {

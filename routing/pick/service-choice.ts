@@ -1,19 +1,12 @@
 /**
- * Selects which of a machine's services receives a hostname's requests. The first rule that applies
- * wins:
+ * Selects the service that receives a hostname's requests if neither the hostname nor its app names one.
  *
- * 1. The service that the hostname specifies.
- * 2. The app's default service.
- * 3. The machine's only HTTP service.
- * 4. The machine's first HTTP service in the order of `compareServices`.
+ * Each machine offers its first HTTP service in the order of `compareServices`, apart from those of a site's
+ * `paths`. Neither health nor row order affects that. The offers form groups by their names, and only the app's
+ * best group that can serve receives requests, so a job runner gets none next to a web server.
  *
- * Rules 3 and 4 skip the services of a site's `paths`.
- *
- * Health does not affect the selection, because a private service must not replace a public one
- * that is down. Row order does not affect it either, so every edge selects the same service.
- *
- * The selection is made for each machine, because one name for the whole app would idle half of the
- * machines while a deploy renames the service.
+ * A deploy that renames the service looks the same as a web server that fails next to a job runner, so only the
+ * names can distinguish them. The next group takes over from one that is down, unless its name is private.
  */
 import { isHttp, type ServiceRow } from "../table/table-rows.ts";
 
@@ -23,10 +16,7 @@ import { isHttp, type ServiceRow } from "../table/table-rows.ts";
  */
 export const SITE_PATH_SERVICE = "site-path:";
 
-/**
- * Selects a machine's service when neither the hostname nor the app specifies one. Returns null if
- * the machine has no HTTP service.
- */
+/** Returns the service that a machine offers, or null if it has no HTTP service. */
 export function chooseService(services: Iterable<ServiceRow>): string | null {
   let chosen: string | null = null;
   for (const { name, protocol } of services) {
@@ -52,6 +42,40 @@ export function rankOfService(name: string): number {
   return PUBLIC.test(lower) ? 0 : 1;
 }
 
+/**
+ * Returns a key that is equal for services which share requests, and that sorts the better group first. All public
+ * names are one group. Other names are one group if they differ only in a version suffix, as `api` and `api-v2` do.
+ */
+export function groupOfService(name: string): string {
+  // A name that is only a number is a port.
+  const stem = /^\d+$/.test(name) ? name : name.toLowerCase().replace(VERSION_SUFFIX, "");
+  if (PRIVATE.test(stem)) return `${TIER.private}${stem}`;
+  if (BACKGROUND.test(stem)) return `${TIER.background}${stem}`;
+  return PUBLIC.test(stem) ? TIER.public : `${TIER.other}${stem}`;
+}
+
+/** Returns whether a group's name marks it as private, or as the service of a job runner. */
+export function isPrivateGroup(group: string): boolean {
+  return group >= TIER.background;
+}
+
+/** Returns the group that receives an app's requests, or null if there is none. */
+export function chooseGroup(
+  groups: Iterable<string>,
+  isServing: (group: string) => boolean,
+): string | null {
+  const sorted = [...groups].toSorted();
+  const [best = null] = sorted;
+  const mayReplaceBest = (group: string): boolean =>
+    !isPrivateGroup(group) || group[0] === best?.[0];
+  return sorted.find((group) => mayReplaceBest(group) && isServing(group)) ?? best;
+}
+
+/** The first character of a group's key. */
+const TIER = { public: "0", other: "1", background: "2", private: "3" } as const;
+const VERSION_SUFFIX = /(?:(?:^|[-_.])v|[-_.])?(?<!\d)\d+$/;
+const BACKGROUND =
+  /(?<![a-z0-9])(?:background|celery|consumer|cron|job|queue|runner|scheduler|sidecar|sidekiq|task|worker)s?(?![a-z0-9])/;
 const PUBLIC = /(?<![a-z0-9])(?:web|www|https?)(?![a-z0-9])/;
 const PRIVATE =
   /(?<![a-z0-9])(?:admin|debug|health|internal|metrics|private|prometheus)(?![a-z0-9])/;

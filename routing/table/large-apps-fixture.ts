@@ -53,7 +53,8 @@ const SCENARIOS: Record<string, (size: number) => () => unknown> = {
     return () => table.apply(rowsEvent([checkRow("m0", "", "up", "critical")]));
   },
   preferAbsentRegions: (size) => {
-    const table = tableOf(machinesWithServices(400, 1));
+    const ids = Array.from({ length: 400 }, (_, at) => `m${at}`);
+    const table = tableOf(ids.flatMap((id) => [machineRow(id), serviceRow(id, "web", "http")]));
     const absent = Array.from({ length: size * 2 }, (_, at) => `r${at}`);
     const steering = { ...NO_STEERING, preferredRegions: [...absent, "ams"] };
     const request = { route: appRouteOf("a"), isLocal: true, steering };

@@ -10,6 +10,7 @@ import type { CacheRules } from "./cache-rules.ts";
 import { type Directives, parseCacheControl } from "../../http/cache-directives.ts";
 import type { EncodingRequest } from "./encodings.ts";
 import type { Provenance, SettingsDigests } from "./provenance.ts";
+import type { HostGenerations } from "./store/host-generations.ts";
 
 /** The parts of an app's settings that its cache keys depend on. */
 export interface KeySources {
@@ -17,6 +18,7 @@ export interface KeySources {
   /** The codings with which the edge compresses the app's responses. */
   readonly offered: readonly CodingName[];
   readonly digests: SettingsDigests;
+  readonly generations: HostGenerations;
   /** Identifies the app's settings in all regions. */
   readonly digest: string;
   /** Like `digest`, but also changes if this edge receives the same settings again. */
@@ -27,6 +29,7 @@ export class CacheRequest implements EncodingRequest, Provenance {
   readonly app: string;
   readonly service: string;
   readonly digest: string;
+  /** The result of `revisionOf`. */
   readonly revision: string;
   readonly routingApp: string;
   /** The hostname, path and query, in the form that purges use. */
@@ -60,7 +63,7 @@ export class CacheRequest implements EncodingRequest, Provenance {
     this.app = request.app;
     this.service = request.service;
     this.digest = cache.digest;
-    this.revision = cache.revision;
+    this.revision = revisionOf(cache, request.host);
     this.routingApp = cache.digests.routingAppOf(request);
     this.url = request.host + target;
     this.context = this.#routeOf(request, target);
@@ -142,6 +145,12 @@ export class CacheRequest implements EncodingRequest, Provenance {
         else this.context += `\n${name}:${value}`;
     }
   }
+}
+
+/** Identifies the state of an app's settings and of a hostname. An entry of another revision is never served. */
+export function revisionOf({ generations, revision }: KeySources, host: string): string {
+  const generation = generations.of(host);
+  return generation === 0 ? revision : `${revision} ${generation}`;
 }
 
 /** Returns the key of a path with any query, because a link with a token never has the same URL twice. */

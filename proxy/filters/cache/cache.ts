@@ -51,6 +51,7 @@ export const cache = defineFilter({
       rules: rulesOf(settings.cache),
       offered: offeredBy(compression as CompressionSetting),
       digests,
+      generations: shared.generations,
       digest,
       revision,
       stickyCookie: stickyCookie as string,

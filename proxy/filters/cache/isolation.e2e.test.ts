@@ -15,7 +15,9 @@ import {
   sending,
   startCachedApp,
   until,
+  usedStores,
 } from "./cache-fixture.ts";
+import { PurgeOutbox } from "./purge-channel.ts";
 
 const stack = new TestStack();
 afterEach(async () => {
@@ -398,6 +400,36 @@ describe("when the routing table changes", () => {
     for (const cache of [false, true]) app.route.configure({ cache });
     expect(await app.bodies({}, {})).toBe("2 2");
   });
+
+  test.each([
+    ["a.test", "3 b2"],
+    ["*.test", "3 b2"],
+    ["*", "3 b2"],
+    ["*.a.test", "1 b1"],
+  ])(
+    "dropping %s affects only its responses, also in another app and in flight",
+    async (pattern, after) => {
+      const settings = { routes: [{ match: { headers: { "x-to": "b" } }, to: { app: "b" } }] };
+      const app = await startCachedApp(stack, sending(FRESH), { settings });
+      let count = 0;
+      await app.route.machine(
+        "b1",
+        (_request, response) => response.writeHead(200, FRESH).end(`b${(count += 1)}`),
+        { app: "b" },
+      );
+      app.route.configure({ route_from: ["a"], cache: true }, "b");
+      expect(await app.bodies({}, { "x-to": "b" })).toBe("1 b1");
+      const held = app.hold();
+      const early = app.get({}, "/late");
+      await until(() => held.length === 1);
+      new PurgeOutbox(usedStores()[0]?.shared.table.memory).dropHostname(pattern);
+      app.handler = sending(FRESH);
+      held[0]?.();
+      await early;
+      expect(await app.bodies({}, { "x-to": "b" })).toBe(after);
+      expect(outcomeOf(await app.get({}, "/late")) === "hit").toBe(after === "1 b1");
+    },
+  );
 
   test("a hostname that moves to another app serves none of the old app's responses", async () => {
     const app = await startCachedApp(stack, sending(FRESH));

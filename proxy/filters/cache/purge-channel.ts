@@ -1,6 +1,7 @@
-/** Lets the replica's thread purge the cache that the data-plane threads share. */
+/** Lets the replica's thread and the table thread purge the cache that the data-plane threads share. */
 import { inAllSpellings, type Purge } from "./purges.ts";
 import { cacheMemory } from "./shared-memory.ts";
+import { HostGenerations } from "./store/host-generations.ts";
 import { SharedStore } from "./store/shared-store.ts";
 
 // The process must create the memory before it starts the threads that use it.
@@ -15,9 +16,16 @@ export type PurgeMessage =
 
 export class PurgeOutbox {
   readonly #store: SharedStore | null;
+  readonly #generations: HostGenerations | null;
 
   constructor(memory = cacheMemory()) {
     this.#store = memory === undefined ? null : new SharedStore(memory);
+    this.#generations = memory === undefined ? null : new HostGenerations(memory);
+  }
+
+  /** Drops the responses of a hostname or wildcard in all apps, including those that are being fetched. */
+  dropHostname(pattern: string): void {
+    this.#generations?.advance(pattern);
   }
 
   /** The message applies to every lookup that starts after this call. */

@@ -2,11 +2,12 @@
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { FilterThread } from "../../exchange/filter.ts";
 import { type Probe, serveProbes } from "./cache-probe.ts";
-import type { KeySources } from "./cache-request.ts";
+import { type KeySources, revisionOf } from "./cache-request.ts";
 import type { PendingResponse } from "./pending-response.ts";
 import { cacheMemory, type CacheSection, createCacheMemory } from "./shared-memory.ts";
 import { CacheStore } from "./store/cache-store.ts";
 import { POPULAR_SHARE } from "./store/eviction.ts";
+import { HostGenerations } from "./store/host-generations.ts";
 import { UncacheableKeys } from "./uncacheable-keys.ts";
 
 export interface CacheConfig {
@@ -16,6 +17,7 @@ export interface CacheConfig {
 export class ThreadCache {
   readonly clock: { readonly nowMs: number };
   readonly store: CacheStore;
+  readonly generations: HostGenerations;
   readonly uncacheable: UncacheableKeys;
   /** False if the edge stores nothing. As a gateway, it still lets other edges store its responses. */
   readonly isOn: boolean;
@@ -37,6 +39,7 @@ export class ThreadCache {
       },
       offsetMs: thread.sharedNowMs() - performance.now(),
     });
+    this.generations = new HostGenerations(memory);
     this.uncacheable = new UncacheableKeys(memory.uncacheable, () => thread.sharedNowMs());
     this.isOn = memory.bytesMax > 0;
     const incomingBytesMax = memory.bytesMax * memory.appShare * (1 - POPULAR_SHARE);
@@ -47,8 +50,9 @@ export class ThreadCache {
   #lifetimesOf({ app, url }: Probe, settings: AppSettings): number[] {
     const cache = this.apps.get(settings);
     if (cache === undefined) return [];
+    const revision = revisionOf(cache, url.slice(0, url.indexOf("/")));
     return this.store
-      .variantsOf({ app, revision: cache.revision, url: cache.rules.withoutIgnored(url) })
+      .variantsOf({ app, revision, url: cache.rules.withoutIgnored(url) })
       .map(
         ({ response }) =>
           response.freshness.lifetimeSeconds - Math.floor(response.ageAt(this.clock.nowMs)),

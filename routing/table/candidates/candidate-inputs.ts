@@ -15,6 +15,8 @@ export interface CandidateInputs {
   readonly build: string;
   readonly standpoint: EdgeLocation;
   readonly own: OwnAddresses;
+  /** See `RoutingTableOptions`. Absent if it is false. */
+  readonly isRegional?: boolean;
   /** The hosts whose addresses have excluded a service. Absent if there are none. */
   readonly hosts?: readonly HostAddress[];
 }

@@ -36,6 +36,7 @@ import {
 import type { Rows } from "../records/rows.ts";
 import type { ServiceCells } from "../cells/service-cells.ts";
 import { isSameStandpoint, readCandidateInputs, writeCandidateInputs } from "./candidate-inputs.ts";
+import { FallbackServices, type ServiceSelector } from "./fallback-services.ts";
 import { HostAddresses } from "./host-addresses.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
 import { isExposed, isTcpRouteName, tcpRouteNameOf } from "../tcp-routes.ts";
@@ -54,6 +55,7 @@ interface CandidateParts {
   readonly build: string;
   readonly standpoint: EdgeLocation;
   readonly hasDirectory: boolean;
+  readonly isRegional: boolean;
   readonly ownNodeId: string;
   /** Returns whether a machine may use an IP address. If undefined, all addresses are allowed. */
   readonly isMachineHost: ((host: string) => boolean) | undefined;
@@ -73,6 +75,7 @@ interface Rebuild {
   /** Whether the machines are pods, which do not run on the host that has published them. */
   readonly isPod: boolean;
   readonly hasOwnDashboard: boolean;
+  readonly selectService: ServiceSelector;
   /** The candidates of the hostnames that specify no service. */
   readonly byDefault: PendingCandidate[];
   /** The candidates of each route to a named service. Null until there is one. */
@@ -81,6 +84,7 @@ interface Rebuild {
 
 export class Candidates {
   readonly hostAddresses: HostAddresses;
+  readonly fallbacks: FallbackServices;
   readonly #parts: CandidateParts;
   #own: OwnAddresses = { listeners: [], hostAddresses: new Set() };
   #ownPorts: ReadonlySet<number> = new Set();
@@ -100,10 +104,16 @@ export class Candidates {
   constructor(parts: CandidateParts) {
     this.#parts = parts;
     this.#blocks = new CandidateBlocks(parts.memory, parts.cells);
+    this.fallbacks = new FallbackServices({
+      ...parts,
+      canServe: (app, machine, name) => this.#canServe(app, machine, name),
+    });
     const before = readCandidateInputs(parts.memory, parts.rows.names);
     this.isOutdated =
       before !== null &&
-      (before.build !== parts.build || !isSameStandpoint(before.standpoint, parts.standpoint));
+      (before.build !== parts.build ||
+        (before.isRegional ?? false) !== parts.isRegional ||
+        !isSameStandpoint(before.standpoint, parts.standpoint));
     this.hostAddresses = new HostAddresses(parts, before ?? {}, () => this.#saveInputs());
     this.own = before?.own ?? this.#own;
   }
@@ -137,9 +147,15 @@ export class Candidates {
   }
 
   #saveInputs(): void {
-    const { memory, rows, build, standpoint } = this.#parts;
+    const { memory, rows, build, standpoint, isRegional } = this.#parts;
     const hosts = this.hostAddresses.saved;
-    const inputs = { build, standpoint, own: this.#own, ...(hosts.length > 0 && { hosts }) };
+    const inputs = {
+      build,
+      standpoint,
+      own: this.#own,
+      ...(isRegional && { isRegional }),
+      ...(hosts.length > 0 && { hosts }),
+    };
     memory.withReserve(() => writeCandidateInputs(memory, rows.names, inputs));
   }
 
@@ -167,9 +183,13 @@ export class Candidates {
     const { words } = memory;
     if (words[app + APP.block] !== 0) return true;
     const { routes } = rows.apps;
+    // A private service is never the fallback in a regional cluster, but a hostname can name it.
+    const hasNoDefault = rows.apps.defaultService(app) === 0;
     for (let route = routes.first(app); route !== 0; route = routes.next(route)) {
+      if (words[route + ROUTE.block] === 0) continue;
       const name = words[route + ROUTE.service] as number;
-      if (words[route + ROUTE.block] !== 0 && isTcpRouteName(rows.names, name)) return true;
+      if (isTcpRouteName(rows.names, name)) return true;
+      if (hasNoDefault && !rows.names.startsWith(name, SITE_PATH_SERVICE)) return true;
     }
     return false;
   }
@@ -232,20 +252,23 @@ export class Candidates {
     if (hasMachines) this.#parts.onBuild(app);
     const dashboards = dashboardsOf(this.#parts, app);
     const hasOwnDashboard = dashboards === "own";
+    // A change to this edge's dashboard affects the other dashboards too.
+    const isPartial =
+      apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0 && dashboards === null;
+    const changed = isPartial ? changes.machinesByApp.get(app) : undefined;
+    const affected = changed === undefined ? null : this.fallbacks.update(app, changed);
+    if (affected === null) this.fallbacks.rescan(app);
     const rebuild: Rebuild = {
       app,
       isRuleTarget,
       isPod,
       hasOwnDashboard,
+      selectService: this.fallbacks.selectorOf(app),
       byDefault: [],
       byRoute: null,
     };
-    // A change to this edge's dashboard affects the other dashboards too.
-    const isPartial =
-      apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0 && dashboards === null;
-    const changed = isPartial ? changes.machinesByApp.get(app) : undefined;
-    if (changed === undefined) this.#buildAll(rebuild);
-    else this.#patch(rebuild, changed);
+    if (affected === null) this.#buildAll(rebuild);
+    else this.#patch(rebuild, affected);
   }
 
   #buildAll(rebuild: Rebuild): void {
@@ -287,7 +310,7 @@ export class Candidates {
     const { words } = memory;
     const { app } = rebuild;
     if (this.hostProblemOf(machine) !== null) return services.releaseSlots(machine);
-    const chosen = rows.apps.defaultService(app) || rows.fallbackService(machine);
+    const chosen = rebuild.selectService(machine);
     const failing = rows.failingServices(machine);
     const isMachineUp = words[machine + MACHINE.state] === rows.started && !failing.has(0);
     let dormancyIfDown: number | undefined;
@@ -320,6 +343,15 @@ export class Candidates {
       const route = rows.apps.routes.need(app, routeName);
       (rebuild.byRoute ??= new Map()).getOrInsertComputed(route, () => []).push(candidate);
     }
+  }
+
+  #canServe(app: number, machine: number, name: number): boolean {
+    const { memory, rows, autostart } = this.#parts;
+    if (this.hostProblemOf(machine) !== null) return false;
+    const failing = rows.failingServices(machine);
+    const isStarted = memory.words[machine + MACHINE.state] === rows.started;
+    const isUp = isStarted && !failing.has(0) && !failing.has(name);
+    return isUp || autostart.dormancyOf(app, machine) !== 0;
   }
 
   /**

@@ -12,6 +12,9 @@ export interface HostnamePage {
   readonly next: string | null;
 }
 
+/** `rewritten` means that an existing hostname has received a row with the route that it already had. */
+type HostnameChange = "absent" | "added" | "rewritten" | "moved" | "removed";
+
 export class Hostnames {
   readonly #memory: TableMemory;
   readonly #apps: Apps;
@@ -41,14 +44,19 @@ export class Hostnames {
 
   /**
    * Routes a hostname to an app and, if `service` is not empty, to a specific service. An empty
-   * `appId` removes the hostname.
+   * `appId` removes the hostname. Returns what has happened to the hostname.
    */
-  set(text: string, goal: { readonly appId: string; readonly service: string }, tag: number): void {
+  set(
+    text: string,
+    goal: { readonly appId: string; readonly service: string },
+    tag: number,
+  ): HostnameChange {
     const { words } = this.#memory;
     const known = this.#index.find(text);
     if (goal.appId === "") {
-      if (known !== 0) this.#remove(known);
-      return;
+      if (known === 0) return "absent";
+      this.#remove(known);
+      return "removed";
     }
     const hostname = known === 0 ? this.#index.create() : known;
     const route = this.#apps.acquireRoute(this.#apps.need(goal.appId), goal.service);
@@ -58,12 +66,13 @@ export class Hostnames {
       this.#append(hostname);
       this.#index.add(hostname);
       this.#changed();
-      return;
+      return "added";
     }
     const before = this.routeOf(known);
     words[known + HOSTNAME.link] = ((words[known + HOSTNAME.link] as number) & POSITION) | tag;
     this.#setRoute(known, text, route);
     this.#apps.releaseRoute(before);
+    return route === before ? "rewritten" : "moved";
   }
 
   /** Returns the route from the hostname's row, even if the hostname is hidden. */

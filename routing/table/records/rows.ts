@@ -78,6 +78,8 @@ interface RowParts {
   readonly denied: Pick<DenySet, "hasHostname">;
   /** The region of this edge. A table that is only read needs none. */
   readonly region?: string;
+  /** See `RoutingTableOptions`. */
+  readonly onHostnameLeft?: ((hostname: string) => void) | undefined;
 }
 
 /** Stores routing rows by key and marks the apps that each change affects. */
@@ -104,8 +106,10 @@ export class Rows {
   readonly #http: readonly number[];
   readonly #passing: number;
   readonly #warning: number;
+  readonly #onHostnameLeft: RowParts["onHostnameLeft"];
 
-  constructor({ memory, cells, hosts, denied, region = "" }: RowParts) {
+  constructor({ memory, cells, hosts, denied, region = "", onHostnameLeft }: RowParts) {
+    this.#onHostnameLeft = onHostnameLeft;
     this.#memory = memory;
     const { changes } = this;
     const names = (this.names = new Names(memory));
@@ -155,7 +159,12 @@ export class Rows {
         return 0;
       case "hostnames": {
         const { appId, service } = row === null ? NO_GOAL : readHostname(row);
-        this.hostnames.set(id.toLowerCase(), { appId, service: service ?? "" }, tag);
+        const hostname = id.toLowerCase();
+        const change = this.hostnames.set(hostname, { appId, service: service ?? "" }, tag);
+        // A change stream delivers only a row's last state, so a rewritten row may have been deleted in between.
+        const mayHaveLeft = change === "rewritten" && !this.streams.isResetting(stream);
+        if (change === "removed" || change === "moved" || mayHaveLeft)
+          this.#onHostnameLeft?.(hostname);
         return 0;
       }
       case REGION_APPS:
@@ -282,8 +291,8 @@ export class Rows {
   }
 
   /**
-   * Returns the string pool offset of the name of the service that receives a machine's requests if
-   * neither the hostname nor the app specifies one. Returns -1 if the machine has no HTTP service.
+   * Returns the string pool offset of the name of the service that a machine offers if neither the
+   * hostname nor the app specifies one. Returns -1 if the machine has no HTTP service.
    */
   fallbackService(machine: number): number {
     const { services, names } = this;

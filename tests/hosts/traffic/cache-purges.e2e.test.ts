@@ -131,6 +131,49 @@ test("with purge_on_deploy, a new version purges the app in every region", async
   }
 });
 
+test.each([
+  ["one.test", "one.test"],
+  ["*.wild.test", "a.wild.test"],
+  ["**.deep.test", "a.b.deep.test"],
+])(
+  "every edge drops the responses of %s when it is removed, without a purge row",
+  async (hostname, host) => {
+    const path = `/v1/hostnames/${encodeURIComponent(hostname)}`;
+    const urls = [`${host}/`, "shop.test/kept"];
+    const purgeRows = async (): Promise<string> => {
+      const sql =
+        "SELECT count(*), group_concat(record) FROM patina_cache_purges WHERE app_id = 'shop'";
+      return (await callPatina(["query", sql, "--config", worker.configFile])).stdout;
+    };
+    await callWorker("PUT", path, { app: "shop" });
+    for (const edge of edges) await edge.routes(host, String(version));
+    await fillCaches(urls);
+    const before = await purgeRows();
+    expect((await worker.api("DELETE", path)).status).toBe(200);
+    await untilStatus(host, 404);
+    await callWorker("PUT", path, { app: "shop" });
+    await untilStatus(host, 200);
+    for (const edge of edges) expect(await freshOf(edge, urls)).toEqual([`${host}/`]);
+    expect([before !== "", await purgeRows()]).toEqual([true, before]);
+  },
+);
+
+test("an edge drops a hostname's responses if it receives the removal and the addition as one change", async () => {
+  await callWorker("PUT", "/v1/hostnames/quick.test", { app: "shop" });
+  await untilStatus("quick.test", 200);
+  await fillCaches(["quick.test/"]);
+  const { status } = await callWorker("POST", "/v1/transactions", [
+    "DELETE FROM hostnames WHERE hostname = 'quick.test'",
+    "INSERT INTO hostnames (hostname, app_id, updated_at) VALUES ('quick.test', 'shop', 1)",
+  ]);
+  expect(status).toBe(200);
+  for (const edge of edges.slice(0, 2))
+    await until(
+      "the edge has dropped the response",
+      async () => (await freshOf(edge, ["quick.test/"])).length === 1,
+    );
+});
+
 test("an app token purges its own app, and no other", async () => {
   const grant = { name: "blog", scope: "app", app: "blog" };
   const { token = "" } = (await callWorker("POST", "/v1/tokens", grant)).body;
@@ -209,6 +252,14 @@ async function fillCaches(urls: readonly string[]): Promise<void> {
     version += 1;
     return (await freshOfAll()).length === 0;
   });
+}
+
+async function untilStatus(host: string, status: number): Promise<void> {
+  for (const edge of edges)
+    await until(
+      `${host} has the status ${status}`,
+      async () => (await edge.request(host, "/probe")).status === status,
+    );
 }
 
 /** Returns the URLs for which an edge responds with the app's current content. */

@@ -195,6 +195,22 @@ test("PUT warns when the service that receives requests is ambiguous or missing"
   expect(await put("/v1/machines/two-1", machine)).toEqual([missing]);
 });
 
+test("PUT warns when an app's machines have different services and none is selected", async () => {
+  const put = async (id: string, name: string): Promise<unknown> => {
+    const machine = {
+      ...MACHINE,
+      app: "mix",
+      services: [{ name, address: "10.0.0.1:3002" }],
+      checks: [],
+    };
+    return (await api.json("PUT", `/v1/machines/${id}`, machine)).body?.["warnings"];
+  };
+  expect([await put("mix-1", "api"), await put("mix-2", "api-v2")]).toEqual([[], []]);
+  expect(await put("mix-3", "admin")).toEqual([
+    expect.stringContaining("the app mix has several HTTP services (admin, api, api-v2)"),
+  ]);
+});
+
 test("the backend of a site's path causes no warning about the app's default service", async () => {
   const services = [{ name: "site-path:api", address: "10.0.0.1:3001" }];
   await api.json("PUT", "/v1/machines/path-1", { ...MACHINE, app: "path", services });

@@ -40,6 +40,8 @@ export interface CacheMemory extends StoreLimits {
   readonly readers: Int32Array;
   /** Counts, by hash, the purges that a fetch in progress cannot find in a purge log. */
   readonly purgeCounts: Int32Array;
+  /** The counters of `HostGenerations`. */
+  readonly hostGenerations: Int32Array;
   /** The records of `UncacheableKeys`. */
   readonly uncacheable: Int32Array;
   readonly salt: Salt;
@@ -139,6 +141,7 @@ export function allocateMemory({ bytesMax, appShare }: StoreLimits): CacheMemory
     state: sharedWords(32),
     readers: sharedWords(READERS_MAX),
     purgeCounts: sharedWords(HINT_WORDS),
+    hostGenerations: sharedWords(HINT_WORDS),
     uncacheable: sharedWords(HINT_WORDS),
     salt: [first, second],
   };
@@ -150,5 +153,5 @@ function sharedWords(count: number): Int32Array {
 
 /** The maximum of `proxy.threads`. */
 const READERS_MAX = 64;
-/** Size of the tables in which a collision costs at most one fetch. */
+/** Size of the tables in which a collision costs only additional fetches. */
 const HINT_WORDS = 2 ** 18;

@@ -1,7 +1,7 @@
 /**
  * Warns when a published document leaves it ambiguous which service receives a hostname's requests.
- * The choice is unambiguous if the hostname or its app names a service, or if each machine has only
- * one HTTP service.
+ * The choice is unambiguous if the hostname or its app names a service, or if all of the app's HTTP
+ * services are in one group and on different machines.
  *
  * Only a sample of the app's machines and hostnames is checked, so the cost of publishing does not
  * depend on the size of the app.
@@ -13,7 +13,7 @@ import type {
   MachineDocument,
   ObjectKind,
 } from "../../../../../replica/store/write/objects.ts";
-import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
+import { groupOfService, SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "../object-backend.ts";
 import { isHttpService } from "./document-warnings.ts";
 
@@ -32,7 +32,11 @@ export async function serviceWarnings<Kind extends ObjectKind>(
       const machine = document as MachineDocument;
       const service = written.defaultService;
       const { appId } = machine;
-      return await warningsOf(backend, { appId, field: "services", service, machines: [machine] });
+      // A machine with the usual name is the right choice, and publishing it should cost no query.
+      const isUsual = machine.services.every(({ name }) => name === "web");
+      const others = service || isUsual ? [] : await machinesOf(backend, appId);
+      const machines = [machine, ...others];
+      return await warningsOf(backend, { appId, field: "services", service, machines });
     }
     case "hostnames": {
       const { appId, service: named } = document as HostnameDocument;
@@ -83,9 +87,11 @@ async function warningsOf(
     ];
   }
   const unclear = machines.find(({ names }) => names.length > 1);
-  if (unclear === undefined) return [];
+  const all = [...new Set(machines.flatMap(({ names }) => names))].toSorted();
+  if (unclear === undefined && new Set(all.map(groupOfService)).size < 2) return [];
   if (field !== "service" && (await allHostnamesNameService(backend, appId))) return [];
-  const text = `${unclear.id} has several HTTP services (${unclear.names.join(", ")})`;
+  const { id, names } = unclear ?? { id: `the app ${appId}`, names: all };
+  const text = `${id} has several HTTP services (${names.join(", ")})`;
   return [
     `${field}: ${text}, and none is selected to receive requests: set "default_service" on` +
       ` the app ${appId}, or "service" on each hostname; "patina explain" shows which service` +

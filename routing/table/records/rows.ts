@@ -316,7 +316,9 @@ export class Rows {
 
   /** Returns the row in use for a key in the same format as `all`, or null if there is none. */
   row({ table, key }: Pick<RowChange, "table" | "key">): TableRow["row"] | null {
-    const [id, second, third] = [keyPart(key, 0), keyPart(key, 1), keyPart(key, 2)];
+    const id = keyPart(key, 0);
+    const second = keyPart(key, 1);
+    const third = keyPart(key, 2);
     switch (table) {
       case "nodes": {
         const node = this.nodes.row(this.nodes.find(id));

@@ -7,13 +7,17 @@ import type { DnsFinding, HostnameFacts } from "./types.ts";
 
 /** The part of a hostname's state that belongs to the findings. */
 export interface FindingsState {
-  readonly facts: HostnameFacts;
   /** Time of the latest inspection. */
   inspectedAtMs: number;
   /** Whether its lookup has failed. */
   isUnresolved: boolean;
   /** The findings that this edge has written last, as JSON. */
-  writtenFindings: string | null;
+  written: string | null;
+}
+
+interface Hostname {
+  readonly facts: HostnameFacts;
+  readonly findings: FindingsState;
 }
 
 export class DnsFindings {
@@ -24,32 +28,36 @@ export class DnsFindings {
     this.#retryMs = retryMs;
   }
 
-  isInspectionDue(state: FindingsState, nowMs: number): boolean {
-    const isSuspect = state.isUnresolved || storedFindings(state).length > 0;
+  isInspectionDue({ facts, findings: state }: Hostname, nowMs: number): boolean {
+    const isSuspect = state.isUnresolved || storedFindings(facts).length > 0;
     const retries = isSuspect ? SUSPECT_RETRIES : INSPECTION_RETRIES;
     return nowMs >= state.inspectedAtMs + retries * this.#retryMs;
   }
 
   /** Records an inspection, and returns whether its findings must be written. */
-  inspected(state: FindingsState, findings: readonly DnsFinding[], nowMs: number): boolean {
+  inspected(hostname: Hostname, findings: readonly DnsFinding[], nowMs: number): boolean {
+    const { facts, findings: state } = hostname;
     const wasUnresolved = state.isUnresolved;
     state.inspectedAtMs = nowMs;
     state.isUnresolved = hasFailedLookup(findings);
     // A failed lookup may be brief, and does not show that an earlier problem has been fixed.
-    if (state.isUnresolved && (!wasUnresolved || storedFindings(state).length > 0)) return false;
-    return this.admitWrite(state, findings, nowMs);
+    if (state.isUnresolved && (!wasUnresolved || storedFindings(facts).length > 0)) return false;
+    return this.admitWrite(hostname, findings, nowMs);
   }
 
   /** Returns whether findings are new, and charges their write to the hostname's budget. */
-  admitWrite(state: FindingsState, findings: readonly DnsFinding[], nowMs: number): boolean {
+  admitWrite(
+    { facts, findings: state }: Hostname,
+    findings: readonly DnsFinding[],
+    nowMs: number,
+  ): boolean {
     const text = JSON.stringify(findings);
-    if (text === state.writtenFindings || text === JSON.stringify(storedFindings(state)))
-      return false;
+    if (text === state.written || text === JSON.stringify(storedFindings(facts))) return false;
     this.#writes.prune(nowMs);
     // The addresses of a CDN change all the time, which must not delay the report of another problem.
-    const key = `${findings.map(({ code }) => code).join()} ${state.facts.hostname}`;
+    const key = `${findings.map(({ code }) => code).join()} ${facts.hostname}`;
     if (this.#writes.withdraw(key, 1, nowMs) > 0) return false;
-    state.writtenFindings = text;
+    state.written = text;
     return true;
   }
 }
@@ -58,7 +66,7 @@ export function hasFailedLookup(findings: readonly DnsFinding[] = []): boolean {
   return findings.some(({ code }) => code === "lookup");
 }
 
-function storedFindings({ facts }: FindingsState): readonly DnsFinding[] {
+function storedFindings(facts: HostnameFacts): readonly DnsFinding[] {
   return facts.status?.problems ?? [];
 }
 

@@ -21,6 +21,11 @@ export interface WatchState {
   isPrompted: boolean;
 }
 
+/** Returns the state of a hostname whose orders have not failed. */
+export function newWatchState(records: DnsRecords | null): WatchState {
+  return { records, rejected: null, lastCause: null, isPrompted: false };
+}
+
 export class DnsWatch {
   /** Whether a validation has ever succeeded, for each set of addresses at which one was tried. */
   readonly #isProven = new LruCache<string, boolean>(ADDRESS_SETS_MAX);

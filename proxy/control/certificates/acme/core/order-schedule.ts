@@ -6,7 +6,7 @@
  * the edges ahead of them, and order only if none of those is handling the hostname. Both sides of
  * a partition may order, and the replicated row then converges on one of the certificates.
  *
- * An attempt consists of that question, a DNS check and the order. Apps share the slots for each step
+ * An attempt consists of that question, a DNS check and the order (see `entry-state.ts`). Apps share the slots for each step
  * and have a budget of new orders, so one app cannot delay another. Backoff and rate limits are kept
  * in memory. An edge tracks only the hostnames for which it is a candidate.
  *
@@ -27,23 +27,20 @@ import {
 } from "./delays.ts";
 import { DnsFindings, hasFailedLookup } from "./dns-findings.ts";
 import { DnsWatch, doubtAbout } from "./dns-watch.ts";
+import { IDLE, isRunning, type RunningState, type RunningStep } from "./entry-state.ts";
 import { FairSlots } from "./fair-slots.ts";
 import { Rendezvous } from "./rendezvous.ts";
 import {
   createEntry,
-  endBackoff,
   type Entry,
-  hasFailed,
   hasUsableCertificate,
   isDue,
   isNewOrder,
   isRenewalRequested,
-  isRunning,
   needsBudget,
-  newCertificateState,
   RENEWAL_GAP_RETRIES,
   RESUME_RETRIES_MAX,
-  type RunningStep,
+  startOver,
 } from "./schedule-entry.ts";
 import { createSlots } from "./step-slots.ts";
 import type {
@@ -124,11 +121,10 @@ export class OrderSchedule {
     const entry = this.#entries.get(hostname);
     if (entry === undefined || !entry.facts.isManaged) return false;
     // Another edge may have the DNS provider's secret.
-    if (entry.lastCause === "dns-secret") return false;
+    if (entry.watch.lastCause === "dns-secret") return false;
     // Another edge would need a new order, and possibly a second certificate.
     const graceMs = RESUME_RETRIES_MAX * this.#options.retryMs;
-    if (entry.interruptedAtMs.some((atMs) => atMs !== undefined && nowMs < atMs + graceMs))
-      return true;
+    if (entry.attempts.wasInterruptedWithin(graceMs, nowMs)) return true;
     // Another edge may be able to reach a CA that this one cannot.
     const blocks = this.#blocksOf(entry, nowMs);
     return !blocks.every(
@@ -143,7 +139,7 @@ export class OrderSchedule {
     const rank = candidates.indexOf(this.#options.self);
     const known = this.#entries.get(hostname);
     const isRelevant = rank >= 0 && (isManaged || certificate !== null || status !== null);
-    if (!isRelevant && !isRunning(known)) return void this.#entries.delete(hostname);
+    if (!isRelevant && !isRunning(known?.state ?? IDLE)) return void this.#entries.delete(hostname);
     const entry = known ?? createEntry(facts, this.#options, nowMs, wallMs);
     if (known === undefined) this.#newest.set(facts.app, entry);
     const before = entry.facts;
@@ -151,17 +147,15 @@ export class OrderSchedule {
     entry.facts = facts;
     entry.ahead = rank < 0 ? null : candidates.slice(0, rank);
     if (certificate?.at !== before.certificate?.at) {
-      Object.assign(entry, newCertificateState(facts, this.#options.retryMs, nowMs, wallMs));
-      entry.reporter.reset();
-      if (entry.step === "ready") entry.step = "idle";
+      startOver(entry, this.#options.retryMs, nowMs, wallMs);
     } else if (
       isRenewalRequested(facts) &&
       facts.renewalRequestedAtMs !== before.renewalRequestedAtMs
     ) {
-      const isFree = entry.isPrompted || !hasFailed(entry);
+      const isFree = entry.watch.isPrompted || !entry.attempts.hasFailed;
       if (!isFree && this.#restarts.withdraw(hostname, 1, nowMs) > 0) return;
-      entry.isPrompted = true;
-      endBackoff(entry);
+      entry.watch.isPrompted = true;
+      entry.attempts.endBackoff();
     }
   }
 
@@ -174,15 +168,15 @@ export class OrderSchedule {
     this.#waitingCount = 0;
     const advance = (entry: Entry): void => {
       const { app } = entry.facts;
-      if (isRunning(entry) || !share.isAvailable(app)) return;
+      if (isRunning(entry.state) || !share.isAvailable(app)) return;
       const before = this.#tasks.length;
       this.#advance(entry, nowMs);
       if (this.#tasks.length > before) share.acquire(app);
     };
     const unchecked: Entry[] = [];
     for (const entry of this.#entries.values()) {
-      if ((entry.waitingSinceMs ?? entry.failingSinceMs) !== null) this.#waitingCount += 1;
-      if (entry.facts.status === null && entry.step !== "ready") unchecked.push(entry);
+      if (entry.attempts.isWaitingForDns || entry.attempts.isFailing) this.#waitingCount += 1;
+      if (entry.facts.status === null && entry.state.name !== "ready") unchecked.push(entry);
       else advance(entry);
     }
     // The newest come first, so that an import of unresponsive domains does not delay later hostnames.
@@ -194,8 +188,8 @@ export class OrderSchedule {
   /** Counts the hostnames that this edge has failed to get a certificate for, by where the cause lies. */
   countFailing(): Record<FailureOrigin, number> {
     const counts = { platform: 0, hostname: 0, app_limit: 0 };
-    for (const { facts, failureOrigin } of this.#entries.values()) {
-      if (facts.isManaged && failureOrigin !== null) counts[failureOrigin] += 1;
+    for (const { facts, attempts } of this.#entries.values()) {
+      if (facts.isManaged && attempts.failureOrigin !== null) counts[attempts.failureOrigin] += 1;
     }
     return counts;
   }
@@ -213,9 +207,9 @@ export class OrderSchedule {
   }
 
   edgesAnswered(hostname: string, isHandled: boolean, nowMs: number): void {
-    const entry = this.#finish(hostname, "asking");
-    entry.requestAtMs = isHandled ? nowMs + this.#takeoverDelayMs(entry) : null;
-    if (!isHandled) entry.step = "unclaimed";
+    const { entry } = this.#finish(hostname, "asking");
+    entry.attempts.takeoverAtMs = isHandled ? nowMs + this.#takeoverDelayMs(entry) : null;
+    if (!isHandled) entry.state = { name: "unclaimed" };
   }
 
   /** `problem` is null if the hostname can be validated. `records` is null unless the task needs them. */
@@ -225,100 +219,93 @@ export class OrderSchedule {
     nowMs: number,
     records: DnsRecords | null = null,
   ): void {
-    const entry = this.#finish(hostname, this.#entries.get(hostname)?.lookup.step ?? "checking");
-    const { purpose, atMs } = entry.lookup;
+    const { entry, purpose, startedAtMs } = this.#finish(hostname, "looking-up");
+    const { attempts } = entry;
     if (hasFailedLookup(problem?.findings) || records?.fingerprint === null)
       entry.nextLookupStep = "rechecking";
-    else entry.nextLookupStep = nowMs - atMs >= SLOW_LOOKUP_MS ? "checking-slowly" : null;
+    else entry.nextLookupStep = nowMs - startedAtMs >= SLOW_LOOKUP_MS ? "checking-slowly" : null;
     if (purpose === "inspect") return this.#inspected(entry, problem, nowMs);
     if (purpose === "watch") {
-      entry.watchAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
-      if (records === null || entry.failingSinceMs === null) return;
-      if (!this.#dnsWatch.observe(hostname, entry, records, nowMs)) return;
+      attempts.watchAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
+      if (records === null || !attempts.isFailing) return;
+      if (!this.#dnsWatch.observe(hostname, entry.watch, records, nowMs)) return;
       // The CA may still have the old records in its cache, so the next retries must follow soon.
-      if (entry.isPrompted) entry.failingSinceMs = nowMs;
-      return endBackoff(entry);
+      if (entry.watch.isPrompted) attempts.sinceMs.failure = nowMs;
+      return attempts.endBackoff();
     }
-    entry.records = records;
+    entry.watch.records = records;
     if (problem !== null) return this.#waitForDns(entry, problem, nowMs);
-    entry.step = "ready";
+    entry.state = { name: "ready", hasRecords: purpose === "check-and-read" };
     // A hostname that `#admit` has postponed keeps the time since which it has waited.
-    if (typeof records?.unverified !== "string" || entry.failingSinceMs !== null)
-      entry.waitingSinceMs = null;
+    if (typeof records?.unverified !== "string" || attempts.isFailing) attempts.sinceMs.dns = null;
   }
 
   /** Ends a DNS check without a result, and treats the hostname as unmanaged until its next `update`. */
   suspend(hostname: string): void {
-    const entry = this.#finish(hostname, this.#entries.get(hostname)?.lookup.step ?? "checking");
+    const { entry } = this.#finish(hostname, "looking-up");
     entry.facts = { ...entry.facts, isManaged: false };
   }
 
   orderFinished(hostname: string, ca: number, result: OrderResult, nowMs: number): void {
-    const entry = this.#finish(
-      hostname,
-      this.#entries.get(hostname)?.step === "retrying" ? "retrying" : "ordering",
-    );
+    const { entry, slot, isCharged, replacesAt } = this.#finish(hostname, "ordering");
     const { retryMs, takeoverMs } = this.#options;
     this.#cas[ca]?.record(result, nowMs);
-    this.#dnsWatch.record(entry, result);
+    this.#dnsWatch.record(entry.watch, result);
     const order = result.kind === "failed" ? result.order : "spent";
-    if (entry.isCharged && order === "none") this.#budgets.addCredit(entry.runningApp, 1, nowMs);
-    entry.interruptedAtMs[ca] =
-      order === "resumable" ? (entry.interruptedAtMs[ca] ?? nowMs) : undefined;
+    if (isCharged && order === "none") this.#budgets.addCredit(slot.app, 1, nowMs);
+    entry.attempts.setResumable(ca, order === "resumable", nowMs);
     if (result.kind === "failed") return this.#fail(entry, ca, result, nowMs);
     // The certificate has already been passed to `update`.
-    if (entry.facts.certificate?.at !== entry.replacesAt) return;
+    if (entry.facts.certificate?.at !== replacesAt) return;
     // Wait for our certificate or the other edge's, whose arrival resets these fields.
-    entry.mayReplace = result.kind === "issued";
-    entry.retryAtMs =
+    entry.renewal.mayReplace = result.kind === "issued";
+    entry.attempts.retryAtMs =
       nowMs + (result.kind === "issued" ? RENEWAL_GAP_RETRIES * retryMs : takeoverMs);
   }
 
   renewalInfoFetched(hostname: string, info: RenewalInfo | null, nowMs: number): void {
-    const entry = this.#finish(hostname, "fetching");
+    const { entry, renewal } = this.#finish(hostname, "fetching");
     const { certificate } = entry.facts;
     // The certificate has changed during the request.
-    if (certificate === null || entry.infoAtMs === 0) return;
-    entry.infoAtMs = nowMs + renewalInfoDelayMs(info, this.#options.retryMs);
-    if (info !== null) entry.suggestedAtMs = suggestedRenewalMs(certificate, info, entry.position);
+    if (certificate === null || renewal !== entry.renewal) return;
+    renewal.fetchAtMs = nowMs + renewalInfoDelayMs(info, this.#options.retryMs);
+    if (info !== null)
+      renewal.suggestedAtMs = suggestedRenewalMs(certificate, info, entry.position);
   }
 
   #advance(entry: Entry, nowMs: number): void {
-    const { facts, ahead } = entry;
-    const { hostname } = facts;
+    const { facts, ahead, attempts } = entry;
+    const { hostname, app } = facts;
     if (ahead === null) return void this.#entries.delete(hostname);
     if (!facts.isManaged || !isDue(entry, nowMs, this.#wallMs)) {
-      entry.step = "idle";
-      entry.requestAtMs = null;
+      entry.state = IDLE;
+      attempts.takeoverAtMs = null;
       if (ahead.length === 0) this.#maintain(entry, nowMs);
       return;
     }
-    if (nowMs < entry.retryAtMs) return this.#watch(entry, nowMs);
-    if (ahead.length > 0 && entry.step === "idle") {
-      entry.requestAtMs ??= nowMs + this.#takeoverDelayMs(entry);
-      if (nowMs >= entry.requestAtMs)
-        this.#start(entry, "asking", { kind: "ask-edges", hostname, edges: ahead });
+    if (nowMs < attempts.retryAtMs) return this.#watch(entry, nowMs);
+    if (ahead.length > 0 && entry.state.name === "idle") {
+      attempts.takeoverAtMs ??= nowMs + this.#takeoverDelayMs(entry);
+      if (nowMs < attempts.takeoverAtMs) return;
+      const slot = { step: "asking", app } as const;
+      this.#start(entry, { name: "asking", slot }, { kind: "ask-edges", hostname, edges: ahead });
       return;
     }
     const blocks = this.#blocksOf(entry, nowMs);
     const ca = blocks.indexOf(null);
     if (ca < 0) {
-      entry.step = "idle";
+      entry.state = IDLE;
       // A hostname that waits for DNS keeps that status, which is the one its owner can act on.
-      if (entry.waitingSinceMs === null) this.#reportFailure(entry, (blocks[0] as Block).failure);
-      if (entry.lastCause === "caa") this.#watch(entry, nowMs);
-    } else if (
-      needsBudget(entry, ca, this.#wallMs) &&
-      this.#budgets.isExhausted(facts.app, nowMs)
-    ) {
+      if (!attempts.isWaitingForDns) this.#reportFailure(entry, (blocks[0] as Block).failure);
+      if (entry.watch.lastCause === "caa") this.#watch(entry, nowMs);
+    } else if (needsBudget(entry, ca, this.#wallMs) && this.#budgets.isExhausted(app, nowMs)) {
       // The checks continue, so that the status stops reporting records that have been corrected.
-      if (entry.waitingSinceMs !== null && facts.status?.problems)
-        this.#lookUp(entry, "check", nowMs);
+      if (attempts.isWaitingForDns && facts.status?.problems) this.#lookUp(entry, "check", nowMs);
       else this.#waitForBudget(entry);
     } else {
       // The first failure can occur while this hostname waits for a slot.
-      const needsRecords = this.#dnsWatch.isActive || entry.failingSinceMs !== null;
-      if (entry.step === "ready" && (entry.lookup.purpose !== "check" || !needsRecords))
+      const needsRecords = this.#dnsWatch.isActive || attempts.isFailing;
+      if (entry.state.name === "ready" && (entry.state.hasRecords || !needsRecords))
         this.#order(entry, ca, nowMs);
       else this.#lookUp(entry, needsRecords ? "check-and-read" : "check", nowMs);
     }
@@ -326,9 +313,10 @@ export class OrderSchedule {
 
   /** Looks for a change of DNS during the backoff after a failed validation. */
   #watch(entry: Entry, nowMs: number): void {
-    const isResponsible = entry.ahead?.length === 0 || entry.lastCause !== null;
-    const isBackingOff = entry.failingSinceMs !== null && entry.waitingSinceMs === null;
-    if (isResponsible && isBackingOff && nowMs >= entry.watchAtMs)
+    const { attempts } = entry;
+    const isResponsible = entry.ahead?.length === 0 || entry.watch.lastCause !== null;
+    const isBackingOff = attempts.isFailing && !attempts.isWaitingForDns;
+    if (isResponsible && isBackingOff && nowMs >= attempts.watchAtMs)
       this.#lookUp(entry, "watch", nowMs);
   }
 
@@ -338,14 +326,14 @@ export class OrderSchedule {
       kind: "check-dns",
       hostname,
       purpose,
-      needsCaa: entry.lastCause === "caa",
+      needsCaa: entry.watch.lastCause === "caa",
       hasCertificate: hasUsableCertificate(entry, this.#wallMs),
     };
     const isImported = status === null && this.#newest.get(app) !== entry;
     const check = isImported ? "importing" : "checking";
     const usual = purpose === "watch" || purpose === "inspect" ? "watching" : check;
-    const step = entry.nextLookupStep ?? usual;
-    if (this.#start(entry, step, task)) entry.lookup = { purpose, step, atMs: nowMs };
+    const slot = { step: entry.nextLookupStep ?? usual, app };
+    this.#start(entry, { name: "looking-up", slot, purpose, startedAtMs: nowMs }, task);
   }
 
   /** Reports new DNS findings. They do not change the state or the reason. */
@@ -357,19 +345,23 @@ export class OrderSchedule {
 
   /** Keeps the status and the renewal time of a hostname that needs no order up to date. */
   #maintain(entry: Entry, nowMs: number): void {
-    const { hostname, isManaged, certificate, status } = entry.facts;
+    const { hostname, app, isManaged, certificate, status } = entry.facts;
     // The stored status is the cause, so that each late status from another edge is corrected once.
     const isSettled = status === null || (isManaged && status.state === "active");
     const cause = isSettled ? (status?.state ?? "") : String(status.at);
     if (isManaged) {
       this.#report(entry, { state: "active", reason: "" }, cause);
       // A hostname that is published again reuses its certificate, wherever it points now.
-      if (status === null)
-        Object.assign(entry, { inspectedAtMs: -Infinity, writtenFindings: null });
-      const task: Task = { kind: "fetch-renewal-info", hostname };
-      if (nowMs >= entry.infoAtMs && this.#start(entry, "fetching", task))
-        entry.infoAtMs = Infinity;
-      else if (status?.state === "active" && this.#findings.isInspectionDue(entry, nowMs))
+      if (status === null) {
+        entry.findings.inspectedAtMs = -Infinity;
+        entry.findings.written = null;
+      }
+      const { renewal } = entry;
+      if (nowMs >= renewal.fetchAtMs) {
+        const state = { name: "fetching", slot: { step: "fetching", app }, renewal } as const;
+        if (this.#start(entry, state, { kind: "fetch-renewal-info", hostname })) return;
+      }
+      if (status?.state === "active" && this.#findings.isInspectionDue(entry, nowMs))
         this.#lookUp(entry, "inspect", nowMs);
       return;
     }
@@ -379,50 +371,52 @@ export class OrderSchedule {
     if (
       certificate === null ||
       hasUsableCertificate(entry, this.#wallMs) ||
-      nowMs < entry.retryAtMs
+      nowMs < entry.attempts.retryAtMs
     )
       return;
-    entry.retryAtMs = nowMs + this.#options.retryMs;
+    entry.attempts.retryAtMs = nowMs + this.#options.retryMs;
     this.#tasks.push({ kind: "remove-certificate", hostname });
   }
 
   #waitForDns(entry: Entry, { cause, reason, findings }: DnsProblem, nowMs: number): void {
-    entry.failureOrigin = entry.facts.certificate === null ? null : "hostname";
-    entry.waitingSinceMs ??= nowMs;
-    entry.retryAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
+    const { attempts } = entry;
+    attempts.failureOrigin = entry.facts.certificate === null ? null : "hostname";
+    attempts.sinceMs.dns ??= nowMs;
+    attempts.retryAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
     const isNew = findings !== undefined && this.#findings.admitWrite(entry, findings, nowMs);
     this.#report(entry, { state: "waiting-for-dns", reason, problems: findings }, cause, isNew);
   }
 
-  #dnsDelayMs({ waitingSinceMs, failingSinceMs }: Entry, nowMs: number): number {
-    const waitingForMs = nowMs - (waitingSinceMs ?? failingSinceMs ?? nowMs);
+  #dnsDelayMs({ attempts: { sinceMs } }: Entry, nowMs: number): number {
+    const waitingForMs = nowMs - (sinceMs.dns ?? sinceMs.failure ?? nowMs);
     return dnsDelayMs(waitingForMs, this.#waitingCount, this.#options.retryMs);
   }
 
   /** Returns whether a new order may be placed although others have failed, and otherwise postpones it. */
   #admit(entry: Entry, nowMs: number): boolean {
-    const isRetry = entry.failingSinceMs !== null;
-    const waitMs = hasFailed(entry) ? 0 : this.#restarts.waitMs(entry.facts.hostname, 1, nowMs);
+    const { attempts } = entry;
+    const isRetry = attempts.isFailing;
+    const waitMs = attempts.hasFailed ? 0 : this.#restarts.waitMs(entry.facts.hostname, 1, nowMs);
     if (waitMs > 0) {
-      entry.step = "idle";
-      entry.retryAtMs = nowMs + waitMs;
+      entry.state = IDLE;
+      attempts.retryAtMs = nowMs + waitMs;
       const reason = "several orders for this hostname have failed, so the next one is delayed";
       this.#report(entry, { state: "rate-limited", reason, isTransient: true }, "restarts");
       return false;
     }
-    if (this.#dnsWatch.admit(entry, isRetry, this.#edgeCount, nowMs)) return true;
-    entry.step = "idle";
+    if (this.#dnsWatch.admit(entry.watch, isRetry, this.#edgeCount, nowMs)) return true;
+    entry.state = IDLE;
     // After a failure, the status keeps the CA's reason, and the watch continues.
-    if (isRetry) entry.retryAtMs = nowMs + RESUME_RETRIES_MAX * this.#options.retryMs;
-    else this.#waitForDns(entry, doubtAbout(entry.facts.hostname, entry.records), nowMs);
+    if (isRetry) attempts.retryAtMs = nowMs + RESUME_RETRIES_MAX * this.#options.retryMs;
+    else this.#waitForDns(entry, doubtAbout(entry.facts.hostname, entry.watch.records), nowMs);
     return false;
   }
 
   #waitForBudget(entry: Entry): void {
-    entry.step = "idle";
+    entry.state = IDLE;
     // An earlier failure stays in the status. It is more useful, and alternating would write rows.
-    if (entry.waitingSinceMs !== null || entry.failingSinceMs !== null) return;
-    entry.failureOrigin = "app_limit";
+    if (entry.attempts.isWaitingForDns || entry.attempts.isFailing) return;
+    entry.attempts.failureOrigin = "app_limit";
     const reason =
       `${APP_LIMIT_REASON} of ${this.#options.appOrdersMax} new certificate` +
       " orders in three hours, so this order is delayed";
@@ -442,91 +436,102 @@ export class OrderSchedule {
   }
 
   #order(entry: Entry, ca: number, nowMs: number): void {
-    const { facts, failedValidations, mayReplace } = entry;
+    const { facts, attempts } = entry;
+    const { failedValidations } = attempts;
+    const { mayReplace } = entry.renewal;
     const { hostname, app, certificate, status } = facts;
     // Retries and hostnames whose lookup has failed have their own slots, so they delay no first order.
-    const isFresh = !hasFailed(entry) && entry.records?.fingerprint !== null;
+    const isFresh = !attempts.hasFailed && entry.watch.records?.fingerprint !== null;
     const step = isFresh ? "ordering" : "retrying";
     if (!this.#slots[step].isAvailable(app)) return;
-    entry.isCharged = needsBudget(entry, ca, this.#wallMs);
-    if (entry.isCharged && !this.#obtainCredit(facts, nowMs)) return;
-    if (entry.isCharged && !this.#admit(entry, nowMs)) return;
-    if (entry.isCharged) this.#budgets.addCredit(app, -1, nowMs);
-    entry.waitingSinceMs = null;
-    this.#start(entry, step, { kind: "order", hostname, ca, failedValidations, mayReplace });
-    entry.replacesAt = certificate?.at;
+    const isCharged = needsBudget(entry, ca, this.#wallMs);
+    if (isCharged) {
+      if (!this.#obtainCredit(facts, nowMs) || !this.#admit(entry, nowMs)) return;
+      this.#budgets.addCredit(app, -1, nowMs);
+    }
+    attempts.sinceMs.dns = null;
+    const state = {
+      name: "ordering",
+      slot: { step, app },
+      isCharged,
+      replacesAt: certificate?.at,
+    } as const;
+    this.#start(entry, state, { kind: "order", hostname, ca, failedValidations, mayReplace });
     const isFirst = status === null || status.state === "waiting-for-dns";
     if (isFirst && certificate === null) this.#report(entry, { state: "ordering", reason: "" }, "");
   }
 
   #fail(entry: Entry, ca: number, failure: OrderFailure, nowMs: number): void {
+    const { attempts } = entry;
     const { scope, cause, isOutage } = failure;
-    entry.failureOrigin = originOf(failure);
+    attempts.failureOrigin = originOf(failure);
     // A renewal that the limit on new orders has rejected is not exempt, so it must wait by itself.
     if (scope === "ca" || (scope === "new-orders" && isNewOrder(entry, ca))) return;
-    if (failure.order === "spent" && !hasFailed(entry))
+    if (failure.order === "spent" && !attempts.hasFailed)
       this.#restarts.withdraw(entry.facts.hostname, 1, nowMs);
     const backoffMs = this.#backoffMs(entry, failure, nowMs);
     const untilMs = nowMs + Math.max(requestedWaitMs(failure), backoffMs);
     // ZeroSSL keeps validating a hostname that it cannot reach, so a timeout also changes the type.
     const isTimedOut = cause === "validation-timeout" && failure.order === "spent";
-    if (isTimedOut || (scope === "hostname" && !isOutage)) entry.failedValidations += 1;
-    if (scope !== "hostname") return void (entry.blocks[ca] = { failure, untilMs });
-    entry.retryAtMs = untilMs;
+    if (isTimedOut || (scope === "hostname" && !isOutage)) attempts.failedValidations += 1;
+    if (scope !== "hostname") return attempts.block(ca, { failure, untilMs });
+    attempts.retryAtMs = untilMs;
     this.#reportFailure(entry, failure);
   }
 
   #backoffMs(entry: Entry, { scope, isOutage, order }: OrderFailure, nowMs: number): number {
+    const { attempts } = entry;
     const { retryMs } = this.#options;
     if (isOutage || scope === "new-orders") {
-      entry.outageSinceMs ??= nowMs;
-      const delayMs = outageDelayMs(nowMs - entry.outageSinceMs, retryMs);
+      attempts.sinceMs.outage ??= nowMs;
+      const delayMs = outageDelayMs(nowMs - attempts.sinceMs.outage, retryMs);
       // A new order counts towards rate limits, which a resumed one does not.
       return order === "spent" ? Math.max(delayMs, retryMs) : delayMs;
     }
-    entry.failingSinceMs ??= nowMs;
+    attempts.sinceMs.failure ??= nowMs;
     const { certificate } = entry.facts;
     // A renewal must get several more attempts before the certificate expires.
     const leftMs = certificate === null ? 0 : certificate.notAfterMs - this.#wallMs;
     const mostMs = leftMs > 0 ? Math.max(leftMs / 4, RESUME_RETRIES_MAX * retryMs) : Infinity;
-    return Math.min(orderDelayMs(nowMs - entry.failingSinceMs, retryMs), mostMs);
+    return Math.min(orderDelayMs(nowMs - attempts.sinceMs.failure, retryMs), mostMs);
   }
 
   /** Returns, for each CA, the block that prevents an order for the hostname, or null. */
   #blocksOf(entry: Entry, nowMs: number): (Block | null)[] {
-    return this.#cas.map((shared, ca) => {
-      const own = entry.blocks[ca];
-      return own && own.untilMs > nowMs ? own : shared.find(isNewOrder(entry, ca), nowMs);
-    });
+    return this.#cas.map(
+      (shared, ca) =>
+        entry.attempts.activeBlock(ca, nowMs) ?? shared.find(isNewOrder(entry, ca), nowMs),
+    );
   }
 
   #takeoverDelayMs({ ahead }: Entry): number {
     return (ahead?.length ?? 0) * this.#options.takeoverMs;
   }
 
-  /** Starts a step if the hostname's app can acquire a slot for it. */
-  #start(entry: Entry, step: RunningStep, task: Task): boolean {
-    if (!this.#slots[step].acquire(entry.facts.app)) return false;
-    entry.runningApp = entry.facts.app;
-    entry.step = step;
+  /** Enters a running state and starts its task, unless its slot is unavailable. */
+  #start(entry: Entry, state: RunningState, task: Task): boolean {
+    if (!this.#slots[state.slot.step].acquire(state.slot.app)) return false;
+    entry.state = state;
     this.#tasks.push(task);
     return true;
   }
 
-  #finish(hostname: string, step: RunningStep): Entry {
+  /** Makes a hostname idle, and returns its entry with the fields of the state that has ended. */
+  #finish<Name extends RunningState["name"]>(hostname: string, name: Name) {
     const entry = this.#entries.get(hostname);
-    assert(entry?.step === step, "a result belongs to the step that is running");
-    this.#slots[step].release(entry.runningApp);
-    entry.step = "idle";
+    assert(entry?.state.name === name, "a result belongs to the task that is running");
+    const state = entry.state as Extract<RunningState, { name: Name }>;
+    this.#slots[state.slot.step].release(state.slot.app);
+    entry.state = IDLE;
     // Moving the entry to the end gives the others the next free slots.
     this.#entries.delete(hostname);
     this.#entries.set(hostname, entry);
-    return entry;
+    return { ...state, entry };
   }
 
   #reportFailure(entry: Entry, failure: OrderFailure): void {
     const { isRateLimit, reason, cause } = failure;
-    entry.failureOrigin = originOf(failure);
+    entry.attempts.failureOrigin = originOf(failure);
     const isTransient =
       failure.isOutage || failure.scope === "ca" || failure.scope === "new-orders";
     this.#report(

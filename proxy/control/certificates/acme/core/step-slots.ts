@@ -7,7 +7,7 @@
  * works on them for much longer, so the two steps that expect unresponsive domains have fewer still.
  */
 import { FairSlots } from "./fair-slots.ts";
-import type { RunningStep } from "./schedule-entry.ts";
+import type { RunningStep } from "./entry-state.ts";
 
 export function createSlots(ordersMax: number): Record<RunningStep, FairSlots> {
   return {

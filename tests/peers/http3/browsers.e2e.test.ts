@@ -1,7 +1,7 @@
 /** Runs the scenarios of `browser-page.js` in real browsers, over HTTP/2 and over HTTP/3. */
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { type AddressInfo, connect, createServer } from "node:net";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { pipeline } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -181,7 +181,7 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
     const handshakes: Promise<unknown>[] = [];
     let count = 0;
     // A navigation opens two connections. Chromium keeps the second if its handshake finishes late.
-    await using line = createServer(async (socket) => {
+    const forward = async (socket: Socket) => {
       const upstream = connect(edge.port, "127.0.0.1");
       const closed = once(socket, "close").catch(() => "reset");
       if ((count += 1) === 2) {
@@ -191,7 +191,8 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
         await loaded.promise;
       }
       await Promise.allSettled([pipeline(socket, upstream), pipeline(upstream, socket)]);
-    });
+    };
+    await using line = createServer((socket) => void forward(socket));
     await once(line.listen(0, "127.0.0.1"), "listening");
     edge.listener = (request, response) => void machine.respond(request, response);
     await edge.publish(hostname, { http3: false });

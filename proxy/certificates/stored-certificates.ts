@@ -4,7 +4,7 @@
  */
 import { LruCache } from "#base/lru-cache.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
-import { andThen, type Pending } from "../tls/core/pending.ts";
+import { andThen, type Pending } from "../tls/pending.ts";
 import { publishedForm, wildcardFor } from "../tls/core/server-names.ts";
 import type { Certificates, StoredCertificateSource } from "../tls/tls-acceptor.ts";
 import type { ThreadBus } from "../threads/thread-bus.ts";

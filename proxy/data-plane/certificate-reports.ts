@@ -2,9 +2,9 @@
  * Lets the control plane see which certificate the HTTPS listener would serve for a name, and notifies it of
  * the routed names that clients have requested in vain.
  */
-import type { HttpsState } from "../filters/redirect/https-redirect.ts";
+import type { HttpsState } from "#base/net/https-state.ts";
 import { callTopic, eventTopic, type ThreadBus } from "../threads/thread-bus.ts";
-import type { Pending } from "../tls/core/pending.ts";
+import type { Pending } from "../tls/pending.ts";
 import type { TlsAcceptorOptions } from "../tls/tls-acceptor.ts";
 
 /** No certificate has matched a server name for which the routing table has an app. */

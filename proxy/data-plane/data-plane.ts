@@ -2,6 +2,7 @@
  * The data plane of one thread: an HTTP engine and its listening sockets. It only reads the routing
  * table, which another thread builds (`route-builder.ts`), and runs no code when the table changes.
  */
+import type { HttpsState } from "#base/net/https-state.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
@@ -35,8 +36,7 @@ import { PeerGate } from "../removals/peer-gate.ts";
 import { HOST_POLICIES } from "../tls/host-verifier.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
-import type { HttpsState } from "../filters/redirect/https-redirect.ts";
-import { andThen, type Pending } from "../tls/core/pending.ts";
+import { andThen, type Pending } from "../tls/pending.ts";
 import { type ReloadingTls, watchGatewayTls, watchMachineTls } from "../tls/reloading-tls.ts";
 import { type StoredCertificateSource, TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { routerHealthOf } from "./health-reports.ts";

@@ -1,4 +1,5 @@
 /** Translates the `[proxy]` section into the HTTP engine's options. All defaults are in the config schema. */
+import type { HttpsState } from "#base/net/https-state.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { CACHE_DEFAULTS } from "../config/cache-defaults.ts";
 import type { PatinaConfig } from "../config/config.ts";
@@ -12,7 +13,6 @@ import { WINDOW_UNIT_BYTES } from "../http2/window-lease.ts";
 import { addressTest } from "../sockets/address-list.ts";
 import type { FilterSetup } from "../exchange/app-policy.ts";
 import { FILTERS } from "../filters/chain.ts";
-import type { HttpsState } from "../filters/redirect/https-redirect.ts";
 import { APP_SETTINGS, type FilterConfig } from "../filters/settings.ts";
 import type { challengeLookup } from "./challenge-lookup.ts";
 

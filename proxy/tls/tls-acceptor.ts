@@ -29,7 +29,7 @@ import { clientAddress } from "../sockets/core/client-address.ts";
 import { readClientHello } from "./core/client-hello.ts";
 import { readFirstBytes } from "../sockets/first-bytes.ts";
 import { GrowingBuffer } from "../sockets/growing-buffer.ts";
-import { andThen, type Pending } from "./core/pending.ts";
+import { andThen, type Pending } from "./pending.ts";
 import { plainName } from "./core/server-names.ts";
 import type { LoadedCertificate, TlsCertificates } from "./tls-certificates.ts";
 

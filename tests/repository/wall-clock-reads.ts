@@ -151,6 +151,7 @@ export const REVIEWED_READS = {
     "cli/commands/apps/routes.ts": 1,
     "cli/commands/apps/underlying-causes.ts": 3,
     "cli/commands/monitor/unapplied-config.ts": 3,
+    "proxy/control/certificates/acme/acme-client.ts": 2,
     "scripts/setup/http3-addon.js": 2,
     "scripts/setup/lock.js": 3,
     "scripts/setup/package-cache.js": 4,

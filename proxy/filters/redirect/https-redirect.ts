@@ -1,4 +1,5 @@
 /** Redirects plain HTTP requests to HTTPS. It runs at the first edge, for the app of the request's host. */
+import { type HttpsState, waitsForCertificate } from "#base/net/https-state.ts";
 import { redirectsToHttps } from "#base/net/public-names.ts";
 import { defineSetting } from "#model/settings/setting-definition.ts";
 import { flag, oneOf, type ValueReader } from "#model/settings/setting-values.ts";
@@ -12,9 +13,6 @@ import {
 } from "../../exchange/filter.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import { declareErrors } from "../../http/proxy-error.ts";
-
-/** Whether a TLS handshake for a host would succeed. `off` means that it would not, and that the hostname has `tls: off`. */
-export type HttpsState = "ready" | "missing" | "off";
 
 interface Config {
   readonly tls: { readonly redirect_http: boolean | "public"; readonly public_port: number };
@@ -70,15 +68,6 @@ export const httpsRedirect = defineFilter({
     };
   },
 });
-
-/** Returns whether the redirect depends on the host's `HttpsState`. `appChoice` is the app's `redirect_https`. */
-export function waitsForCertificate(
-  appChoice: boolean | "when_ready" | null | undefined,
-  hasAcme: boolean,
-): boolean {
-  // An app that always redirects may be behind a proxy that has the certificate.
-  return appChoice === "when_ready" || (appChoice !== true && hasAcme);
-}
 
 function redirect(
   request: RequestView,

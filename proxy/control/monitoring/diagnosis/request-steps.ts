@@ -1,4 +1,5 @@
 /** Checks each step of a request in the order in which a client meets them, for `patina explain`. */
+import { waitsForCertificate } from "#base/net/https-state.ts";
 import { redirectsToHttps } from "#base/net/public-names.ts";
 import { normaliseHost, splitHostPort } from "#base/net/host-port.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
@@ -6,7 +7,6 @@ import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts
 import { mayCheck } from "../../../../routing/rules/app-consent.ts";
 import { appRouteOf } from "../../../../routing/table/app-routes.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
-import { waitsForCertificate } from "../../../filters/redirect/https-redirect.ts";
 import { limitKeysOf } from "../../../exchange/errors.ts";
 import { REQUEST_ERRORS } from "../../../filters/settings.ts";
 import { certificateStep } from "./certificate-step.ts";

@@ -1,0 +1,13 @@
+/** Describes how certificates affect the redirect to HTTPS, for the filter and for `patina explain`. */
+
+/** Whether a TLS handshake for a host would succeed. `off` means that it would not, and that the hostname has `tls: off`. */
+export type HttpsState = "ready" | "missing" | "off";
+
+/** Returns whether the redirect depends on the host's `HttpsState`. `appChoice` is the app's `redirect_https`. */
+export function waitsForCertificate(
+  appChoice: boolean | "when_ready" | null | undefined,
+  hasAcme: boolean,
+): boolean {
+  // An app that always redirects may be behind a proxy that has the certificate.
+  return appChoice === "when_ready" || (appChoice !== true && hasAcme);
+}

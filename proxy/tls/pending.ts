@@ -5,7 +5,7 @@ export type Pending<Value> = Value | Promise<Value>;
 /** Like `Promise.then`, but stays synchronous for a value that is already known. */
 export function andThen<From, To>(
   value: Pending<From>,
-  next: (value: From) => Pending<To>,
+  transform: (value: From) => Pending<To>,
 ): Pending<To> {
-  return value instanceof Promise ? value.then(next) : next(value);
+  return value instanceof Promise ? value.then(transform) : transform(value);
 }

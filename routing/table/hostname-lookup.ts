@@ -1,7 +1,10 @@
 /** Finds the hostname record that matches a host, by the priorities of `base/net/hostname-patterns.ts`. */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { normaliseHost } from "#base/net/host-port.ts";
 import { broadPatternsOf, isBroadPattern } from "#base/net/hostname-patterns.ts";
-import { HOSTNAME } from "./memory/layout.ts";
+import type { RouteParts } from "./app-routes.ts";
+import { APP, appOfRoute, HOSTNAME, ROUTE } from "./memory/layout.ts";
+import { textOfName } from "./memory/names.ts";
 import type { TableMemory } from "./memory/table-memory.ts";
 import type { TextIndex } from "./memory/text-index.ts";
 import { firstCodeOfText, readText } from "./memory/texts.ts";
@@ -28,6 +31,16 @@ export function findHostname(index: TextIndex, host: string): number {
 export function isBroadRecord(memory: TableMemory, hostname: number): boolean {
   const text = hostname + HOSTNAME.text;
   return firstCodeOfText(memory, text) === ASTERISK && isBroadPattern(readText(memory, text));
+}
+
+/** Returns the app and service of a hostname record, or null if it has no route. */
+export function routePartsOf(memory: TableMemory, hostname: number): RouteParts | null {
+  const { words } = memory;
+  const route = loadAcquire(words, hostname + HOSTNAME.route);
+  if (route < 0) return null;
+  const app = appOfRoute(words, route);
+  const service = route === app ? null : textOfName(memory, words[route + ROUTE.service] as number);
+  return { appId: readText(memory, app + APP.text), service };
 }
 
 const ASTERISK = 0x2a;

@@ -45,7 +45,7 @@ import { Picker, type PickContext, type PickQuery, type PickResult } from "../pi
 import type { ReaderEpochs } from "./memory/reader-epochs.ts";
 import type { ServiceCells } from "./cells/service-cells.ts";
 import { activeBufferIndex, ROOT, type TableMemory } from "./memory/table-memory.ts";
-import { findHostname, isBroadRecord } from "./hostname-lookup.ts";
+import { findHostname, isBroadRecord, routePartsOf } from "./hostname-lookup.ts";
 import { RecentHosts } from "./recent-hosts.ts";
 import { type RegionCandidate, RegionCandidates } from "../pick/region-candidates.ts";
 import { viewOf } from "../pick/candidate-view.ts";
@@ -312,7 +312,7 @@ export class TableReader implements PickContext {
     if (isAppRoute(host)) return partsOfAppRoute(host);
     this.#begin();
     const hostname = findHostname(this.#hostnames, host);
-    const route = hostname === 0 ? null : this.#partsAt(hostname);
+    const route = hostname === 0 ? null : routePartsOf(this.memory, hostname);
     this.#epochs.advance(this.#reader);
     return route;
   }
@@ -322,7 +322,7 @@ export class TableReader implements PickContext {
     this.#begin();
     const hostname = this.#hostnameAt(host);
     const isBroad = hostname !== 0 && isBroadRecord(this.memory, hostname);
-    const route = isBroad ? this.#partsAt(hostname) : null;
+    const route = isBroad ? routePartsOf(this.memory, hostname) : null;
     this.#epochs.advance(this.#reader);
     return route;
   }
@@ -544,16 +544,6 @@ export class TableReader implements PickContext {
       this.#recent.keep(host, hostname);
     }
     return hostname;
-  }
-
-  #partsAt(hostname: number): RouteParts | null {
-    const { words } = this.memory;
-    const route = loadAcquire(words, hostname + HOSTNAME.route);
-    if (route < 0) return null;
-    const app = appOfRoute(words, route);
-    const service =
-      route === app ? null : textOfName(this.memory, words[route + ROUTE.service] as number);
-    return { appId: readText(this.memory, app + APP.text), service };
   }
 
   #candidateAt(at: number): Candidate {

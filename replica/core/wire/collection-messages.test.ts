@@ -90,7 +90,7 @@ test("the stamp only appends bytes to Corrosion's SyncStart, and other trailing 
   expect(long.subarray(0, short.length)).toEqual(short);
   expect(decodeSyncStart(long)).toEqual({ ok: true, value: { ...plain, collection } });
   // Version 0.8 also sets the bits 1 and 128 in the last byte.
-  expect(decodeSyncStart(long.with(-1, 129))).toEqual(decodeSyncStart(long));
+  expect(decodeSyncStart(long.with(long.length - 1, 129))).toEqual(decodeSyncStart(long));
   expect(decodeSyncStart(long.subarray(0, -1))).toEqual({ ok: true, value: plain });
   expect(decodeSyncStart(long.fill(7, short.length))).toEqual({ ok: true, value: plain });
 });

@@ -6,7 +6,7 @@ import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
-import { Cluster } from "../support/cluster-fixture.ts";
+import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { globalListeners } from "../support/global-fixture.ts";
@@ -113,6 +113,40 @@ describe("in two regions", () => {
     }
   });
 });
+
+test.each(["member", "home"])(
+  "a restricted host's site is approved while only %s runs the previous release",
+  async (earlier) => {
+    const buildOf = (name: string) => ({ name, ...(name === earlier && old) });
+    const config = { sources: { files: { path: "sites" } } };
+    const cluster = await Cluster.create([
+      { ...buildOf("member"), kind: "edge" },
+      { ...buildOf("home"), kind: "restricted", bootstrap: ["member"], config },
+    ]);
+    onTestFinished(() => cluster.close());
+    const [member, home] = [cluster.host("member"), cluster.host("home")];
+    const site = { hostnames: "wiki.test", backends: (await cluster.startMachine("wiki")).address };
+    mkdirSync(join(home.folder, "sites"));
+    writeFileSync(join(home.folder, "sites/wiki.json"), JSON.stringify({ sites: [site] }));
+    await cluster.start("member", "home");
+    // Without a relay, the host needs a grant for its machine's address.
+    const grant = { apps: ["wiki.test"], networks: ["127.0.0.1"] };
+    await until(
+      "the grant is stored",
+      async () => (await member.api("PUT", "/v1/grants/hosts/home", grant)).status === 200,
+    );
+    const succeeds = (host: TestHost, line: string, text: string) => async () => {
+      const { code, stdout } = await callPatina([...line.split(" "), "--config", host.configFile]);
+      return code === 0 && stdout.includes(text);
+    };
+    await until("the host names the command", succeeds(home, "status", "grants approve home"));
+    await until(
+      "the member approves",
+      succeeds(member, "grants approve home --app wiki.test --yes", "wiki.test"),
+    );
+    await member.routes("wiki.test", "wiki");
+  },
+);
 
 test(
   "an edge of either version loses no request or download while a host of the other version is replaced",

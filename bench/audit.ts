@@ -7,9 +7,9 @@ import { randomUUID } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Store } from "../replica/store/store.ts";
-import { encodeSyncMessage } from "../replica/core/wire/sync-messages.ts";
-import type { CollectionMessage } from "../replica/core/collection/messages.ts";
+import { Store } from "#replica/store/store.ts";
+import { encodeSyncMessage } from "#replica/core/wire/sync-messages.ts";
+import type { CollectionMessage } from "#replica/core/collection/messages.ts";
 import type { Bench, BenchContext, Sample } from "./support/measure.ts";
 import { storeOptionsOf } from "./support/store.ts";
 

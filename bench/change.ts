@@ -8,7 +8,7 @@
  */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { rootFolder } from "../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import { percentile, type Bench, type BenchContext, type Sample } from "./support/measure.ts";
 import { LocalCluster, sleep, type Host, type HostSpec } from "./support/local-cluster.ts";
 

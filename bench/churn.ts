@@ -7,11 +7,11 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setImmediate as nextIteration } from "node:timers/promises";
-import { crsqlitePath, sqlDeadlinePath } from "../scripts/setup/paths.js";
-import { readSchemaFiles } from "../proxy/process/replicas/schema-sources.ts";
-import { EPOCHS_PER_RETENTION } from "../replica/core/collection/collector.ts";
-import { Store } from "../replica/store/store.ts";
-import type { Statement } from "../replica/types.ts";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import { EPOCHS_PER_RETENTION } from "#replica/core/collection/collector.ts";
+import { Store } from "#replica/store/store.ts";
+import type { Statement } from "#replica/types.ts";
 import type { Bench, BenchContext, Sample } from "./support/measure.ts";
 
 const QUANTITIES = [

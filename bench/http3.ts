@@ -6,9 +6,9 @@
  */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../cli/demo/ports.ts";
-import { Http3Client, type LoadOptions } from "../tests/peers/http3/clients.ts";
-import { findPeerProblem } from "../tests/support/peer-catalog.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { Http3Client, type LoadOptions } from "#tests/peers/http3/clients.ts";
+import { findPeerProblem } from "#tests/support/peer-catalog.ts";
 import { LocalCluster, sleep } from "./support/local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "./support/measure.ts";
 import { findRivals } from "./proxy/installed.ts";

@@ -7,9 +7,9 @@
  * write latency in a mixed cluster (`mixed-cluster.ts`). `--only loopback` and `--only cluster`
  * select one of the two parts.
  */
-import type { QuicTransportOptions } from "../replica/driver/quic/options.ts";
-import { createTestCertificates, openPair } from "../replica/driver/quic/transport-fixture.ts";
-import type { BiStream } from "../replica/types.ts";
+import type { QuicTransportOptions } from "#replica/driver/quic/options.ts";
+import { createTestCertificates, openPair } from "#replica/driver/quic/transport-fixture.ts";
+import type { BiStream } from "#replica/types.ts";
 import {
   percentile,
   type Bench,

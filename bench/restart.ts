@@ -12,9 +12,9 @@ import {
   loadTableImage,
   saveTableImage,
   tableFileOf,
-} from "../proxy/table-builder/saved-table/table-file.ts";
-import { RoutingTable } from "../routing/routing-table.ts";
-import { allocateSharedTable } from "../routing/table/shared-table.ts";
+} from "#proxy/table-builder/saved-table/table-file.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { allocateSharedTable } from "#routing/table/shared-table.ts";
 import {
   LocalCluster,
   machineOn,

@@ -6,8 +6,8 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Pool } from "undici";
 import { restrictedMachineId } from "#model/rows/grants.ts";
-import { sentMachine, SimulatedHost } from "../proxy/control/hosts/uplink/host-fixture.ts";
-import { untilTrue } from "../tests/support/request-fixture.ts";
+import { sentMachine, SimulatedHost } from "#proxy/control/hosts/uplink/host-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { type Change, Changes, last, MACHINE, TableUpdates } from "./change.ts";
 import { ADMIN_HEADERS } from "./support/admin-token.ts";
 import {

@@ -8,7 +8,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { request } from "undici";
-import { Traffic } from "../cli/demo/load.ts";
+import { Traffic } from "#cli/demo/load.ts";
 import {
   LocalCluster,
   machineOn,

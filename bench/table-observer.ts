@@ -11,7 +11,7 @@
  * The line format is `in-table <nanoseconds> <machine id> <address or state>`.
  */
 import { writeSync } from "node:fs";
-import { RoutingTable } from "../routing/routing-table.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
 
 const prototype = RoutingTable.prototype;
 // oxlint-disable-next-line typescript/unbound-method -- it is called with the table below.

@@ -27,8 +27,8 @@ import { remark } from "./terminal/output.ts";
 import { addObjectCommands } from "./commands/definitions/object-commands.ts";
 import { addPatinaCommands } from "./commands/definitions/patina-commands.ts";
 import { addStartCommands } from "./commands/definitions/start-commands.ts";
-import { enablePackageCache } from "../scripts/setup/package-cache.js";
-import { EXIT_SETUP_FAILED, SetupError } from "../scripts/setup/report.js";
+import { enablePackageCache } from "#scripts/setup/package-cache.js";
+import { EXIT_SETUP_FAILED, SetupError } from "#scripts/setup/report.js";
 import { serviceUserHint, switchToServiceUser } from "./config/system-host.ts";
 import { pathFlag } from "./config/typed-path.ts";
 import { addToolingCommands } from "./commands/definitions/tooling-commands.ts";
@@ -92,7 +92,7 @@ export async function main(argv: readonly string[]): Promise<number> {
   } catch (error) {
     // Commander has already printed its message. `--help` and `--version` exit with 0.
     if (error instanceof CommanderError && error.exitCode === 0) return 0;
-    const { exitCodeOf } = await import("../proxy/process/exit-code-of.ts");
+    const { exitCodeOf } = await import("#proxy/process/exit-code-of.ts");
     if (error instanceof CommanderError) {
       const [file] = argv.filter((word) => word.endsWith(".toml"));
       if (error.code === "commander.excessArguments" && file !== undefined) {

@@ -22,11 +22,11 @@ import { shareAddonPath } from "./process/shared-addon.ts";
 import { prioritizeRequests } from "./process/thread-priority.ts";
 import { createThreadLog } from "./process/threads/thread-log.ts";
 import { followCommands, type CommandHandlers } from "./process/supervisor-commands.ts";
-import { shareQuicheLoads } from "../replica/driver/quic/backends/quiche-binding.ts";
-import { BoundListeners } from "../watchdog/bound-listeners.ts";
-import { startProcessLog } from "../watchdog/log/process-log.ts";
-import { writeText } from "../watchdog/write-line.ts";
-import { shareConditions } from "../watchdog/process-conditions.ts";
+import { shareQuicheLoads } from "#replica/driver/quic/backends/quiche-binding.ts";
+import { BoundListeners } from "#watchdog/bound-listeners.ts";
+import { startProcessLog } from "#watchdog/log/process-log.ts";
+import { writeText } from "#watchdog/write-line.ts";
+import { shareConditions } from "#watchdog/process-conditions.ts";
 
 /** Interval of a timer that only keeps the process alive. Any large value works. */
 const KEEP_ALIVE_MS = 3_600_000;

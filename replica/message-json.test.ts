@@ -8,7 +8,7 @@ import {
   hostileBytes,
   readVectors,
   TS,
-} from "../tests/support/wire-fixtures.ts";
+} from "#tests/support/wire-fixtures.ts";
 import { encodeChange } from "./core/wire/changeset-codec.ts";
 import { encodeSyncMessage } from "./core/wire/sync-messages.ts";
 import { encodeUniPayload } from "./core/wire/uni-payload.ts";

@@ -2,7 +2,7 @@
 import { copyFileSync, rmSync } from "node:fs";
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
-import { freePorts } from "../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { pathOf, removeHosts, startHost, type Host } from "./replica-fixture.ts";
 
 afterEach(removeHosts);

@@ -1,6 +1,6 @@
 /** Tests quarantined versions with real replicas on loopback. */
 import { afterEach, expect, test } from "vitest";
-import { until } from "../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { removeHosts, startHost } from "./replica-fixture.ts";
 
 afterEach(removeHosts);

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { sendAdminRequest } from "./admin/admin-client.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import type { VersionName } from "./core/quarantine.ts";

@@ -17,9 +17,9 @@ import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { createPrng } from "#base/prng.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { freePorts } from "../cli/demo/ports.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../scripts/setup/paths.js";
-import { roundsOf } from "../tests/support/rounds.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { CHUNK_BYTES_DEFAULT } from "./core/wire/chunker.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import {

@@ -1,5 +1,5 @@
 /** The options, callbacks and counters of a `RoutingTable`. */
-import type { Watermark } from "../replica/types.ts";
+import type { Watermark } from "#replica/types.ts";
 import type { SharedTablePlan } from "./table/shared-table.ts";
 import type { EdgeLocation, OwnListener, RowChange, StreamNumber, TableRow } from "./types.ts";
 

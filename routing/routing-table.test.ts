@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import type { ChangeStreamEvent } from "../replica/types.ts";
+import type { ChangeStreamEvent } from "#replica/types.ts";
 import {
   allocateSharedTable,
   attachReader,

@@ -17,7 +17,7 @@
  */
 import { protocolSuffix } from "#model/rows/http-protocols.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
-import type { ActorId, ChangeStreamEvent, Watermark } from "../replica/types.ts";
+import type { ActorId, ChangeStreamEvent, Watermark } from "#replica/types.ts";
 import { TableAutostart } from "./autostart/table-autostart.ts";
 import { DirectoryWriter } from "./directory/directory-writer.ts";
 import { DenySet, isDown, targetOf } from "./quarantine/deny-set.ts";

@@ -1,5 +1,5 @@
 /** Builds change stream rows for test machines and apps. */
-import type { ChangeStreamEvent } from "../replica/types.ts";
+import type { ChangeStreamEvent } from "#replica/types.ts";
 import type { RowChange } from "./types.ts";
 
 export interface MachineFacts {

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
-import { IS_FULL } from "../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { RoutingTable } from "./routing-table.ts";
 import { TableMemory } from "./table/memory/table-memory.ts";
 import {

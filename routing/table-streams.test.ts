@@ -1,7 +1,7 @@
 /** Tests a routing table that is fed by two change streams against a reference model of both. */
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { IS_FULL } from "../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { ImageLoad } from "./table/memory/table-image.ts";
 import { RoutingTable } from "./routing-table.ts";
 import { allocateSharedTable, NextTable, planOfNextBuilder } from "./table/shared-table.ts";

@@ -4,7 +4,7 @@
  */
 import type { SourceChoice } from "#model/rows/source-address.ts";
 import type { TcpMode } from "#model/rows/tcp-claims.ts";
-import type { RowChange } from "../replica/types.ts";
+import type { RowChange } from "#replica/types.ts";
 
 /** Geographic coordinates in degrees. North and east are positive. */
 export interface Coordinates {

@@ -10,7 +10,7 @@ import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
-import { describeMissingRequirements, sandboxCommand } from "../../tests/network/lab/sandbox.ts";
+import { describeMissingRequirements, sandboxCommand } from "#tests/network/lab/sandbox.ts";
 import { findRivals, versionOf } from "../proxy/installed.ts";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
 import { selectNames } from "../support/name-flags.ts";

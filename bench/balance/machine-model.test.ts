@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { EventQueue } from "../../replica/sim/event-queue.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
 import { drawArrivals } from "./arrivals.ts";
 import { MachineModel } from "./machine-model.ts";
 import { SCENARIOS } from "./scenarios.ts";

@@ -5,9 +5,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import { createPrng } from "#base/prng.ts";
-import { run } from "../../tests/network/lab/namespace.ts";
-import { Network } from "../../tests/network/lab/network.ts";
-import { assertInSandbox } from "../../tests/network/lab/sandbox.ts";
+import { run } from "#tests/network/lab/namespace.ts";
+import { Network } from "#tests/network/lab/network.ts";
+import { assertInSandbox } from "#tests/network/lab/sandbox.ts";
 import { drawArrivals } from "./arrivals.ts";
 import { EdgeClient } from "./edge-client.ts";
 import type { ProxyName, Scores } from "./figures.ts";

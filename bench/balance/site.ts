@@ -1,10 +1,10 @@
 /** Creates hosts in the network lab: the local edges, and a worker host at each distance from them. */
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { Host, type HostName } from "../../tests/network/lab/host.ts";
-import type { Network } from "../../tests/network/lab/network.ts";
-import { SANDBOX_DIRECTORY } from "../../tests/network/lab/sandbox.ts";
-import { send } from "../../tests/support/request-fixture.ts";
+import { Host, type HostName } from "#tests/network/lab/host.ts";
+import type { Network } from "#tests/network/lab/network.ts";
+import { SANDBOX_DIRECTORY } from "#tests/network/lab/sandbox.ts";
+import { send } from "#tests/support/request-fixture.ts";
 import type { HostCommand } from "./machine-host.ts";
 import type { MachineSpec, Scenario } from "./scenario.ts";
 import { RTT_MS } from "./scenarios.ts";

@@ -1,6 +1,6 @@
 /** Sends each request of a scenario when it is due, whatever happened to earlier requests. */
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
-import { poll } from "../../tests/support/request-fixture.ts";
+import { poll } from "#tests/support/request-fixture.ts";
 import type { Arrival } from "./arrivals.ts";
 import type { EdgeClient } from "./edge-client.ts";
 import type { Scenario } from "./scenario.ts";

@@ -6,7 +6,7 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import { sleep, type Host } from "../support/local-cluster.ts";
 import { rounded, type Bench, type BenchContext, type Sample } from "../support/measure.ts";
 import { waitUntil } from "../platform/measurement.ts";

@@ -5,7 +5,7 @@
  * `--against COMMIT` runs an earlier commit at the same time, so that both are affected by the same noise.
  */
 import { readFileSync } from "node:fs";
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import { type Changes, last, startEdges } from "../change.ts";
 import { sleep } from "../support/local-cluster.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../support/measure.ts";

@@ -1,6 +1,6 @@
 /** Runs an edge, and optionally worker hosts, from one commit, and moves their machines. */
 import { Pool } from "undici";
-import { VERSION_HEADER } from "../../replica/api/routes/wait-route.ts";
+import { VERSION_HEADER } from "#replica/api/routes/wait-route.ts";
 import { ADMIN_HEADERS, ADMIN_JSON_HEADERS } from "../support/admin-token.ts";
 import { type Host, LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";

@@ -5,7 +5,7 @@
  * Flags: `--corrosion BINARY` (or `PATINA_CORROSION_BIN`), `--seconds N` of single writes per turn,
  * `--transactions N` per turn of the write rate, `--rows N` to catch up on, and `--warm-up SECONDS`.
  */
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import { positiveFlag } from "../platform/platform.ts";
 import { fillCompileCache } from "../proxy/earlier-edge.ts";
 import { versionOf } from "../proxy/installed.ts";

@@ -3,8 +3,8 @@ import { execFile } from "node:child_process";
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { rootFolder } from "../../scripts/setup/paths.js";
-import { pathInTree } from "../../tests/support/tested-code.ts";
+import { rootFolder } from "#scripts/setup/paths.js";
+import { pathInTree } from "#tests/support/tested-code.ts";
 import { buildEarlierEdge } from "../proxy/earlier-edge.ts";
 
 /**

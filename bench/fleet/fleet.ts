@@ -7,8 +7,8 @@
  * or 60 for slow machines). The stack `released` is Patina 0.5 with the relay, and runs only if --rival names it.
  */
 import { join } from "node:path";
-import { describeMissingRequirements } from "../../tests/network/lab/sandbox.ts";
-import { RELEASES } from "../../tests/support/earlier-tree.ts";
+import { describeMissingRequirements } from "#tests/network/lab/sandbox.ts";
+import { RELEASES } from "#tests/support/earlier-tree.ts";
 import { findRivals } from "../proxy/installed.ts";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
 import { selectNames } from "../support/name-flags.ts";

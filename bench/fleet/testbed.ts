@@ -1,9 +1,9 @@
 /** The network, the hosts and the machines, which are the same for every stack. */
 import { join } from "node:path";
-import { Host, type HostName } from "../../tests/network/lab/host.ts";
-import { Network } from "../../tests/network/lab/network.ts";
-import { assertInSandbox, SANDBOX_DIRECTORY } from "../../tests/network/lab/sandbox.ts";
-import { send } from "../../tests/support/request-fixture.ts";
+import { Host, type HostName } from "#tests/network/lab/host.ts";
+import { Network } from "#tests/network/lab/network.ts";
+import { assertInSandbox, SANDBOX_DIRECTORY } from "#tests/network/lab/sandbox.ts";
+import { send } from "#tests/support/request-fixture.ts";
 import { nameOf } from "../platform/workload.ts";
 import { childrenOf } from "../support/process-figures.ts";
 import type { MachineAction } from "./machine-host.ts";

@@ -4,7 +4,7 @@
  * Apps are numbered by popularity, and have two machines each. Half of the apps have both in one region,
  * on different hosts. The others have one in each of two regions, so they fail over between regions.
  */
-import type { HostName } from "../../tests/network/lab/host.ts";
+import type { HostName } from "#tests/network/lab/host.ts";
 
 export const REGIONS = ["ams", "iad", "sin"] as const;
 export type Region = (typeof REGIONS)[number];

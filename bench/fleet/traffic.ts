@@ -2,7 +2,7 @@
 import { Agent, request } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createPrng } from "#base/prng.ts";
-import { PORTS } from "../../tests/network/lab/host.ts";
+import { PORTS } from "#tests/network/lab/host.ts";
 import { createZipf, hostnameOf } from "../platform/workload.ts";
 import type { Testbed } from "./testbed.ts";
 import { type Region, REGIONS, regionsOf } from "./topology.ts";

@@ -1,5 +1,5 @@
 /** Defines the quantities of the footprint benchmark, and renders their table. */
-import { RELEASES } from "../../tests/support/earlier-tree.ts";
+import { RELEASES } from "#tests/support/earlier-tree.ts";
 import { type BenchReport, describeSpread } from "../support/measure.ts";
 import { capitalize, markdownTable, requireFigure, withUnit } from "../support/result-tables.ts";
 

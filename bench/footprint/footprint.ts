@@ -16,8 +16,8 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { rootFolder } from "../../scripts/setup/paths.js";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { rootFolder } from "#scripts/setup/paths.js";
+import { freePorts } from "#cli/demo/ports.ts";
 import {
   type Bench,
   type BenchContext,

@@ -6,9 +6,9 @@ import { execFile } from "node:child_process";
 import * as fs from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { findOnPath } from "../../scripts/setup/command.js";
-import { cacheFolder, platformName, rootFolder } from "../../scripts/setup/paths.js";
-import { earlierTree } from "../../tests/support/earlier-tree.ts";
+import { findOnPath } from "#scripts/setup/command.js";
+import { cacheFolder, platformName, rootFolder } from "#scripts/setup/paths.js";
+import { earlierTree } from "#tests/support/earlier-tree.ts";
 
 export interface Install {
   readonly name: string;

@@ -11,8 +11,8 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "undici";
-import { Cluster, createNetwork } from "../../tests/peers/kubernetes/cluster.ts";
-import { Edge, LAB_VALUES } from "../../tests/peers/kubernetes/edge.ts";
+import { Cluster, createNetwork } from "#tests/peers/kubernetes/cluster.ts";
+import { Edge, LAB_VALUES } from "#tests/peers/kubernetes/edge.ts";
 import {
   gateway,
   GATEWAYS,
@@ -20,9 +20,9 @@ import {
   ROUTES,
   SERVICES,
   SLICES,
-} from "../../tests/peers/kubernetes/manifests.ts";
-import { run } from "../../tests/network/lab/namespace.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+} from "#tests/peers/kubernetes/manifests.ts";
+import { run } from "#tests/network/lab/namespace.ts";
+import { until } from "#tests/support/request-fixture.ts";
 
 const [routeCount = 0, hostCount = 0, runs = 0] = process.argv.slice(2).map(Number);
 const ADDRESSES = ["198.18.0.1", "198.18.0.2"] as const;

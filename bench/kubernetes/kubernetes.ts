@@ -3,7 +3,7 @@
  * the method.
  */
 import { join } from "node:path";
-import { runSandboxed } from "../../tests/peers/kubernetes/sandboxed.ts";
+import { runSandboxed } from "#tests/peers/kubernetes/sandboxed.ts";
 import { type Bench, type BenchContext, percentile, type Sample } from "../support/measure.ts";
 
 const CHANGES = { endpoint: "a changed EndpointSlice", route: "a new route" } as const;

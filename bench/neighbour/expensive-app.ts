@@ -3,10 +3,10 @@
  * the shapes that the two-customer fuzzer knows. The known worst cases are added whatever the timing selects.
  */
 import { createPrng } from "#base/prng.ts";
-import { TestClient } from "../../proxy/testing/test-client.ts";
-import { COSTLY_HEADERS, COSTLY_TARGETS } from "../../tests/fuzz/tenants/awkward-requests.ts";
-import { largestValues } from "../../tests/fuzz/tenants/hostile-settings.ts";
-import { Vocabulary } from "../../tests/fuzz/tenants/vocabulary.ts";
+import { TestClient } from "#proxy/testing/test-client.ts";
+import { COSTLY_HEADERS, COSTLY_TARGETS } from "#tests/fuzz/tenants/awkward-requests.ts";
+import { largestValues } from "#tests/fuzz/tenants/hostile-settings.ts";
+import { Vocabulary } from "#tests/fuzz/tenants/vocabulary.ts";
 import { type Host, sleep } from "../support/local-cluster.ts";
 import { KNOWN_CASES } from "./known-cases.ts";
 

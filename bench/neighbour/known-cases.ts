@@ -1,6 +1,6 @@
 /** Lists the most expensive rules and requests that are known. Every run of the benchmark measures them. */
-import { COSTLY_HEADERS } from "../../tests/fuzz/tenants/awkward-requests.ts";
-import { DEEP_PATH, valueRegexRules } from "../../tests/fuzz/tenants/hostile-settings.ts";
+import { COSTLY_HEADERS } from "#tests/fuzz/tenants/awkward-requests.ts";
+import { DEEP_PATH, valueRegexRules } from "#tests/fuzz/tenants/hostile-settings.ts";
 
 interface KnownCase {
   readonly name: string;

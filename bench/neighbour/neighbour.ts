@@ -9,8 +9,8 @@
  * phases: the expensive app is idle, it receives its most expensive request, and it also changes. A run
  * repeats them for each expensive case, and reports the worst value of each figure.
  */
-import { TestClient, type TestResponse } from "../../proxy/testing/test-client.ts";
-import { send, until } from "../../tests/support/request-fixture.ts";
+import { TestClient, type TestResponse } from "#proxy/testing/test-client.ts";
+import { send, until } from "#tests/support/request-fixture.ts";
 import { ADMIN_HEADERS, ADMIN_JSON_HEADERS } from "../support/admin-token.ts";
 import {
   type Host,

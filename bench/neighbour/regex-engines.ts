@@ -7,9 +7,9 @@ import { createRequire } from "node:module";
 import { resolve } from "node:path";
 import { RE2JS } from "re2js";
 import { createPrng } from "#base/prng.ts";
-import { AppRegexes } from "../../routing/rules/app-regexes.ts";
-import { toSymbols } from "../../routing/rules/regex/character-sets.ts";
-import { scan } from "../../routing/rules/regex/dfa.ts";
+import { AppRegexes } from "#routing/rules/app-regexes.ts";
+import { toSymbols } from "#routing/rules/regex/character-sets.ts";
+import { scan } from "#routing/rules/regex/dfa.ts";
 
 /** Compiles expressions to a function that returns whether any matches, or returns null to reject them. */
 type Engine = (sources: string[]) => ((text: string) => boolean) | null;

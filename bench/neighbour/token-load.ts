@@ -3,7 +3,7 @@
  * default quotas. A deploy publishes a machine, waits until the edge routes to it, and removes it.
  */
 import { Pool } from "undici";
-import { get, send, until, untilTrue } from "../../tests/support/request-fixture.ts";
+import { get, send, until, untilTrue } from "#tests/support/request-fixture.ts";
 import { ADMIN_TOKEN } from "../support/admin-token.ts";
 import { type Host, type LocalCluster, machineOn, sleep } from "../support/local-cluster.ts";
 import { type BenchContext, percentile, type Sample } from "../support/measure.ts";

@@ -7,8 +7,8 @@ import {
   IN_FLIGHT_SCENARIOS,
   MACHINE_TIME_MS,
   STEADY_SCENARIOS,
-} from "../../tests/network/failover-scenarios.ts";
-import { PARTITION_SCENARIOS, runPartition } from "../../tests/network/partition-scenarios.ts";
+} from "#tests/network/failover-scenarios.ts";
+import { PARTITION_SCENARIOS, runPartition } from "#tests/network/partition-scenarios.ts";
 import type { FigureSpec } from "../support/measure.ts";
 
 export interface Measurement {

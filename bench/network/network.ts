@@ -7,7 +7,7 @@
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { describeMissingRequirements, sandboxCommand } from "../../tests/network/lab/sandbox.ts";
+import { describeMissingRequirements, sandboxCommand } from "#tests/network/lab/sandbox.ts";
 import { type Bench, type BenchContext, rounded, type Sample } from "../support/measure.ts";
 import { type Measurement, MEASUREMENTS } from "./measurements.ts";
 

@@ -1,8 +1,8 @@
 /** Fills databases by merging changesets, as replication does. */
 import { statSync } from "node:fs";
-import type { ApplyJob } from "../../replica/store/merge/apply.ts";
-import { Store } from "../../replica/store/store.ts";
-import type { Changeset } from "../../replica/types.ts";
+import type { ApplyJob } from "#replica/store/merge/apply.ts";
+import { Store } from "#replica/store/store.ts";
+import type { Changeset } from "#replica/types.ts";
 import { storeOptionsOf } from "../support/store.ts";
 
 /**

@@ -10,10 +10,10 @@
 import { existsSync, mkdirSync, renameSync, rmSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { request } from "undici";
-import { tableFileOf } from "../../proxy/table-builder/saved-table/table-file.ts";
-import { takeCheckpoint } from "../../replica/checkpoints/checkpoints.ts";
-import { checkpointsSection } from "../../replica/config.ts";
-import { earlierTree } from "../../tests/support/earlier-tree.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
+import { takeCheckpoint } from "#replica/checkpoints/checkpoints.ts";
+import { checkpointsSection } from "#replica/config.ts";
+import { earlierTree } from "#tests/support/earlier-tree.ts";
 import { LocalCluster, sleep, type Host, type HostSpec } from "../support/local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
 import {

@@ -5,8 +5,8 @@
  * does. Each machine has one service and
  * one check, and an app's machines are spread over a few regions.
  */
-import { packKey } from "../../replica/core/wire/packed-key.ts";
-import type { ActorId, ColumnChange, FullChangeset, SqlValue } from "../../replica/types.ts";
+import { packKey } from "#replica/core/wire/packed-key.ts";
+import type { ActorId, ColumnChange, FullChangeset, SqlValue } from "#replica/types.ts";
 import { hash, idOf } from "../table/rows.ts";
 
 export interface PlatformSize {

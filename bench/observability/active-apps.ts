@@ -6,7 +6,7 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { Client } from "undici";
-import type { UsagePage } from "../../proxy/usage/usage-types.ts";
+import type { UsagePage } from "#proxy/usage/usage-types.ts";
 import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { type Host, LocalCluster, sleep } from "../support/local-cluster.ts";
 import type { BenchContext, FigureSpec, Sample } from "../support/measure.ts";

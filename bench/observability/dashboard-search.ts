@@ -3,8 +3,8 @@
  * with an empty browser cache until the app is shown. The search text matches only the last app and
  * is not a complete name, so every table is scanned.
  */
-import { launchBrowser } from "../../tests/peers/dashboard/browser-fixture.ts";
-import { chromium } from "../../tests/peers/http2/chromium.ts";
+import { launchBrowser } from "#tests/peers/dashboard/browser-fixture.ts";
+import { chromium } from "#tests/peers/http2/chromium.ts";
 import { ADMIN_HEADERS, ADMIN_TOKEN } from "../support/admin-token.ts";
 import { LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext, FigureSpec, Sample } from "../support/measure.ts";

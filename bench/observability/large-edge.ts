@@ -8,8 +8,8 @@
 import { copyFileSync, mkdtempSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { untilTrue } from "../../tests/support/request-fixture.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import {
   type Host,
   type HostSpec,

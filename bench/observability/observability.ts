@@ -4,7 +4,7 @@
  * Flags: `--only PARTS` (comma-separated: `active-apps`, `dashboard`, `cpu`), `--apps N`,
  * `--active N`, `--machines N` for the dashboard, and `--seconds N` of load per side and run.
  */
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import type { Bench, BenchContext, Sample } from "../support/measure.ts";
 import { fillCompileCache } from "../proxy/earlier-edge.ts";
 import { ACTIVE_APPS_FIGURES, measureActiveApps } from "./active-apps.ts";

@@ -9,10 +9,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "node:tls";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { NO_ADDRESS } from "#model/rows/grants.ts";
-import { configOf } from "../../cli/commands/client/targets.ts";
-import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
-import { SimulatedHost } from "../../proxy/control/hosts/uplink/host-fixture.ts";
-import { OUTBOUND_SERVER_NAME } from "../../proxy/relay/protocol.ts";
+import { configOf } from "#cli/commands/client/targets.ts";
+import { createRestrictedCredentials } from "#proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
+import { SimulatedHost } from "#proxy/control/hosts/uplink/host-fixture.ts";
+import { OUTBOUND_SERVER_NAME } from "#proxy/relay/protocol.ts";
 
 type Credentials = Awaited<ReturnType<typeof createRestrictedCredentials>>;
 

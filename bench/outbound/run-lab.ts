@@ -7,12 +7,12 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Pool } from "undici";
-import { type Host, PORTS } from "../../tests/network/lab/host.ts";
-import { Namespace } from "../../tests/network/lab/namespace.ts";
-import { Network } from "../../tests/network/lab/network.ts";
-import { assertInSandbox } from "../../tests/network/lab/sandbox.ts";
-import { joinOutboundOnly, startSecureCluster } from "../../tests/network/lab/secure-cluster.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+import { type Host, PORTS } from "#tests/network/lab/host.ts";
+import { Namespace } from "#tests/network/lab/namespace.ts";
+import { Network } from "#tests/network/lab/network.ts";
+import { assertInSandbox } from "#tests/network/lab/sandbox.ts";
+import { joinOutboundOnly, startSecureCluster } from "#tests/network/lab/secure-cluster.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { startCpuMeter, treeMemoryKiB, waitUntilQuiet } from "../proxy/process-tree.ts";
 import {
   createHost,

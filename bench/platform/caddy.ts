@@ -9,7 +9,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { request } from "undici";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { PROXY_CORE } from "../proxy/pinning.ts";
 import { start } from "../proxy/programs.ts";
 import { batchReloads } from "./batches.ts";

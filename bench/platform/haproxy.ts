@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { PROXY_CORE } from "../proxy/pinning.ts";
 import { start } from "../proxy/programs.ts";
 import { fillTemplate, type Stage } from "./stage.ts";

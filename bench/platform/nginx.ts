@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { sleep } from "../support/local-cluster.ts";
 import { childrenOf } from "../support/process-figures.ts";
 import { nginxCommand, versionOf } from "../proxy/installed.ts";

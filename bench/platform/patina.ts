@@ -5,11 +5,11 @@
  * real cluster. In the PUT mode, the edge is the only host and receives the changes through its own API.
  */
 import { join } from "node:path";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { rootFolder } from "../../scripts/setup/paths.js";
-import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
-import { printRecord } from "../../proxy/certificates/records.ts";
-import { seal } from "../../proxy/certificates/sealed-key.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { rootFolder } from "#scripts/setup/paths.js";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
+import { printRecord } from "#proxy/certificates/records.ts";
+import { seal } from "#proxy/certificates/sealed-key.ts";
 import { LocalCluster, type Host, type HostSpec } from "../support/local-cluster.ts";
 import { fillCompileCache } from "../proxy/earlier-edge.ts";
 import { pinnedTo, PROXY_CORE } from "../proxy/pinning.ts";

@@ -3,7 +3,7 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import type { BenchContext } from "../support/measure.ts";
 import { LOAD_CORE, pinSelf } from "../proxy/pinning.ts";
 import { startUntilLine } from "../proxy/programs.ts";

@@ -11,7 +11,7 @@
  *
  * Flags: `--against REVISION`, `--case NAMES` (comma-separated), `--seconds N` per case, side and run.
  */
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import {
   describeResult,
   estimateMean,

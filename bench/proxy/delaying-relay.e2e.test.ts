@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { afterEach, expect, test } from "vitest";
-import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { startRelay } from "./delaying-relay.ts";
 
 const stack = new TestStack();

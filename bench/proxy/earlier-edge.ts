@@ -10,9 +10,9 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { ADDON_OFF, rootFolder, socketsAddonPath } from "../../scripts/setup/paths.js";
-import { pathInTree } from "../../tests/support/tested-code.ts";
-import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
+import { ADDON_OFF, rootFolder, socketsAddonPath } from "#scripts/setup/paths.js";
+import { pathInTree } from "#tests/support/tested-code.ts";
+import { earlierTree, RELEASES } from "#tests/support/earlier-tree.ts";
 
 /** The code that an edge runs. */
 export interface EdgeBuild {

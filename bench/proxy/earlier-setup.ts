@@ -6,8 +6,8 @@
  */
 import { existsSync } from "node:fs";
 import { pathToFileURL } from "node:url";
-import { ADDON_OFF } from "../../scripts/setup/paths.js";
-import { pathInTree } from "../../tests/support/tested-code.ts";
+import { ADDON_OFF } from "#scripts/setup/paths.js";
+import { pathInTree } from "#tests/support/tested-code.ts";
 
 type Recipe = (options: { root: string; nodePath: string }) => Promise<string>;
 

@@ -3,7 +3,7 @@ import { createSecureServer, type ServerHttp2Stream } from "node:http2";
 import { connect, createServer, type AddressInfo, type Server } from "node:net";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 import { CASES, type Case } from "./cases.ts";
 import type { GeneratorSpec, LoadResult } from "./generator.ts";
 import { LOAD_CORE } from "./pinning.ts";

@@ -9,11 +9,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, type TLSSocket } from "node:tls";
-import {
-  type DataRange,
-  FrameReader,
-  type FrameHandler,
-} from "../../proxy/http2/core/frame-reader.ts";
+import { type DataRange, FrameReader, type FrameHandler } from "#proxy/http2/core/frame-reader.ts";
 import {
   FLAG,
   FRAME,
@@ -22,7 +18,7 @@ import {
   PREFACE,
   SETTING,
   WINDOW_BYTES,
-} from "../../proxy/http2/core/frames.ts";
+} from "#proxy/http2/core/frames.ts";
 import { headerLinesOf, hostOf } from "./cases.ts";
 import type { GeneratorSpec } from "./generator.ts";
 

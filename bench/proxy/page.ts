@@ -2,7 +2,7 @@
  * Measures how long a browser takes to load a page with 100 images at a 50 ms round trip, over
  * HTTP/2 and over HTTP/1.1 with its six connections.
  */
-import { chromium, textOfPage } from "../../tests/peers/http2/chromium.ts";
+import { chromium, textOfPage } from "#tests/peers/http2/chromium.ts";
 import { GET_HOST } from "./cases.ts";
 import { startRelay } from "./delaying-relay.ts";
 

@@ -17,7 +17,7 @@
  */
 import { writeFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import { HANDSHAKE, verifyHandshake } from "../support/handshake.ts";
 import { sleep } from "../support/local-cluster.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../support/measure.ts";

@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { request } from "undici";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { type HostSpec, LocalCluster, sleep } from "../support/local-cluster.ts";
 import {
   BODY_BYTES_BY_PATH,

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import {
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import type { BenchContext } from "../support/measure.ts";
 import { GET_HOST, GRPC_HOST, POST_HOST } from "./cases.ts";
 import {

@@ -9,9 +9,9 @@
  */
 import { createHash } from "node:crypto";
 import { createServer, type AddressInfo } from "node:net";
-import { HandleSocket } from "../../proxy/sockets/handle-socket.ts";
-import { NODE_SOCKETS } from "../../proxy/sockets/node-sockets.ts";
-import type { SocketHandle } from "../../proxy/sockets/types.ts";
+import { HandleSocket } from "#proxy/sockets/handle-socket.ts";
+import { NODE_SOCKETS } from "#proxy/sockets/node-sockets.ts";
+import type { SocketHandle } from "#proxy/sockets/types.ts";
 import { BODY_BYTES_BY_PATH } from "./cases.ts";
 
 /** Parser state of a connection. */

@@ -2,7 +2,7 @@ import { cpSync, mkdirSync, mkdtempDisposableSync, readFileSync } from "node:fs"
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import type { BenchReport, FigureSpec, Sample } from "../support/measure.ts";
 import { addTargets, FIGURES } from "../platform/figures.ts";
 import { FIGURES as FLEET_FIGURES, figuresOf, STACK_NAMES } from "../fleet/figures.ts";

@@ -7,7 +7,7 @@
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { rootFolder } from "../../scripts/setup/paths.js";
+import { rootFolder } from "#scripts/setup/paths.js";
 import { describeResult } from "../support/measure.ts";
 import { writeDocuments, type Results } from "./documents.ts";
 import { JOBS } from "./jobs.ts";

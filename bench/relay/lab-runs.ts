@@ -1,5 +1,5 @@
 /** Starts a lab's script in the sandbox, and yields one sample for each of its runs. */
-import { describeMissingRequirements } from "../../tests/network/lab/sandbox.ts";
+import { describeMissingRequirements } from "#tests/network/lab/sandbox.ts";
 import type { BenchContext, Sample } from "../support/measure.ts";
 import { startSandboxed } from "../support/sandboxed-script.ts";
 

@@ -2,10 +2,10 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Pool } from "undici";
-import { Host, type HostName } from "../../tests/network/lab/host.ts";
-import { run } from "../../tests/network/lab/namespace.ts";
-import type { Network } from "../../tests/network/lab/network.ts";
-import { SANDBOX_DIRECTORY } from "../../tests/network/lab/sandbox.ts";
+import { Host, type HostName } from "#tests/network/lab/host.ts";
+import { run } from "#tests/network/lab/namespace.ts";
+import type { Network } from "#tests/network/lab/network.ts";
+import { SANDBOX_DIRECTORY } from "#tests/network/lab/sandbox.ts";
 import { childrenOf } from "../support/process-figures.ts";
 
 /** Requests per second and their number. */

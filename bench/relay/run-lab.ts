@@ -6,11 +6,11 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Pool } from "undici";
-import { type Host, PORTS } from "../../tests/network/lab/host.ts";
-import { Network } from "../../tests/network/lab/network.ts";
-import { assertInSandbox } from "../../tests/network/lab/sandbox.ts";
-import { startSecureCluster } from "../../tests/network/lab/secure-cluster.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+import { type Host, PORTS } from "#tests/network/lab/host.ts";
+import { Network } from "#tests/network/lab/network.ts";
+import { assertInSandbox } from "#tests/network/lab/sandbox.ts";
+import { startSecureCluster } from "#tests/network/lab/secure-cluster.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { startCpuMeter, waitUntilQuiet } from "../proxy/process-tree.ts";
 import { percentile } from "../support/measure.ts";
 import {

@@ -1,7 +1,7 @@
 /** Lists the commands and dashboard views whose cost should not depend on the number of apps. */
 import { join } from "node:path";
-import { callPatina } from "../../tests/support/command-fixture.ts";
-import { send } from "../../tests/support/request-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
+import { send } from "#tests/support/request-fixture.ts";
 
 interface Target {
   readonly folder: string;

@@ -1,9 +1,9 @@
 /** Generates the databases of three regions and of their global cluster, without running a host. */
 import { randomBytes, X509Certificate } from "node:crypto";
-import { printRecord } from "../../proxy/certificates/records.ts";
-import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
-import type { FullChangeset } from "../../replica/types.ts";
-import { ownerOf, REGION_APPS } from "../../routing/regions/global-rows.ts";
+import { printRecord } from "#proxy/certificates/records.ts";
+import { makeCustomCertificate } from "#proxy/testing/custom-certificates.ts";
+import type { FullChangeset } from "#replica/types.ts";
+import { ownerOf, REGION_APPS } from "#routing/regions/global-rows.ts";
 import { actorOf, insertOf, type Row } from "../new-edge/platform.ts";
 
 export const REGIONS = ["ams", "iad", "syd"] as const;

@@ -1,9 +1,9 @@
 /** Measures edges without peers, on the regional databases that `three-regions.ts` leaves behind. */
 import { readFileSync, rmSync } from "node:fs";
-import { recordersOf } from "../../proxy/usage/usage-fixture.ts";
-import { allocateUsage } from "../../proxy/usage/usage-layout.ts";
-import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
-import { send, until } from "../../tests/support/request-fixture.ts";
+import { recordersOf } from "#proxy/usage/usage-fixture.ts";
+import { allocateUsage } from "#proxy/usage/usage-layout.ts";
+import { earlierTree, RELEASES } from "#tests/support/earlier-tree.ts";
+import { send, until } from "#tests/support/request-fixture.ts";
 import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { type Host, sleep } from "../support/local-cluster.ts";
 import { childrenOf } from "../support/process-figures.ts";

@@ -1,11 +1,11 @@
 /** Runs the edges of the scale benchmark at one size, and counts their stalls and wrong responses. */
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
-import { restoreDatabase } from "../../replica/database/backup.ts";
-import { globalListeners } from "../../tests/support/global-fixture.ts";
-import type { ConfigSections } from "../../tests/support/host-files.ts";
-import { send, until, untilTrue } from "../../tests/support/request-fixture.ts";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
+import { restoreDatabase } from "#replica/database/backup.ts";
+import { globalListeners } from "#tests/support/global-fixture.ts";
+import type { ConfigSections } from "#tests/support/host-files.ts";
+import { send, until, untilTrue } from "#tests/support/request-fixture.ts";
 import type { Host, HostSpec, LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";

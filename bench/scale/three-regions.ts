@@ -1,9 +1,9 @@
 /** Measures three regions at one size: their first publication, everyday work, and the loss and start of edges. */
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
-import { GLOBAL_SCHEMA } from "../../proxy/process/replicas/schema-sources.ts";
-import { rankOf } from "../../routing/regions/region-summary.ts";
-import { poll, send, untilTrue } from "../../tests/support/request-fixture.ts";
+import { GLOBAL_SCHEMA } from "#proxy/process/replicas/schema-sources.ts";
+import { rankOf } from "#routing/regions/region-summary.ts";
+import { poll, send, untilTrue } from "#tests/support/request-fixture.ts";
 import { fill } from "../new-edge/filled-store.ts";
 import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import { type Host, sleep } from "../support/local-cluster.ts";

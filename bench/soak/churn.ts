@@ -6,7 +6,7 @@
 import {
   type CustomCertificate,
   makeCustomCertificate,
-} from "../../proxy/testing/custom-certificates.ts";
+} from "#proxy/testing/custom-certificates.ts";
 import { ADMIN_HEADERS } from "../support/admin-token.ts";
 import type { Host } from "../support/local-cluster.ts";
 import { type SoakMachine, startSoakMachine } from "./machine.ts";

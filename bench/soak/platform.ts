@@ -3,9 +3,9 @@ import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { rootFolder } from "../../scripts/setup/paths.js";
-import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { rootFolder } from "#scripts/setup/paths.js";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
 import { type Host, LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
 

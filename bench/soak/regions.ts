@@ -3,7 +3,7 @@
  * are replaced.
  */
 import { errorText } from "#base/errors.ts";
-import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
+import { makeCustomCertificate } from "#proxy/testing/custom-certificates.ts";
 import { type Host, sleep } from "../support/local-cluster.ts";
 import { type BenchContext, type FigureSpec, rounded, type Sample } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";

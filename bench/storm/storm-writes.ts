@@ -4,8 +4,8 @@
  * A host's first version creates its machines. Each later one gives the next machine a new address, and sets
  * its `updated_at` to the version.
  */
-import { unixMsToNtp64 } from "../../replica/core/hlc.ts";
-import { packKey } from "../../replica/core/wire/packed-key.ts";
+import { unixMsToNtp64 } from "#replica/core/hlc.ts";
+import { packKey } from "#replica/core/wire/packed-key.ts";
 import type {
   ActorId,
   Changeset,
@@ -13,7 +13,7 @@ import type {
   FullChangeset,
   SqlValue,
   VersionRange,
-} from "../../replica/types.ts";
+} from "#replica/types.ts";
 
 /** Number of machines of each host, which is also the number of versions after which one is overwritten. */
 const MACHINES = 200;

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, openSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { Pool } from "undici";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { callApi, endProcess, sleep, type Host, type LocalCluster } from "./local-cluster.ts";
 import type { BenchContext } from "./measure.ts";
 

@@ -11,21 +11,21 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { stringify } from "smol-toml";
 import { Pool } from "undici";
-import { loadConfig, stateFolderOf } from "../../cli/config/config-file.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { loadConfig, stateFolderOf } from "#cli/config/config-file.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import {
   compileCacheFolder,
   crsqlitePath,
   http3AddonPath,
   socketsAddonPath,
   sqlDeadlinePath,
-} from "../../scripts/setup/paths.js";
-import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
-import { readEffectiveConfig, writeEffectiveConfig } from "../../proxy/process/effective-config.ts";
+} from "#scripts/setup/paths.js";
+import { createRestrictedCredentials } from "#proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
+import { readEffectiveConfig, writeEffectiveConfig } from "#proxy/process/effective-config.ts";
 import {
   createCertificateAuthority,
   type CertificatePems,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import {
   clientFiles,
   type ConfigSections,
@@ -33,9 +33,9 @@ import {
   loopbackConfig,
   type Ports,
   writeFiles,
-} from "../../tests/support/host-files.ts";
-import { HostRunner } from "../../tests/support/host-runner.ts";
-import { poll } from "../../tests/support/request-fixture.ts";
+} from "#tests/support/host-files.ts";
+import { HostRunner } from "#tests/support/host-runner.ts";
+import { poll } from "#tests/support/request-fixture.ts";
 import { ADMIN_JSON_HEADERS, AUTHZ } from "./admin-token.ts";
 import type { BenchContext } from "./measure.ts";
 

@@ -1,7 +1,7 @@
 /** Runs a script in the network lab's sandbox, which ends with this process. Messages are lines of JSON. */
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
-import { sandboxCommand } from "../../tests/network/lab/sandbox.ts";
+import { sandboxCommand } from "#tests/network/lab/sandbox.ts";
 
 interface SandboxedScript extends AsyncDisposable {
   request(message: unknown): Promise<unknown>;

@@ -1,9 +1,9 @@
 /** Runs a replica's store in the benchmark process. */
-import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
-import { readSchemaFiles } from "../../proxy/process/replicas/schema-sources.ts";
-import type { StoreOptions } from "../../replica/store/store.ts";
-import { StoreClient } from "../../replica/store/thread/store-client.ts";
-import { startStore } from "../../replica/store/thread/store-thread.ts";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import type { StoreOptions } from "#replica/store/store.ts";
+import { StoreClient } from "#replica/store/thread/store-client.ts";
+import { startStore } from "#replica/store/thread/store-thread.ts";
 
 interface StorePlace {
   readonly path: string;

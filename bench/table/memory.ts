@@ -6,8 +6,8 @@
  * `node --expose-gc bench/table/memory.ts MACHINES`
  */
 import { readFileSync } from "node:fs";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { allocateSharedTable, planOfNextBuilder } from "../../routing/table/shared-table.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { allocateSharedTable, planOfNextBuilder } from "#routing/table/shared-table.ts";
 import { regionEvents } from "./rows.ts";
 
 const machines = Number(process.argv[2]);

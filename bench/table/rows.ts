@@ -2,8 +2,8 @@
  * Generates routing table rows for a synthetic region: hosts, apps with five machines each, and for
  * each machine a service with an IPv6 address and a check. IDs have realistic lengths.
  */
-import type { ChangeStreamEvent } from "../../replica/types.ts";
-import type { RowChange } from "../../routing/types.ts";
+import type { ChangeStreamEvent } from "#replica/types.ts";
+import type { RowChange } from "#routing/types.ts";
 
 export const MACHINES_PER_APP = 5;
 

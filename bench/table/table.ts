@@ -7,9 +7,9 @@
  */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { allocateSharedTable } from "../../routing/table/shared-table.ts";
-import type { RowChange } from "../../routing/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { allocateSharedTable } from "#routing/table/shared-table.ts";
+import type { RowChange } from "#routing/types.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../support/measure.ts";
 import { eventOf, hostnameOf, machineRows, regionEvents } from "./rows.ts";
 

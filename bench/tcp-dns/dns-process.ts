@@ -7,15 +7,15 @@
  */
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { dnsSection } from "../../proxy/config/dns-section.ts";
-import { DnsServer } from "../../proxy/dns/dns-server.ts";
-import { DNS_METRICS } from "../../proxy/dns/metrics.ts";
-import { machineAt } from "../../proxy/testing/test-dns.ts";
-import { sharedNowMs } from "../../proxy/threads/shared-clock.ts";
-import { DirectoryReader } from "../../routing/directory/directory-reader.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { settingsRow } from "../../routing/rows-fixture.ts";
-import { allocateSharedTable, planOfReader } from "../../routing/table/shared-table.ts";
+import { dnsSection } from "#proxy/config/dns-section.ts";
+import { DnsServer } from "#proxy/dns/dns-server.ts";
+import { DNS_METRICS } from "#proxy/dns/metrics.ts";
+import { machineAt } from "#proxy/testing/test-dns.ts";
+import { sharedNowMs } from "#proxy/threads/shared-clock.ts";
+import { DirectoryReader } from "#routing/directory/directory-reader.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
+import { allocateSharedTable, planOfReader } from "#routing/table/shared-table.ts";
 import { eventOf, regionEvents } from "../table/rows.ts";
 
 const group = { dns_group: "bench" };

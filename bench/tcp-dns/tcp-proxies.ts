@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { join, resolve } from "node:path";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { sleep, type LocalCluster } from "../support/local-cluster.ts";
 import type { BenchContext } from "../support/measure.ts";
 import { nginxCommand, versionOf } from "../proxy/installed.ts";

@@ -1,5 +1,5 @@
 /** Helpers for commands that send a single request to the replica's admin socket. */
-import { isNotRunning, sendAdminRequest } from "../../replica/admin/admin-client.ts";
+import { isNotRunning, sendAdminRequest } from "#replica/admin/admin-client.ts";
 import { printJson, remark } from "../terminal/output.ts";
 import { adminTarget, configFileOf, type GlobalOptions } from "./client/targets.ts";
 import { installationFor, startHint } from "../config/system-host.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { program } from "../cli.ts";
-import { findOnPath } from "../../scripts/setup/command.js";
+import { findOnPath } from "#scripts/setup/command.js";
 import { completionScript } from "./completion.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-completion-"));

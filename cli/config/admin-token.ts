@@ -7,7 +7,7 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 
 /**
  * Returns the configured or generated token, or undefined if there is none yet. Throws `CONFIG_UNREADABLE` if

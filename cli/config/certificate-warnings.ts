@@ -3,18 +3,15 @@ import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
-import {
-  type AdviceConfig,
-  CertificateAdvice,
-} from "../../proxy/certificates/certificate-advice.ts";
+import { type AdviceConfig, CertificateAdvice } from "#proxy/certificates/certificate-advice.ts";
 import {
   controlsZoneOf,
   internalObstacleOf,
   obstacleOf,
-} from "../../proxy/certificates/certificate-obstacles.ts";
-import { openProvider } from "../../proxy/control/certificates/acme/dns/open-provider.ts";
-import { printTarget } from "../../proxy/control/apps/objects/documents/hostname-target.ts";
-import type { HostnameDocument } from "../../replica/store/write/objects.ts";
+} from "#proxy/certificates/certificate-obstacles.ts";
+import { openProvider } from "#proxy/control/certificates/acme/dns/open-provider.ts";
+import { printTarget } from "#proxy/control/apps/objects/documents/hostname-target.ts";
+import type { HostnameDocument } from "#replica/store/write/objects.ts";
 
 /** Returns the lines to print about the hostnames of the watched files. */
 export function certificateRemarks(

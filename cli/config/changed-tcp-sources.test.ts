@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { configFile } from "../../proxy/config/config.ts";
+import { configFile } from "#proxy/config/config.ts";
 import { findChangedTcpSources } from "./changed-tcp-sources.ts";
 
 let directory: string;

@@ -4,11 +4,11 @@ import Database from "better-sqlite3";
 import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
 import { splitVia } from "#model/rows/service-via.ts";
 import { sourceChoiceOf } from "#model/rows/source-address.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import type { Mode } from "../../proxy/config/host-role.ts";
-import { toFileError } from "../../replica/store/errors.ts";
-import { withNamesInFile } from "../../replica/store/schema/own-tables.ts";
-import { parseTarget } from "../../routing/table/service-place.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
+import { toFileError } from "#replica/store/errors.ts";
+import { withNamesInFile } from "#replica/store/schema/own-tables.ts";
+import { parseTarget } from "#routing/table/service-place.ts";
 
 interface UpgradedHost {
   readonly config: PatinaConfig;

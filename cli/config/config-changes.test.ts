@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 import { planReload, type ReloadPlan } from "./config-changes.ts";
 import { loadConfig } from "./config-file.ts";
 import { overridesFromFlags } from "./overrides.ts";

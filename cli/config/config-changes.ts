@@ -1,14 +1,14 @@
 /** Compares a running config with the config file, and decides which changes need a restart. */
 import { isDeepStrictEqual } from "node:util";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import type { EffectiveConfig } from "../../proxy/process/effective-config.ts";
-import { runningSupervisor } from "../../watchdog/supervisor/state-folder.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import type { EffectiveConfig } from "#proxy/process/effective-config.ts";
+import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
 import { withSavedAdminToken } from "./admin-token.ts";
 import { type LoadedConfig, loadConfig } from "./config-file.ts";
 import { isTable, valueAt } from "./config-values.ts";
 import { memoryLimitOf } from "./memory-limit.ts";
 import { redactedConfig } from "./redacted-config.ts";
-import { withMissingDefaults } from "../../proxy/config/missing-defaults.ts";
+import { withMissingDefaults } from "#proxy/config/missing-defaults.ts";
 
 /** A changed key, with both values formatted for display and with secrets redacted. */
 export interface ConfigChange {

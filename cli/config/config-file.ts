@@ -14,10 +14,10 @@ import { parse as parseToml, TomlError } from "smol-toml";
 import type { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
-import { agentConfigFile, configFile, type PatinaConfig } from "../../proxy/config/config.ts";
-import { effectiveConfigFile, readEffectiveConfig } from "../../proxy/process/effective-config.ts";
-import type { Mode } from "../../proxy/config/host-role.ts";
-import { gossipSection, unprotectedAddresses } from "../../replica/config.ts";
+import { agentConfigFile, configFile, type PatinaConfig } from "#proxy/config/config.ts";
+import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
+import { gossipSection, unprotectedAddresses } from "#replica/config.ts";
 import { type PathRemark, withAbsolutePaths } from "./config-paths.ts";
 import {
   ignoredKeyNote,

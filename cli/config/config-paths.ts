@@ -5,8 +5,8 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { isStandardOutput } from "#base/standard-output.ts";
-import { configFile, type PatinaConfig } from "../../proxy/config/config.ts";
-import { path, pathOrStdout, pathOrUrl } from "../../replica/config-fields.ts";
+import { configFile, type PatinaConfig } from "#proxy/config/config.ts";
+import { path, pathOrStdout, pathOrUrl } from "#replica/config-fields.ts";
 import { mapConfig } from "./config-values.ts";
 import { expandPath } from "./typed-path.ts";
 

@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { isObject } from "#model/settings/setting-values.ts";
-import { CONFIG_SYNTAX } from "../../proxy/config/config-syntax.ts";
-import { configFile } from "../../proxy/config/config.ts";
-import { path, pathOrStdout, pathOrUrl } from "../../replica/config-fields.ts";
+import { CONFIG_SYNTAX } from "#proxy/config/config-syntax.ts";
+import { configFile } from "#proxy/config/config.ts";
+import { path, pathOrStdout, pathOrUrl } from "#replica/config-fields.ts";
 import { loadConfig } from "./config-file.ts";
 import { unwrapped } from "./config-values.ts";
 

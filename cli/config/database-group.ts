@@ -6,10 +6,10 @@ import { spawnSync } from "node:child_process";
 import { readFileSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import type { EffectiveConfig } from "../../proxy/process/effective-config.ts";
-import type { Mode } from "../../proxy/config/host-role.ts";
-import { aboutGlobalReplica } from "../../proxy/process/replicas/global-replica-config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import type { EffectiveConfig } from "#proxy/process/effective-config.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
+import { aboutGlobalReplica } from "#proxy/process/replicas/global-replica-config.ts";
 
 export type DatabaseGroups = Pick<EffectiveConfig, "databaseGroup" | "globalDatabaseGroup">;
 

@@ -1,5 +1,5 @@
 /** Makes the limits that an operator has set in `[proxy]` override the default `limit_profile` of sites. */
-import type { PatinaConfig } from "../../proxy/config/config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 import { valueAt } from "./config-values.ts";
 
 /**

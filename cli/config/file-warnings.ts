@@ -7,11 +7,11 @@
 import { constants, readdirSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { shellWord } from "#base/text/shell-word.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 import {
   aboutGlobalReplica,
   globalReplicaConfig,
-} from "../../proxy/process/replicas/global-replica-config.ts";
+} from "#proxy/process/replicas/global-replica-config.ts";
 import { closedFolderWarning, type DatabaseGroups } from "./database-group.ts";
 import { isWorldReadable, modeOf, OTHERS_ENTER } from "./readable-secrets.ts";
 

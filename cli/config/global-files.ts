@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 
 /**
  * Moves the default `global.db.path` from the config file's directory, which services often cannot write,

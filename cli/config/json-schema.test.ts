@@ -1,8 +1,8 @@
 import { Ajv } from "ajv";
 import { parse } from "smol-toml";
 import { expect, test } from "vitest";
-import { configFile } from "../../proxy/config/config.ts";
-import { readTree } from "../../tests/support/source-tree.ts";
+import { configFile } from "#proxy/config/config.ts";
+import { readTree } from "#tests/support/source-tree.ts";
 import { configJsonSchema } from "./json-schema.ts";
 
 const validate = new Ajv({ strict: true, allErrors: true }).compile(configJsonSchema());

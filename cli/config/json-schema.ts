@@ -3,8 +3,8 @@
  * may be written, including units. Rules that involve several keys are left to `patina check`.
  */
 import { z } from "zod";
-import { configFile } from "../../proxy/config/config.ts";
-import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { configFile } from "#proxy/config/config.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { DURATION_PATTERN } from "./config-units.ts";
 import { defaultOf, fieldsOf, isTable, unwrapped } from "./config-values.ts";
 import { isListenKey, unitOfKey } from "./typed-values.ts";

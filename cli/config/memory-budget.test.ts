@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { configFile, type PatinaConfig } from "../../proxy/config/config.ts";
+import { configFile, type PatinaConfig } from "#proxy/config/config.ts";
 import { planReload } from "./config-changes.ts";
 import { loadConfig } from "./config-file.ts";
 import { type MemoryBudget, withMemoryBudget } from "./memory-budget.ts";

@@ -6,10 +6,10 @@
  * buffers) divide the rest in proportion to their usual sizes. A key that the operator has set is never
  * changed. A budget that is far larger than the pools need raises the limits on connections and queues.
  */
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { UNREAD_BYTES_MIN } from "../../proxy/exchange/core/unread-responses.ts";
-import { RELAY_WINDOW_BYTES } from "../../proxy/http2/window-lease.ts";
-import { SMALL_READ_BYTES, socketBytesOf } from "../../proxy/sockets/socket-memory.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { UNREAD_BYTES_MIN } from "#proxy/exchange/core/unread-responses.ts";
+import { RELAY_WINDOW_BYTES } from "#proxy/http2/window-lease.ts";
+import { SMALL_READ_BYTES, socketBytesOf } from "#proxy/sockets/socket-memory.ts";
 
 /** The division of an edge's memory, from which the defaults in its config were derived. */
 export interface MemoryBudget {

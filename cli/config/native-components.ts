@@ -4,10 +4,10 @@
  * supervisor would restart it forever.
  */
 import { existsSync } from "node:fs";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { requireBindings } from "../../scripts/setup/bindings.js";
-import { crsqlitePath, http3AddonPath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
-import { SetupError } from "../../scripts/setup/report.js";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { requireBindings } from "#scripts/setup/bindings.js";
+import { crsqlitePath, http3AddonPath, sqlDeadlinePath } from "#scripts/setup/paths.js";
+import { SetupError } from "#scripts/setup/report.js";
 
 /** Throws SetupError if a native component that every host needs is missing. */
 export async function requireNativeComponents(): Promise<void> {
@@ -35,6 +35,6 @@ export async function requireQuicBackends({ gossip, global }: PatinaConfig): Pro
 export async function requireQuicBackend(
   backend: PatinaConfig["gossip"]["quic_backend"],
 ): Promise<void> {
-  const { loadTlsBackend } = await import("../../replica/driver/quic/backends/backend-choice.ts");
+  const { loadTlsBackend } = await import("#replica/driver/quic/backends/backend-choice.ts");
   await loadTlsBackend({ backend, addonPath: http3AddonPath() });
 }

@@ -9,9 +9,9 @@ import { hostname } from "node:os";
 import { basename, dirname, extname, join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { cloneSuffixOf } from "../../replica/database/copied-name.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { effectiveConfigFile, readEffectiveConfig } from "../../proxy/process/effective-config.ts";
+import { cloneSuffixOf } from "#replica/database/copied-name.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
 
 /**
  * Returns the name that the host last ran with, or null if that is unknown. A clone gets a new name instead
@@ -68,7 +68,7 @@ export function defaultNodeName(): string {
 }
 
 async function isInUse(databasePath: string): Promise<boolean> {
-  const { lockStore } = await import("../../replica/store/database.ts");
+  const { lockStore } = await import("#replica/store/database.ts");
   try {
     lockStore(databasePath).close();
     return false;

@@ -1,7 +1,7 @@
 /** Parses config overrides from `--set key=value` flags and environment variables. */
 import { tryParseJson } from "#base/text/json.ts";
 import { usageError } from "../errors.ts";
-import type { ConfigOverride } from "../../proxy/process/effective-config.ts";
+import type { ConfigOverride } from "#proxy/process/effective-config.ts";
 import { canonicalKey } from "./corrosion-config.ts";
 
 /**

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { configFile } from "../../proxy/config/config.ts";
+import { configFile } from "#proxy/config/config.ts";
 import { readableSecrets } from "./readable-secrets.ts";
 
 const CONFIG = configFile.parse({

@@ -1,8 +1,8 @@
 /** Finds world-readable files that contain private keys, tokens or passwords. */
 import { readFileSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import { configFile, type PatinaConfig } from "../../proxy/config/config.ts";
-import { redactorOf } from "../../replica/config-fields.ts";
+import { configFile, type PatinaConfig } from "#proxy/config/config.ts";
+import { redactorOf } from "#replica/config-fields.ts";
 import { mapConfig } from "./config-values.ts";
 
 /** File system access, which tests can replace. */

@@ -3,9 +3,9 @@
  * tickets and logs. The field types in `replica/config-fields.ts` declare which values are secret.
  */
 import { SECRET } from "#base/text/secrets.ts";
-import { configFile } from "../../proxy/config/config.ts";
-import { redactorOf } from "../../replica/config-fields.ts";
-import { redactSettings } from "../../proxy/filters/redacted-settings.ts";
+import { configFile } from "#proxy/config/config.ts";
+import { redactorOf } from "#replica/config-fields.ts";
+import { redactSettings } from "#proxy/filters/redacted-settings.ts";
 import { isMisplaced, isTable, mapConfig, someField } from "./config-values.ts";
 
 /**

@@ -2,9 +2,9 @@ import { Ajv } from "ajv";
 import { expect, test } from "vitest";
 import { parse } from "yaml";
 import { isObject } from "#model/settings/setting-values.ts";
-import { readDocumentFile } from "../../proxy/control/sources/files/document-file.ts";
-import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
-import { readTree } from "../../tests/support/source-tree.ts";
+import { readDocumentFile } from "#proxy/control/sources/files/document-file.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { readTree } from "#tests/support/source-tree.ts";
 import { sitesJsonSchema } from "./sites-schema.ts";
 
 const validate = new Ajv({ inlineRefs: false }).compile(

@@ -1,9 +1,9 @@
 /** Generates a JSON Schema for files of sites and objects, from the definitions that validate them. */
 import { z } from "zod";
-import { SCHEMAS } from "../../proxy/control/apps/objects/documents/documents.ts";
-import { EXPAND_KEY } from "../../proxy/control/sources/files/environment-values.ts";
-import type { SITE_FIELDS } from "../../proxy/control/sources/sites/site-objects.ts";
-import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { SCHEMAS } from "#proxy/control/apps/objects/documents/documents.ts";
+import { EXPAND_KEY } from "#proxy/control/sources/files/environment-values.ts";
+import type { SITE_FIELDS } from "#proxy/control/sources/sites/site-objects.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { otherNamesOf, type Schema, withAllSpellings } from "./accepted-spellings.ts";
 
 /** Returns the schema in draft 7, which has the widest support among editors. */

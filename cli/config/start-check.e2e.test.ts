@@ -14,23 +14,23 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
-import { writeEffectiveConfig } from "../../proxy/process/effective-config.ts";
-import { exitCodeOf } from "../../proxy/process/exit-code-of.ts";
-import { readSchemaFiles } from "../../proxy/process/replicas/schema-sources.ts";
-import { lockStore, openDatabase } from "../../replica/store/database.ts";
+import { writeEffectiveConfig } from "#proxy/process/effective-config.ts";
+import { exitCodeOf } from "#proxy/process/exit-code-of.ts";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import { lockStore, openDatabase } from "#replica/store/database.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,
   issueServerCertificate,
   type CertificatePems,
-} from "../../replica/driver/certificates/certificates.ts";
-import { write } from "../../replica/store/store-fixture.ts";
-import { Store } from "../../replica/store/store.ts";
-import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
-import { claimStateFolder } from "../../watchdog/supervisor/state-folder.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { write } from "#replica/store/store-fixture.ts";
+import { Store } from "#replica/store/store.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
+import { claimStateFolder } from "#watchdog/supervisor/state-folder.ts";
 import { loadConfig, stateFolderOf } from "./config-file.ts";
 import { overridesFromFlags } from "./overrides.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { checkStart, type StartFindings } from "./start-check.ts";
 
 let folder: string;

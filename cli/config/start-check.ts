@@ -12,49 +12,49 @@ import { type Expiring, ExpiryLog } from "#model/conditions/expiry-log.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
 import { isStandardOutput } from "#base/standard-output.ts";
-import type { GlobalConfig } from "../../proxy/config/global-section.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { bindDns } from "../../proxy/dns/dns-sockets.ts";
-import { CaDirectory } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { gatewayCertificatesOf } from "../../proxy/listeners/listener-options.ts";
-import { TlsCertificates } from "../../proxy/tls/tls-certificates.ts";
+import type { GlobalConfig } from "#proxy/config/global-section.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { bindDns } from "#proxy/dns/dns-sockets.ts";
+import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { gatewayCertificatesOf } from "#proxy/listeners/listener-options.ts";
+import { TlsCertificates } from "#proxy/tls/tls-certificates.ts";
 import {
   effectiveConfigFile,
   globalListenOf,
   listenOf,
   readEffectiveConfig,
-} from "../../proxy/process/effective-config.ts";
-import type { Mode } from "../../proxy/config/host-role.ts";
+} from "#proxy/process/effective-config.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
 import {
   aboutGlobalReplica,
   globalReplicaConfig,
-} from "../../proxy/process/replicas/global-replica-config.ts";
-import { hostShortage } from "../../proxy/listeners/host-limits.ts";
-import { readSchemaFiles, readSchemaPaths } from "../../proxy/process/replicas/schema-sources.ts";
-import { assertRelayCertificate } from "../../proxy/relay/relay-peers.ts";
-import { watchGatewayTls, watchMachineTls } from "../../proxy/tls/reloading-tls.ts";
-import { resolveBootstrap } from "../../replica/bootstrap.ts";
-import { checkDatabase, assertNotLocked } from "../../replica/database/database-check.ts";
-import { isStaleSocket } from "../../replica/admin/admin-server.ts";
-import { ApiCertificate } from "../../replica/api/server/api-certificate.ts";
-import { isWildcard } from "../../replica/driver/advertised-host.ts";
-import { certificateProblems } from "../../replica/driver/certificates/certificate-check.ts";
-import { expiriesOf } from "../../replica/driver/certificates/certificate-watch.ts";
+} from "#proxy/process/replicas/global-replica-config.ts";
+import { hostShortage } from "#proxy/listeners/host-limits.ts";
+import { readSchemaFiles, readSchemaPaths } from "#proxy/process/replicas/schema-sources.ts";
+import { assertRelayCertificate } from "#proxy/relay/relay-peers.ts";
+import { watchGatewayTls, watchMachineTls } from "#proxy/tls/reloading-tls.ts";
+import { resolveBootstrap } from "#replica/bootstrap.ts";
+import { checkDatabase, assertNotLocked } from "#replica/database/database-check.ts";
+import { isStaleSocket } from "#replica/admin/admin-server.ts";
+import { ApiCertificate } from "#replica/api/server/api-certificate.ts";
+import { isWildcard } from "#replica/driver/advertised-host.ts";
+import { certificateProblems } from "#replica/driver/certificates/certificate-check.ts";
+import { expiriesOf } from "#replica/driver/certificates/certificate-watch.ts";
 import {
   transportCertificates,
   unreadableFiles,
-} from "../../replica/driver/certificates/transport-certificates.ts";
-import { tryBind } from "../../replica/driver/quic/udp-socket.ts";
-import type { ActorId } from "../../replica/types.ts";
-import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
-import { tryAddresses } from "../../watchdog/supervisor/held-sockets.ts";
-import { runningSupervisor } from "../../watchdog/supervisor/state-folder.ts";
-import { readEdgeKeys } from "../../proxy/certificates/edge-keys.ts";
-import { edgeKeyError } from "../../proxy/certificates/errors.ts";
-import type { CertificatesConfig } from "../../proxy/config/certificates-section.ts";
+} from "#replica/driver/certificates/transport-certificates.ts";
+import { tryBind } from "#replica/driver/quic/udp-socket.ts";
+import type { ActorId } from "#replica/types.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
+import { tryAddresses } from "#watchdog/supervisor/held-sockets.ts";
+import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
+import { readEdgeKeys } from "#proxy/certificates/edge-keys.ts";
+import { edgeKeyError } from "#proxy/certificates/errors.ts";
+import type { CertificatesConfig } from "#proxy/config/certificates-section.ts";
 import { type DatabaseGroups, databaseGroupsOf } from "./database-group.ts";
 import { permissionWarnings } from "./file-warnings.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { isWorldReadable } from "./readable-secrets.ts";
 
 export interface StartFindings {

@@ -4,7 +4,7 @@
  * converted is left for the schema to reject.
  */
 import { z } from "zod";
-import { configFile } from "../../proxy/config/config.ts";
+import { configFile } from "#proxy/config/config.ts";
 import { MILLISECONDS, type Unit, unitOf } from "./config-units.ts";
 import {
   type ConfigValue,

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { effectiveConfigFile } from "../../proxy/process/effective-config.ts";
+import { effectiveConfigFile } from "#proxy/process/effective-config.ts";
 import { withAdminToken } from "./admin-token.ts";
 import { loadConfig, stateFolderOf } from "./config-file.ts";
 import { upgradeSteps } from "./upgrade-steps.ts";

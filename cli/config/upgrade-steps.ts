@@ -9,7 +9,7 @@ import {
   type EffectiveConfig,
   effectiveConfigFile,
   readEffectiveConfig,
-} from "../../proxy/process/effective-config.ts";
+} from "#proxy/process/effective-config.ts";
 import { findChangedTcpSources } from "./changed-tcp-sources.ts";
 import type { LoadedConfig } from "./config-file.ts";
 

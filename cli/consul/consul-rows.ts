@@ -9,7 +9,7 @@
  */
 import { z } from "zod";
 import { tryParseJson } from "#base/text/json.ts";
-import { agentChecks, agentServices } from "../../proxy/control/sources/consul/consul-agent.ts";
+import { agentChecks, agentServices } from "#proxy/control/sources/consul/consul-agent.ts";
 
 /** A row without its `node` and `updated_at` columns. */
 export type ConsulRow = Readonly<Record<string, string | number>> & { readonly id: string };

@@ -21,7 +21,7 @@ import {
   MissingRowPolicy,
   type ResponseFlags,
   type MissingRows,
-} from "../../proxy/control/sources/consul/deletion-policy.ts";
+} from "#proxy/control/sources/consul/deletion-policy.ts";
 
 export interface ConsulSyncOptions {
   readonly node: string;

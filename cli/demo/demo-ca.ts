@@ -8,13 +8,13 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { text } from "node:stream/consumers";
 import { request } from "undici";
 import { errorText } from "#base/errors.ts";
-import { sha256 } from "../../proxy/control/certificates/acme/jws.ts";
-import { keyPairOf } from "../../proxy/control/certificates/acme/x509.ts";
+import { sha256 } from "#proxy/control/certificates/acme/jws.ts";
+import { keyPairOf } from "#proxy/control/certificates/acme/x509.ts";
 import {
   type CertificatePems,
   createCertificateAuthority,
   loadX509,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { loopback } from "./host-config.ts";
 
 interface DemoCaOptions {

@@ -1,9 +1,9 @@
 /** Creates the demo's CAs and the certificates of its hosts, as `patina init` and `patina join` would. */
 import { join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
-import { signerSection } from "../../proxy/config/enrollment-sections.ts";
-import { Rejection } from "../../proxy/control/hosts/enrollment/protocol.ts";
-import { Signer } from "../../proxy/control/hosts/enrollment/signer/signer.ts";
+import { signerSection } from "#proxy/config/enrollment-sections.ts";
+import { Rejection } from "#proxy/control/hosts/enrollment/protocol.ts";
+import { Signer } from "#proxy/control/hosts/enrollment/signer/signer.ts";
 import { addressesOf } from "../enrollment/host-config.ts";
 import { generateHostKeys, keyRequestsOf, writeCredentials } from "../enrollment/host-files.ts";
 import { CA_DIRECTORY, type Host, loopback, signerAmong } from "./host-config.ts";

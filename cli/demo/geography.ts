@@ -5,7 +5,7 @@
  * measure the delays as it would in production. The model, which Corrosion's simulation also uses,
  * is RTT = 4 ms + 1 ms per 75 km of great-circle distance.
  */
-import { distanceKm } from "../../routing/pick/distance.ts";
+import { distanceKm } from "#routing/pick/distance.ts";
 
 /** A city with a region code. */
 export interface Place {

@@ -1,12 +1,12 @@
 /** Announces a host's new address in its own cluster, which a signer in another region cannot do. */
 import { errorText } from "#base/errors.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { pendingArrivalFileOf, type Arrival } from "../../proxy/control/hosts/addresses/arrival.ts";
-import { writePrivately } from "../../proxy/control/hosts/enrollment/record-files.ts";
-import { queryMember } from "../../proxy/control/hosts/uplink/queries.ts";
+import { pendingArrivalFileOf, type Arrival } from "#proxy/control/hosts/addresses/arrival.ts";
+import { writePrivately } from "#proxy/control/hosts/enrollment/record-files.ts";
+import { queryMember } from "#proxy/control/hosts/uplink/queries.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import { remark } from "../terminal/output.ts";
-import { readListedMembers } from "../../proxy/control/hosts/enrollment/host/renewed-files.ts";
+import { readListedMembers } from "#proxy/control/hosts/enrollment/host/renewed-files.ts";
 
 /** A failure is only a warning, because the host records its arrival when it starts. */
 export async function announceArrival(

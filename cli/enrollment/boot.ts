@@ -9,17 +9,14 @@ import { isInterfaceAddress } from "#base/net/own-address.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { usageError } from "../errors.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { SIGNERS_MAX } from "../../proxy/config/enrollment-sections.ts";
-import { recordMove } from "../../proxy/control/hosts/addresses/former-addresses.ts";
-import { ownRecordOf } from "../../proxy/control/hosts/enrollment/host-identity.ts";
-import {
-  readIfPresent,
-  writePrivately,
-} from "../../proxy/control/hosts/enrollment/record-files.ts";
-import { claimedIdentityOf } from "../../proxy/tls/restricted-claim.ts";
-import { certificatesIn } from "../../proxy/tls/pem-files.ts";
-import { hostPort } from "../../replica/config-fields.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { SIGNERS_MAX } from "#proxy/config/enrollment-sections.ts";
+import { recordMove } from "#proxy/control/hosts/addresses/former-addresses.ts";
+import { ownRecordOf } from "#proxy/control/hosts/enrollment/host-identity.ts";
+import { readIfPresent, writePrivately } from "#proxy/control/hosts/enrollment/record-files.ts";
+import { claimedIdentityOf } from "#proxy/tls/restricted-claim.ts";
+import { certificatesIn } from "#proxy/tls/pem-files.ts";
+import { hostPort } from "#replica/config-fields.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import { remark } from "../terminal/output.ts";
 import type { HostPaths } from "./host-files.ts";

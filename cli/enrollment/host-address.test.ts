@@ -1,7 +1,7 @@
 import type { NetworkInterfaceInfo } from "node:os";
 import { expect, test } from "vitest";
 import { wildcardHost } from "#base/net/own-address.ts";
-import { describeVersionMismatch } from "../../proxy/control/hosts/enrollment/ip-versions.ts";
+import { describeVersionMismatch } from "#proxy/control/hosts/enrollment/ip-versions.ts";
 import { defaultIp } from "./host-address.ts";
 
 const IPV4 = { family: "IPv4", address: "192.0.2.1" } as NetworkInterfaceInfo;

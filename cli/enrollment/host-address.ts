@@ -4,7 +4,7 @@ import { networkInterfaces } from "node:os";
 import { lacksAddress } from "#base/net/own-address.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
 import { usageError } from "../errors.ts";
-import { chooseHost } from "../../replica/driver/advertised-host.ts";
+import { chooseHost } from "#replica/driver/advertised-host.ts";
 import { remark } from "../terminal/output.ts";
 import { ipFlag } from "./host-files.ts";
 

@@ -5,22 +5,19 @@ import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { usageError } from "../errors.ts";
-import { ipOfHost } from "../../proxy/control/hosts/enrollment/signer/certified-record.ts";
-import { gossipSection } from "../../replica/config.ts";
-import { ipPort } from "../../replica/config-fields.ts";
-import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
+import { ipOfHost } from "#proxy/control/hosts/enrollment/signer/certified-record.ts";
+import { gossipSection } from "#replica/config.ts";
+import { ipPort } from "#replica/config-fields.ts";
+import { NEW_CLUSTER_KEYS } from "#proxy/config/new-cluster-keys.ts";
 import type {
   GossipSettings,
   JoinGrant,
   JoinResponse,
   RestrictedJoin,
-} from "../../proxy/control/hosts/enrollment/protocol.ts";
+} from "#proxy/control/hosts/enrollment/protocol.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";
-import {
-  EDGE_KEY,
-  EDGE_SECRETS,
-} from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { EDGE_KEY, EDGE_SECRETS } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import { secureKeysOf } from "./secure-defaults.ts";
 
 /** The addresses that a new host listens on, with the operator's overrides applied. */

@@ -17,18 +17,18 @@ import { dirname, join, relative, resolve } from "node:path";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { usageError } from "../errors.ts";
-import { EDGE_SECRETS } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { EDGE_SECRETS } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
 import type {
   JoinGrant,
   JoinRequest,
   JoinResponse,
   Role,
-} from "../../proxy/control/hosts/enrollment/protocol.ts";
-import { writePrivately } from "../../proxy/control/hosts/enrollment/record-files.ts";
-import { storeRemovals } from "../../proxy/removals/removal-store.ts";
-import { clientAddress } from "../../proxy/sockets/core/client-address.ts";
-import { name } from "../../replica/config-fields.ts";
-import { createSigningRequest } from "../../replica/driver/certificates/certificates.ts";
+} from "#proxy/control/hosts/enrollment/protocol.ts";
+import { writePrivately } from "#proxy/control/hosts/enrollment/record-files.ts";
+import { storeRemovals } from "#proxy/removals/removal-store.ts";
+import { clientAddress } from "#proxy/sockets/core/client-address.ts";
+import { name } from "#replica/config-fields.ts";
+import { createSigningRequest } from "#replica/driver/certificates/certificates.ts";
 import type { GlobalOptions } from "../commands/client/targets.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import { isServiceConfig, newConfigFile, SYSTEM_DATA } from "../config/system-host.ts";

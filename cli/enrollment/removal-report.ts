@@ -1,14 +1,14 @@
 /** Sends the removals of a name to every member, and describes which of them enforce it. */
 import { visibleText } from "#base/text/visible-text.ts";
-import type { ClusterAuthorities } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { activeHosts } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
-import { isRestricted, type HostRecord } from "../../proxy/control/hosts/enrollment/protocol.ts";
-import type { RemovalIssuer } from "../../proxy/control/hosts/enrollment/signer/removal-issuer.ts";
-import { issueSignerCertificate } from "../../proxy/control/hosts/enrollment/signer/signer-certificates.ts";
+import type { ClusterAuthorities } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { activeHosts } from "#proxy/control/hosts/enrollment/signer/host-registry.ts";
+import { isRestricted, type HostRecord } from "#proxy/control/hosts/enrollment/protocol.ts";
+import type { RemovalIssuer } from "#proxy/control/hosts/enrollment/signer/removal-issuer.ts";
+import { issueSignerCertificate } from "#proxy/control/hosts/enrollment/signer/signer-certificates.ts";
 import {
   deliverRemovals,
   type DeliveryOutcome,
-} from "../../replica/driver/certificates/removal-delivery.ts";
+} from "#replica/driver/certificates/removal-delivery.ts";
 import type { SigningHost } from "./signing-host.ts";
 
 type HostOutcome = DeliveryOutcome & { readonly name: string };

@@ -1,7 +1,7 @@
 import { existsSync, statSync } from "node:fs";
 import { expect, test } from "vitest";
-import { inheritedKeysOf, NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
-import { Platform } from "../../tests/support/enrollment-fixture.ts";
+import { inheritedKeysOf, NEW_CLUSTER_KEYS } from "#proxy/config/new-cluster-keys.ts";
+import { Platform } from "#tests/support/enrollment-fixture.ts";
 import { apiTarget } from "../commands/client/targets.ts";
 
 const tokenOf = (platform: Platform, host: string) =>

@@ -6,12 +6,9 @@ import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isLetsEncrypt } from "#base/net/public-names.ts";
-import { LETS_ENCRYPT } from "../../proxy/config/acme-section.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import type {
-  JoinResponse,
-  SecureDefaults,
-} from "../../proxy/control/hosts/enrollment/protocol.ts";
+import { LETS_ENCRYPT } from "#proxy/config/acme-section.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import type { JoinResponse, SecureDefaults } from "#proxy/control/hosts/enrollment/protocol.ts";
 import { newAdminToken } from "../config/admin-token.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";

@@ -2,15 +2,15 @@
 import { statSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
 import { usageError } from "../errors.ts";
-import { exchangeHosts } from "../../proxy/control/hosts/enrollment/signer/signer-peers.ts";
-import type { SignerConfig } from "../../proxy/config/enrollment-sections.ts";
-import { CaDirectory } from "../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { HostRegistry } from "../../proxy/control/hosts/enrollment/signer/host-registry.ts";
-import { TokenStore } from "../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import type { BackendOptions } from "../../replica/driver/quic/options.ts";
+import { exchangeHosts } from "#proxy/control/hosts/enrollment/signer/signer-peers.ts";
+import type { SignerConfig } from "#proxy/config/enrollment-sections.ts";
+import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { HostRegistry } from "#proxy/control/hosts/enrollment/signer/host-registry.ts";
+import { TokenStore } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import type { BackendOptions } from "#replica/driver/quic/options.ts";
 import { configFileOf, type GlobalOptions } from "../commands/client/targets.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
-import { http3AddonPath } from "../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 
 export interface SigningHost {
   readonly signer: SignerConfig;

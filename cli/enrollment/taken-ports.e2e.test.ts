@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo, type Server } from "node:net";
 import { expect, test } from "vitest";
-import { Platform } from "../../tests/support/enrollment-fixture.ts";
+import { Platform } from "#tests/support/enrollment-fixture.ts";
 import { addressesOf } from "./host-config.ts";
 import { withFreeApiPorts } from "./taken-ports.ts";
 

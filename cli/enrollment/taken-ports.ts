@@ -1,8 +1,8 @@
 /** Finds the ports of a new host that another program already uses, because each would stop the whole host. */
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import type { PatinaConfig } from "../../proxy/config/config.ts";
-import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
-import { tryAddresses } from "../../watchdog/supervisor/held-sockets.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
+import { tryAddresses } from "#watchdog/supervisor/held-sockets.ts";
 import { environmentOverrides, overridesFromFlags } from "../config/overrides.ts";
 import type { HostAddresses } from "./host-config.ts";
 

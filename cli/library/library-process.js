@@ -8,7 +8,7 @@
  * DIRECTORY is removed on exit, unless it is the empty string.
  */
 import { rmSync } from "node:fs";
-import { launch } from "../../scripts/setup/launch.js";
+import { launch } from "#scripts/setup/launch.js";
 
 const [folder = "", ...args] = process.argv.slice(2);
 

@@ -18,8 +18,8 @@ import { createServer, type AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { until } from "../../tests/support/request-fixture.ts";
-import { ROOT } from "../../tests/support/source-tree.ts";
+import { until } from "#tests/support/request-fixture.ts";
+import { ROOT } from "#tests/support/source-tree.ts";
 import { createEdge, createReplica, PatinaExitError } from "./library.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-library-"));

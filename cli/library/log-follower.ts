@@ -2,7 +2,7 @@
  * Reads the log of a supervisor and its edge process, for the library and for `patina proxy`. It finds the
  * listeners' addresses, the end of startup and the reason for an exit.
  */
-import { EXIT, type ExitMeaning } from "../../watchdog/supervisor/exit-codes.ts";
+import { EXIT, type ExitMeaning } from "#watchdog/supervisor/exit-codes.ts";
 
 /** One parsed log line. A line that is not JSON has the event `text`. */
 export interface LogLine {

@@ -9,9 +9,9 @@ import {
   createCertificateAuthority,
   issueServerCertificate,
   type CertificatePems,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { readAuthority } from "../commands/cluster/tls.ts";
-import { homeDirectory } from "../../scripts/setup/paths.js";
+import { homeDirectory } from "#scripts/setup/paths.js";
 
 /** Returns the directory with the local CA's `ca.pem` and `ca.key`. */
 export function localCaDirectory(): string {

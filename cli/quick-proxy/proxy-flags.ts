@@ -5,8 +5,8 @@ import { domainToASCII } from "node:url";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { usageError } from "../errors.ts";
-import { hostPort } from "../../replica/config-fields.ts";
-import { isWildcard } from "../../replica/driver/advertised-host.ts";
+import { hostPort } from "#replica/config-fields.ts";
+import { isWildcard } from "#replica/driver/advertised-host.ts";
 import { isAcmeName } from "./public-names.ts";
 
 export interface ProxyFlags {

@@ -6,11 +6,11 @@
 import { readFileSync, rmSync } from "node:fs";
 import { PatinaError } from "#base/errors.ts";
 import { withinLimit } from "#base/time-limit.ts";
-import { exitCodeOf } from "../../proxy/process/exit-code-of.ts";
-import { startProcessLog } from "../../watchdog/log/process-log.ts";
-import { startListening } from "../../watchdog/supervisor/held-sockets.ts";
-import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
-import { runSupervisor } from "../../watchdog/supervisor/supervisor.ts";
+import { exitCodeOf } from "#proxy/process/exit-code-of.ts";
+import { startProcessLog } from "#watchdog/log/process-log.ts";
+import { startListening } from "#watchdog/supervisor/held-sockets.ts";
+import { readSupervisorConfig } from "#watchdog/supervisor/supervisor-config.ts";
+import { runSupervisor } from "#watchdog/supervisor/supervisor.ts";
 import { LogFollower, type LogLine, type PatinaExitError } from "../library/log-follower.ts";
 import { print, remark } from "../terminal/output.ts";
 import type { ProxyPlan } from "./proxy-flags.ts";

@@ -2,7 +2,7 @@
 import { hash } from "node:crypto";
 import { dirname, join } from "node:path";
 import { isPublicName } from "#base/net/public-names.ts";
-import { obstacleOf } from "../../proxy/certificates/certificate-obstacles.ts";
+import { obstacleOf } from "#proxy/certificates/certificate-obstacles.ts";
 import { localCaDirectory } from "./local-ca.ts";
 
 /** Returns whether a CA can validate a name. A public CA cannot validate the reserved domains. */

@@ -4,7 +4,7 @@
  */
 import { statSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
-import { writeText } from "../../watchdog/write-line.ts";
+import { writeText } from "#watchdog/write-line.ts";
 import { progressText, type ProgressStep } from "./progress.ts";
 
 const { done, isTerminal } = workerData as {

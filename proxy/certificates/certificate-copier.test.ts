@@ -2,11 +2,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { makeCustomCertificate as make } from "../testing/custom-certificates.ts";
-import {
-  readTlsMode,
-  releaseTlsMode,
-  writeTlsMode,
-} from "../../replica/store/write/hostname-tls.ts";
+import { readTlsMode, releaseTlsMode, writeTlsMode } from "#replica/store/write/hostname-tls.ts";
 import { CertificateCopier } from "./certificate-copier.ts";
 import { RecordReader } from "./record-reader.ts";
 import { isObsolete } from "./records.ts";

@@ -14,7 +14,7 @@ import { isDeepStrictEqual } from "node:util";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import type { Statement } from "../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type { Cluster } from "../config/host-role.ts";
 import type { RecordReader } from "./record-reader.ts";
 import {

@@ -4,8 +4,8 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "#base/logger.ts";
-import type { Replica } from "../../replica/replica.ts";
-import { type RowKey, watchKeys } from "../../replica/store/thread/table-follower.ts";
+import type { Replica } from "#replica/replica.ts";
+import { type RowKey, watchKeys } from "#replica/store/thread/table-follower.ts";
 import type { CertificateBackend } from "./certificate-types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode, Cluster } from "../config/host-role.ts";

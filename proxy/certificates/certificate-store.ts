@@ -7,7 +7,7 @@
 import { createPrivateKey, hash, X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { isWellAhead } from "#base/net/renewal-rule.ts";
-import type { SqlValue, Statement } from "../../replica/types.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { checkCertificate } from "./certificate-checks.ts";
 import type { EdgeKey, EdgeKeyFile } from "./edge-keys.ts";

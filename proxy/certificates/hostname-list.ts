@@ -1,5 +1,5 @@
 /** Builds the query for one page of the hostnames that have a certificate or a state. */
-import type { Statement } from "../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import { IS_PRESENT, MOVED_CODES } from "./records.ts";
 
 export interface HostnamePage {

@@ -8,7 +8,7 @@
  */
 import { DAY_MS } from "#base/text/duration.ts";
 import { tryParseJson } from "#base/text/json.ts";
-import type { Statement } from "../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 
 /** How a certificate was obtained. A valid uploaded certificate takes priority. */
 export type CertificateSource = "uploaded" | "acme";

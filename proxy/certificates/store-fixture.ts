@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { onTestFinished } from "vitest";
-import type { SqlValue, Statement } from "../../replica/types.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
 import { CertificateStore } from "./certificate-store.ts";
 import { createEdgeKeyFile, EdgeKeyFile } from "./edge-keys.ts";
 

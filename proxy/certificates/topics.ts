@@ -1,5 +1,5 @@
 /** The messages about certificates between the data planes, the lookup thread and the replicas. */
-import type { Statement } from "../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { callTopic, eventTopic } from "../threads/thread-bus.ts";
 import type { RecordKind } from "./records.ts";

@@ -8,7 +8,7 @@ import { DAY_MS } from "#base/text/duration.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import {
   type CustomCertificate,
   makeCustomCertificate as make,

@@ -8,7 +8,7 @@ import {
   path,
   required,
   secret,
-} from "../../replica/config-fields.ts";
+} from "#replica/config-fields.ts";
 import { isNetwork } from "../sockets/address-list.ts";
 
 export const LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory";

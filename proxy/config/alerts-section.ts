@@ -1,6 +1,6 @@
 /** Schema of the `[alerts]` section. */
 import { z } from "zod";
-import { milliseconds, webhookUrl } from "../../replica/config-fields.ts";
+import { milliseconds, webhookUrl } from "#replica/config-fields.ts";
 
 /** Schema of `[alerts]`, which configures how alerts are posted to a webhook. */
 export const alertsSection = z.strictObject({

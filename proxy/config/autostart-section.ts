@@ -3,7 +3,7 @@
  * machines.
  */
 import { z } from "zod";
-import { milliseconds, webhookUrl } from "../../replica/config-fields.ts";
+import { milliseconds, webhookUrl } from "#replica/config-fields.ts";
 
 const COMMAND_FORM = 'a program and its arguments, such as ["docker", "start", "{machine}"]';
 const command = z

@@ -1,6 +1,6 @@
 /** Schema of the `[cache]` section, which applies to the response caches of all apps. */
 import { z } from "zod";
-import { wholeNumber } from "../../replica/config-fields.ts";
+import { wholeNumber } from "#replica/config-fields.ts";
 import { CACHE_DEFAULTS } from "./cache-defaults.ts";
 import { share } from "./health-section.ts";
 import { WITHIN_BUDGET } from "./memory-budget-key.ts";

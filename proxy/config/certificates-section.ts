@@ -1,6 +1,6 @@
 /** Schema of the `[certificates]` section, which enables certificates in the replicated database. */
 import { z } from "zod";
-import { domain, path, wholeNumber } from "../../replica/config-fields.ts";
+import { domain, path, wholeNumber } from "#replica/config-fields.ts";
 
 export const certificatesSection = z.strictObject({
   edge_key_file: path

@@ -7,7 +7,7 @@
  */
 import { z } from "zod";
 import { LEVELS } from "#base/logger.ts";
-import { globalApiOf } from "../../replica/api/api-access.ts";
+import { globalApiOf } from "#replica/api/api-access.ts";
 import {
   adminSection,
   apiSection,
@@ -21,10 +21,10 @@ import {
   perfSection,
   replicaSection,
   type GossipConfig,
-} from "../../replica/config.ts";
+} from "#replica/config.ts";
 import { sitesSection } from "./sites-section.ts";
 import { sourcesSection } from "./sources-section.ts";
-import { hostPattern, hostPort } from "../../replica/config-fields.ts";
+import { hostPattern, hostPort } from "#replica/config-fields.ts";
 import { alertsSection } from "./alerts-section.ts";
 import { faultSection } from "./fault-section.ts";
 import { watchdogSection } from "./watchdog-section.ts";

@@ -1,6 +1,6 @@
 /** Schema of the `[dns]` section, whose presence turns the DNS server on. */
 import { z } from "zod";
-import { ipPort, milliseconds, wholeNumber } from "../../replica/config-fields.ts";
+import { ipPort, milliseconds, wholeNumber } from "#replica/config-fields.ts";
 import { network } from "./proxy-section.ts";
 
 /** A longer zone would leave no space for a machine label and an app label in a name. */

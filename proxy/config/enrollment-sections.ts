@@ -1,7 +1,7 @@
 /** The `[signer]` and `[renewal]` sections, which `patina init` and `patina join` write. */
 import { z } from "zod";
-import type { GossipConfig } from "../../replica/config.ts";
-import { hostPort, milliseconds, path, required } from "../../replica/config-fields.ts";
+import type { GossipConfig } from "#replica/config.ts";
+import { hostPort, milliseconds, path, required } from "#replica/config-fields.ts";
 
 /** Maximum number of signing hosts that a host knows. */
 export const SIGNERS_MAX = 16;

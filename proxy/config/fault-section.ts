@@ -1,6 +1,6 @@
 /** Schema of the `[fault]` section. */
 import { z } from "zod";
-import { hostPort, wholeNumber } from "../../replica/config-fields.ts";
+import { hostPort, wholeNumber } from "#replica/config-fields.ts";
 
 const pathOfRequest = z.string().startsWith("/", "a path from /");
 

@@ -3,13 +3,8 @@
  * addition to its regional cluster.
  */
 import { z } from "zod";
-import {
-  checkpointsSection,
-  dbSection,
-  gossipSection,
-  openApiSection,
-} from "../../replica/config.ts";
-import { hostPort, ipPort, path } from "../../replica/config-fields.ts";
+import { checkpointsSection, dbSection, gossipSection, openApiSection } from "#replica/config.ts";
+import { hostPort, ipPort, path } from "#replica/config-fields.ts";
 
 const gateway = z.strictObject({
   addr: hostPort

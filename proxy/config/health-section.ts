@@ -3,7 +3,7 @@
  * docs/concepts/failure-handling.md.
  */
 import { z } from "zod";
-import { milliseconds, wholeNumber } from "../../replica/config-fields.ts";
+import { milliseconds, wholeNumber } from "#replica/config-fields.ts";
 
 /** A fraction from 0 to 1. */
 export const share = z.number().min(0, "0 to 1").max(1, "0 to 1: write 0.5 for 50 %");

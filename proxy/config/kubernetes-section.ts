@@ -1,7 +1,7 @@
 /** Schema of the `[sources.kubernetes]` section. */
 import { isIP } from "node:net";
 import { z } from "zod";
-import { path } from "../../replica/config-fields.ts";
+import { path } from "#replica/config-fields.ts";
 import { network } from "./proxy-section.ts";
 
 const NAME = /^[a-z0-9](?:[a-z0-9.-]{0,251}[a-z0-9])?$/;

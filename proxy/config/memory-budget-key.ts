@@ -1,5 +1,5 @@
 /** Schema of `proxy.memory_budget_bytes`. `cli/config/memory-budget.ts` divides the budget. */
-import { wholeNumber } from "../../replica/config-fields.ts";
+import { wholeNumber } from "#replica/config-fields.ts";
 
 export const memoryBudgetKey = wholeNumber
   .min(2 ** 26, 'at least 64 MiB; a size needs its unit, as in "512MiB"')

@@ -1,6 +1,6 @@
 /** The keys of `[proxy]` that limit the time, size and attempts of requests. */
 import { z } from "zod";
-import { milliseconds, wholeNumber } from "../../replica/config-fields.ts";
+import { milliseconds, wholeNumber } from "#replica/config-fields.ts";
 import { WITHIN_BUDGET } from "./memory-budget-key.ts";
 
 export const timeouts = {

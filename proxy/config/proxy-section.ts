@@ -11,7 +11,7 @@ import {
   milliseconds,
   pathOrStdout,
   wholeNumber,
-} from "../../replica/config-fields.ts";
+} from "#replica/config-fields.ts";
 import { health, share } from "./health-section.ts";
 import { memoryBudgetKey, WITHIN_BUDGET } from "./memory-budget-key.ts";
 import { warmUpKey } from "./warm-up-key.ts";

@@ -3,7 +3,7 @@
  * from `/readyz`.
  */
 import { z } from "zod";
-import { milliseconds, wholeNumber } from "../../replica/config-fields.ts";
+import { milliseconds, wholeNumber } from "#replica/config-fields.ts";
 
 export const readinessSection = z.strictObject({
   budget_ms: milliseconds

@@ -1,7 +1,7 @@
 /** Schema of the `[sources]` section, which selects where a host finds the objects it publishes. */
 import { isIP } from "node:net";
 import { z } from "zod";
-import { isDnsServer, milliseconds, path, required } from "../../replica/config-fields.ts";
+import { isDnsServer, milliseconds, path, required } from "#replica/config-fields.ts";
 import { kubernetesSection } from "./kubernetes-section.ts";
 
 const files = z.strictObject({

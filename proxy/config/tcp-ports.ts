@@ -1,6 +1,6 @@
 /** Lists the sockets that `[proxy.tcp]` configures. Edge processes use it without loading the schema. */
 import { splitHostPort } from "#base/net/host-port.ts";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 
 export interface TcpAddresses {
   readonly ports: readonly (number | string)[];

@@ -1,7 +1,7 @@
 /** Schema of `[proxy.tcp]`, which lets apps expose services that do not use HTTP. */
 import { isIP } from "node:net";
 import { z } from "zod";
-import { hostPort } from "../../replica/config-fields.ts";
+import { hostPort } from "#replica/config-fields.ts";
 import { expandPorts } from "./tcp-ports.ts";
 
 /** Each port needs a file descriptor in the supervisor, and one more per data-plane thread. */

@@ -1,6 +1,6 @@
 /** Schemas of the sections that configure TLS towards clients and towards machines. */
 import { z } from "zod";
-import { hostPort, path, wholeNumber } from "../../replica/config-fields.ts";
+import { hostPort, path, wholeNumber } from "#replica/config-fields.ts";
 
 /** Schema of `[proxy.tls]`. */
 export const tlsSection = z.strictObject({

@@ -1,6 +1,6 @@
 /** Schema of the `[tracing]` section, which exports traces of requests over OTLP/HTTP. */
 import { z } from "zod";
-import { milliseconds, path, secret, webUrl } from "../../replica/config-fields.ts";
+import { milliseconds, path, secret, webUrl } from "#replica/config-fields.ts";
 import { isNetwork } from "../sockets/address-list.ts";
 
 const spanCount = z.int("a whole number").min(1, "at least 1").max(1_000_000, "at most 1000000");

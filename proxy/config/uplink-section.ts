@@ -1,6 +1,6 @@
 /** The `[uplink]` section, which `patina join` writes for a restricted host. */
 import { z } from "zod";
-import { hostPort, path, required, webUrl } from "../../replica/config-fields.ts";
+import { hostPort, path, required, webUrl } from "#replica/config-fields.ts";
 
 /** Maximum number of member addresses that a restricted host receives from a signer. */
 export const MEMBERS_MAX = 16;

@@ -1,6 +1,6 @@
 /** Schema of the `[usage]` section, which controls per-app metrics and usage totals. */
 import { z } from "zod";
-import { milliseconds, wholeNumber } from "../../replica/config-fields.ts";
+import { milliseconds, wholeNumber } from "#replica/config-fields.ts";
 
 export const usageSection = z.strictObject({
   enabled: z

@@ -1,6 +1,6 @@
 /** Schema of the `[watchdog]` section. */
 import { z } from "zod";
-import { milliseconds, path, wholeNumber } from "../../replica/config-fields.ts";
+import { milliseconds, path, wholeNumber } from "#replica/config-fields.ts";
 
 /**
  * Schema of `[watchdog]`: how long an event loop may be unresponsive in each phase before its

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { ApiRoute } from "../../replica/api/server/route-table.ts";
+import type { ApiRoute } from "#replica/api/server/route-table.ts";
 import { awaitMissingRows } from "./completeness-gate.ts";
 import { loadServices } from "./services.ts";
 

@@ -1,7 +1,7 @@
 /** Delays the API requests whose response would be wrong on a host that lacks the cluster's data. */
-import { pathParameter } from "../../replica/api/server/api-request.ts";
-import type { Replica } from "../../replica/replica.ts";
-import type { ObjectKind } from "../../replica/store/write/objects.ts";
+import { pathParameter } from "#replica/api/server/api-request.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
 import { readHostnameOrPort } from "./apps/objects/documents/hostname.ts";
 import type { ServiceRequest, ServiceRoute } from "./service.ts";
 

@@ -1,8 +1,8 @@
 /** Starts and stops a list of control services, and connects their routes to the replica's API. */
 import { assert } from "#base/errors.ts";
-import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
-import { HttpProblem } from "../../replica/api/server/http-problem.ts";
-import type { ApiRoute } from "../../replica/api/server/route-table.ts";
+import type { ApiHandlers } from "#replica/api/server/api-server.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
+import type { ApiRoute } from "#replica/api/server/route-table.ts";
 import { awaitMissingRows } from "./completeness-gate.ts";
 import type {
   ControlContext,

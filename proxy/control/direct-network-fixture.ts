@@ -1,6 +1,6 @@
 /** Delivers direct messages in memory between hosts whose actor IDs are their names. */
 import { assert } from "#base/errors.ts";
-import { DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "#replica/types.ts";
 
 export interface Datagram {
   readonly sender: string;

@@ -1,5 +1,5 @@
 /** Test fixture: the routes of the control services, on parts that a test supplies. */
-import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
+import type { ApiHandlers } from "#replica/api/server/api-server.ts";
 import type { DashboardOptions } from "./monitoring/dashboard/dashboard-backend.ts";
 import type { UsageBackend } from "../usage/usage-types.ts";
 import { apiHandlersOf } from "./control-plane.ts";

@@ -9,7 +9,7 @@
 import { randomInt } from "node:crypto";
 import { deflateRawSync, inflateRawSync } from "node:zlib";
 import type { z } from "zod";
-import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../replica/types.ts";
+import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import type { RequestChannel } from "./request-channel.ts";
 import type { Codec, RequestTopic } from "./request-topic.ts";
 

@@ -1,5 +1,5 @@
 /** Reads the paging parameters of the API's lists, and pages the lists that are in memory. */
-import { HttpProblem } from "../../replica/api/server/http-problem.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { printShort } from "#base/text/print-short.ts";
 
 interface ListOrder<Item> {

@@ -6,11 +6,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import {
-  type ActorId,
-  DIRECT_PAYLOAD_BYTES_MAX,
-  type DirectMessages,
-} from "../../replica/types.ts";
+import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "#replica/types.ts";
 import type { RequestTopic } from "./request-topic.ts";
 import { pauseUnreferenced } from "./polling.ts";
 

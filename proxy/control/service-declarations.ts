@@ -6,7 +6,7 @@
  */
 import type { ErrorKind } from "#base/errors.ts";
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
-import type { ExitMeaning } from "../../watchdog/supervisor/exit-codes.ts";
+import type { ExitMeaning } from "#watchdog/supervisor/exit-codes.ts";
 
 export interface ServiceDeclarations {
   /** Every host exports these metrics. They stay at 0 if it does not run the service. */

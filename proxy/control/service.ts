@@ -5,18 +5,18 @@
  */
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots, MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { ApiDescription } from "../../replica/api/api-description.ts";
-import type { ApiRequest } from "../../replica/api/server/api-request.ts";
-import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
-import type { ApiRoute } from "../../replica/api/server/route-table.ts";
-import type { Replica } from "../../replica/replica.ts";
-import type { ObjectKind } from "../../replica/store/write/objects.ts";
-import type { RateTablePlan } from "../../routing/rates/rate-table.ts";
-import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
+import type { ApiRequest } from "#replica/api/server/api-request.ts";
+import type { ApiHandlers } from "#replica/api/server/api-server.ts";
+import type { ApiRoute } from "#replica/api/server/route-table.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
+import type { RateTablePlan } from "#routing/rates/rate-table.ts";
+import type { SharedTablePlan } from "#routing/table/shared-table.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode, Cluster } from "../config/host-role.ts";
 import type { HostUpdate } from "../data-plane/updates.ts";
-import type { InFlight } from "../../routing/routing-table.ts";
+import type { InFlight } from "#routing/routing-table.ts";
 import type { QueryEdge } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
 import type { TokenInfo } from "./token-info.ts";

@@ -1,6 +1,6 @@
 /** The parameters, headers and bodies that the operations of several services share. */
 import { z } from "zod";
-import { VERSION_HEADER } from "../../replica/api/routes/wait-route.ts";
+import { VERSION_HEADER } from "#replica/api/routes/wait-route.ts";
 import { PAGE_MAX } from "./list-pages.ts";
 
 export const ApiError = z.object({

@@ -1,7 +1,7 @@
 /** Tests that any message that passes through one edge also passes unchanged through two. */
 import { hash } from "node:crypto";
 import { afterEach, expect, test } from "vitest";
-import { hostnameRow, machineRows, settingsRow } from "../../routing/rows-fixture.ts";
+import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, type TestEdge } from "../testing/test-edge.ts";
 import { answerOf, http2Client, http2Machine } from "../testing/test-http2.ts";
 import { startRegions } from "../testing/test-regions.ts";

@@ -1,7 +1,7 @@
 /** Tests that real responses reach load balancing as the right evidence. */
 import type { ServerResponse } from "node:http";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { TestStack } from "../testing/test-stack.ts";
 

@@ -16,20 +16,20 @@ import { join } from "node:path";
 import { afterAll, afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
-import type { ServiceDocument } from "../../replica/store/write/objects.ts";
-import { StoreClient } from "../../replica/store/thread/store-client.ts";
-import { startStore, type StoreThread } from "../../replica/store/thread/store-thread.ts";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
+import type { ServiceDocument } from "#replica/store/write/objects.ts";
+import { StoreClient } from "#replica/store/thread/store-client.ts";
+import { startStore, type StoreThread } from "#replica/store/thread/store-thread.ts";
 import { ConnectionSlots } from "../upstream/core/connection-slots.ts";
-import { NO_QUARANTINE, type QuarantineState } from "../../routing/quarantine/quarantine.ts";
+import { NO_QUARANTINE, type QuarantineState } from "#routing/quarantine/quarantine.ts";
 import {
   allocateSharedTable,
   attachReader,
   type SharedTablePlan,
-} from "../../routing/table/shared-table.ts";
-import { RateTable } from "../../routing/rates/rate-table.ts";
-import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
-import { attachLoop } from "../../watchdog/watchdog.ts";
+} from "#routing/table/shared-table.ts";
+import { RateTable } from "#routing/rates/rate-table.ts";
+import { allocateLoops } from "#watchdog/core/shared-layout.ts";
+import { attachLoop } from "#watchdog/watchdog.ts";
 import { configFile } from "../config/config.ts";
 import { UnattendedFeed } from "../table-builder/stream/unattended-feed.ts";
 import { loadFirstImage } from "../table-builder/saved-table/first-image.ts";

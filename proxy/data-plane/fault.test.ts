@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { RowChange } from "../../replica/types.ts";
+import type { RowChange } from "#replica/types.ts";
 import { configFile } from "../config/config.ts";
 import { rowFault } from "./fault.ts";
 

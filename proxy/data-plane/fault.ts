@@ -1,8 +1,8 @@
 /** Injects faults for demos and tests. None of this code runs unless the config enables it. */
 import { pbkdf2Sync } from "node:crypto";
 import { joinHostPort } from "#base/net/host-port.ts";
-import type { FaultInjection } from "../../replica/replica.ts";
-import type { Changeset, RowChange } from "../../replica/types.ts";
+import type { FaultInjection } from "#replica/replica.ts";
+import type { Changeset, RowChange } from "#replica/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { DelayEmulation, Pick, PickRequest, Router } from "../upstream/types.ts";
 

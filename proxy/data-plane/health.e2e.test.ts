@@ -4,7 +4,7 @@
  */
 import type { RequestListener, ServerResponse } from "node:http";
 import { afterEach, expect, test, vi } from "vitest";
-import { machineRows } from "../../routing/rows-fixture.ts";
+import { machineRows } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { TestStack } from "../testing/test-stack.ts";
 

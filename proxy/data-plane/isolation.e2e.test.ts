@@ -4,8 +4,8 @@ import type { ServerResponse } from "node:http";
 import { connect } from "node:net";
 import { afterEach, expect, test } from "vitest";
 
-import { ROOM, tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { hostnameRow, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
+import { ROOM, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { hostnameRow, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { ask, http2Client } from "../testing/test-http2.ts";

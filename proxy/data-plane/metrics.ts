@@ -4,7 +4,7 @@
  * host or path is never a label.
  */
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
-import { OUTLIER_CAUSES } from "../../routing/pick/outlier-detector.ts";
+import { OUTLIER_CAUSES } from "#routing/pick/outlier-detector.ts";
 import { REFUSAL_CODES } from "../http/core/refusal.ts";
 import type { AttemptResult } from "../exchange/types.ts";
 import { DNS_METRICS } from "../dns/metrics.ts";

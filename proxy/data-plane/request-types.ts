@@ -3,7 +3,7 @@
  * schemas. Other code, including the dashboard's page, must import only their types.
  */
 import { z } from "zod";
-import type { JsonOf } from "../../replica/api/api-description.ts";
+import type { JsonOf } from "#replica/api/api-description.ts";
 
 export const RequestKind = z
   .enum(["slow", "failed"])

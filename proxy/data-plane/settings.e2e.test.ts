@@ -2,7 +2,7 @@
 import type { RequestListener, ServerResponse } from "node:http";
 import { parse } from "smol-toml";
 import { afterEach, expect, test } from "vitest";
-import { hostnameRow, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
+import { hostnameRow, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { explainRoute } from "../table-builder/admin-answers.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { ask, http2Client, http2Machine } from "../testing/test-http2.ts";

@@ -1,8 +1,8 @@
 /** Messages that update the table thread and the data planes about hosts, listeners and the quarantine. */
-import type { ActorId } from "../../replica/types.ts";
-import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
-import type { HostReport } from "../../routing/table/candidates/host-addresses.ts";
-import type { AppUse } from "../../routing/table/places/distance-survey.ts";
+import type { ActorId } from "#replica/types.ts";
+import type { QuarantineState } from "#routing/quarantine/quarantine.ts";
+import type { HostReport } from "#routing/table/candidates/host-addresses.ts";
+import type { AppUse } from "#routing/table/places/distance-survey.ts";
 import type { ListenerBound } from "../listeners/own-listeners.ts";
 import { eventTopic } from "../threads/thread-bus.ts";
 

@@ -3,10 +3,10 @@
  * request should wait for a machine to start. The thread watches the routing table for changes only
  * after a request has had to wait.
  */
-import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
-import type { TableReader } from "../../routing/table/table-reader.ts";
-import type { DormantMachine } from "../../routing/types.ts";
-import { chooseToWake, isFirstChoice, weighAgainst } from "../../routing/autostart/wake-choice.ts";
+import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
+import type { TableReader } from "#routing/table/table-reader.ts";
+import type { DormantMachine } from "#routing/types.ts";
+import { chooseToWake, isFirstChoice, weighAgainst } from "#routing/autostart/wake-choice.ts";
 import { ALL_FULL } from "../upstream/pick-upstream.ts";
 import type { Pick, PickRequest, Router, Upstream, Waker } from "../upstream/types.ts";
 

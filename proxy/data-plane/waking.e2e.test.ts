@@ -5,10 +5,10 @@
 import { once } from "node:events";
 import { createServer, type RequestListener } from "node:http";
 import { afterEach, expect, test, vi } from "vitest";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { type MachineFacts, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
-import { TableReader } from "../../routing/table/table-reader.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { type MachineFacts, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
+import { TableReader } from "#routing/table/table-reader.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { TestStack } from "../testing/test-stack.ts";

@@ -1,6 +1,6 @@
 /** Selects and encodes the records for a name at or below an app. */
-import type { DirectoryReader, ServiceHealth } from "../../routing/directory/directory-reader.ts";
-import type { ListedMachine, ListedService } from "../../routing/directory/listed-machine.ts";
+import type { DirectoryReader, ServiceHealth } from "#routing/directory/directory-reader.ts";
+import type { ListedMachine, ListedService } from "#routing/directory/listed-machine.ts";
 import { NEAREST, type AppNames, type Endpoint } from "./app-names.ts";
 import { HEADER_BYTES, type Query } from "./query.ts";
 import {

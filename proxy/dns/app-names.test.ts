@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { ListedMachine } from "../../routing/directory/listed-machine.ts";
+import type { ListedMachine } from "#routing/directory/listed-machine.ts";
 import { AppNames } from "./app-names.ts";
 import { labelOf } from "./labels.ts";
 

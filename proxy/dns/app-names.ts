@@ -4,7 +4,7 @@
  * names below it (RFC 8020).
  */
 import { restrictedHostOf } from "#model/rows/grants.ts";
-import type { ListedMachine, ListedService } from "../../routing/directory/listed-machine.ts";
+import type { ListedMachine, ListedService } from "#routing/directory/listed-machine.ts";
 import { encodedLabelOf, labelOf } from "./labels.ts";
 
 /** A service and the machine that it runs on. */

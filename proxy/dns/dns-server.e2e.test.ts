@@ -4,8 +4,8 @@ import { connect, type Socket } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { askUdp, machineAt, outcomeOf, queryOf, responseOf, TestDns } from "../testing/test-dns.ts";
 
 const QUERY = queryOf("shop.internal");

@@ -1,7 +1,7 @@
 /** Turns one DNS message into its response, for either transport, and counts the outcome. */
 import type { MetricCounter, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { addressValue, NetworkSet } from "#base/net/network-set.ts";
-import type { DirectoryReader } from "../../routing/directory/directory-reader.ts";
+import type { DirectoryReader } from "#routing/directory/directory-reader.ts";
 import type { DnsConfig } from "../config/dns-section.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
 import { CLOSE_REASONS, DENIAL_REASONS, DROP_REASONS, RCODE, type Rcode } from "./metrics.ts";

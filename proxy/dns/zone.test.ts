@@ -1,9 +1,9 @@
 import { expect, test, vi } from "vitest";
 import { APP_TOKEN_SETTINGS } from "../control/apps/tokens/app-limits.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { hostnameRow, rowOf, rowsEvent, settingsRow } from "../../routing/rows-fixture.ts";
-import { NextTable, planOfNextBuilder } from "../../routing/table/shared-table.ts";
-import { UnattendedTable } from "../../routing/table/unattended-table.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import { NextTable, planOfNextBuilder } from "#routing/table/shared-table.ts";
+import { UnattendedTable } from "#routing/table/unattended-table.ts";
 import { machineAt, outcomeOf, queryOf, TestDns, TRUSTED } from "../testing/test-dns.ts";
 
 const standpoint = { region: "ams" };

@@ -7,7 +7,7 @@
  * changes neither, so the cache is also emptied several times per second.
  */
 import type { MetricCounter } from "#base/shared-memory/metric-slots.ts";
-import type { DirectoryReader } from "../../routing/directory/directory-reader.ts";
+import type { DirectoryReader } from "#routing/directory/directory-reader.ts";
 import type { DnsConfig } from "../config/dns-section.ts";
 import { AppAnswer } from "./app-answer.ts";
 import { AppNames, type Endpoint } from "./app-names.ts";

@@ -7,7 +7,7 @@ import { connect, type Socket } from "node:net";
 import { queryObjects } from "node:v8";
 import { afterEach, expect, test } from "vitest";
 
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import type { TestProxy } from "../testing/test-proxy.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import type { RequestSummary } from "./types.ts";

@@ -11,13 +11,13 @@ import type {
   SettingsOf,
   SettingsSchema,
 } from "#model/settings/settings-schema.ts";
-import { DIRECTORY_SETTINGS } from "../../routing/directory/directory-settings.ts";
-import { AUTOSTART_SETTINGS } from "../../routing/autostart/autostart-settings.ts";
-import { allowsOverflow, OVERFLOW_SETTINGS } from "../../routing/pick/overflow-settings.ts";
-import type { RateTable } from "../../routing/rates/rate-table.ts";
-import type { UpstreamOverrides } from "../../routing/rules/rule-effects.ts";
-import { appRouteOf } from "../../routing/table/app-routes.ts";
-import type { StoredSettings } from "../../routing/types.ts";
+import { DIRECTORY_SETTINGS } from "#routing/directory/directory-settings.ts";
+import { AUTOSTART_SETTINGS } from "#routing/autostart/autostart-settings.ts";
+import { allowsOverflow, OVERFLOW_SETTINGS } from "#routing/pick/overflow-settings.ts";
+import type { RateTable } from "#routing/rates/rate-table.ts";
+import type { UpstreamOverrides } from "#routing/rules/rule-effects.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
+import type { StoredSettings } from "#routing/types.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import type { AttemptRequest } from "../upstream/attempt-request.ts";
 import type { Router } from "../upstream/types.ts";

@@ -10,7 +10,7 @@ import { connect, type Socket } from "node:net";
 import { afterEach, expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
 
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import type { TestProxy } from "../testing/test-proxy.ts";
 import { TestStack } from "../testing/test-stack.ts";
 

@@ -2,7 +2,7 @@
  * The interface between an exchange and its client connection. It keeps the two from importing each
  * other.
  */
-import type { Steering } from "../../routing/pick/steering.ts";
+import type { Steering } from "#routing/pick/steering.ts";
 import type { ClientSocket, SocketHandle } from "../sockets/types.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { AuthSession } from "../upstream/auth-sessions.ts";

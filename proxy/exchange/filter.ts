@@ -9,16 +9,16 @@ import type { Duplex } from "node:stream";
 import type { MetricCounter, MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import type { SettingDefinitions } from "#model/settings/setting-definition.ts";
 import type { AppSettings, SettingReaders, SettingsOf } from "#model/settings/settings-schema.ts";
-import type { Steering } from "../../routing/pick/steering.ts";
-import type { RateTable } from "../../routing/rates/rate-table.ts";
-import type { StoredSettings } from "../../routing/types.ts";
+import type { Steering } from "#routing/pick/steering.ts";
+import type { RateTable } from "#routing/rates/rate-table.ts";
+import type { StoredSettings } from "#routing/types.ts";
 import type { HeaderSelector } from "../http/core/header-selector.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import type { CaBundle } from "../sockets/core/client-tls.ts";
 import type { ProxyErrorCode } from "./errors.ts";
-import type { UpstreamOverrides } from "../../routing/rules/rule-effects.ts";
-import type { Arrival, RequestFacts } from "../../routing/rules/rule-request.ts";
+import type { UpstreamOverrides } from "#routing/rules/rule-effects.ts";
+import type { Arrival, RequestFacts } from "#routing/rules/rule-request.ts";
 
 /**
  * The hook result that passes the request or response to the next filter. Other results come from

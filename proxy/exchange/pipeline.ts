@@ -2,7 +2,7 @@
  * Takes a request through the phases in which filters act: route, request filters, writing the upstream head,
  * response filters, errors and the end. Each method returns a verdict, which the exchange carries out.
  */
-import { NO_STEERING } from "../../routing/pick/steering.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
 import { textOf } from "../http/core/bytes.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
 import type { ResponseHead } from "../http/core/response-head.ts";

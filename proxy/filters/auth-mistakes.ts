@@ -1,6 +1,6 @@
 /** Finds the combinations of an app's authentication settings with which no request is authenticated. */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { isWithin } from "../../routing/rules/request-path.ts";
+import { isWithin } from "#routing/rules/request-path.ts";
 
 /** The settings that authenticate requests. An edge's `proxy.app_defaults` can supply them. */
 export const AUTH_RULES: readonly string[] = ["basic_auth", "forward_auth"];

@@ -8,7 +8,7 @@
 import type { RequestListener } from "node:http";
 import { afterEach, expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { type TestRoute, TRANSPORTS } from "../testing/test-transports.ts";
 import { type Probe, PROBES, startApps } from "./pairs-fixture.ts";

@@ -2,8 +2,8 @@
 import { hashSync } from "bcryptjs";
 import * as fc from "fast-check";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../routing/rows-fixture.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { answererOf, TestEdge, type TestRequest } from "../testing/test-edge.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { compareProtection } from "./protection-changes.ts";

@@ -8,10 +8,10 @@
 import { hash } from "node:crypto";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { listsApp } from "../../routing/rules/app-consent.ts";
-import { findOpenings } from "../../routing/rules/opened-rules.ts";
-import { FALLBACK } from "../../routing/rules/rule-reach.ts";
-import type { Rule } from "../../routing/rules/rule-settings.ts";
+import { listsApp } from "#routing/rules/app-consent.ts";
+import { findOpenings } from "#routing/rules/opened-rules.ts";
+import { FALLBACK } from "#routing/rules/rule-reach.ts";
+import type { Rule } from "#routing/rules/rule-settings.ts";
 import { ProtectedPaths } from "./auth/protected-paths.ts";
 import { isPublic } from "./auth/public-paths.ts";
 import { Requirements } from "./client-certificates/certificate-rules.ts";

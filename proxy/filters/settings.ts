@@ -12,7 +12,7 @@ import { PROXY_ERRORS } from "../exchange/errors.ts";
 import type { FilterDefinition } from "../exchange/filter.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import { FILTERS } from "./chain.ts";
-import type { RequestFacts } from "../../routing/rules/rule-request.ts";
+import type { RequestFacts } from "#routing/rules/rule-request.ts";
 
 type Definition = (typeof FILTERS)[number];
 type Intersection<Union> = (Union extends unknown ? (one: Union) => void : never) extends (

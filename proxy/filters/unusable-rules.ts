@@ -5,8 +5,8 @@
 import { type SyntaxTree, syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { type CaseFields, selectCaseless } from "../../routing/rules/path-case.ts";
-import { ROUTES_SYNTAX } from "../../routing/rules/rule-syntax.ts";
+import { type CaseFields, selectCaseless } from "#routing/rules/path-case.ts";
+import { ROUTES_SYNTAX } from "#routing/rules/rule-syntax.ts";
 import { hasOnlyPublicPaths, ONLY_PUBLIC_PATHS } from "./auth-mistakes.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "./settings.ts";
 

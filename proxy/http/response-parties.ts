@@ -5,11 +5,7 @@
  * header rules of each region have already enforced those of the last machine and its app.
  */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import {
-  applyChanges,
-  type HeaderChanges,
-  type HeaderMap,
-} from "../../routing/rules/header-changes.ts";
+import { applyChanges, type HeaderChanges, type HeaderMap } from "#routing/rules/header-changes.ts";
 import {
   affectsSharing,
   asSender,

@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
-import type { AppRules } from "../../routing/rules/app-rules.ts";
-import { RuleRequest } from "../../routing/rules/rule-request.ts";
+import type { AppRules } from "#routing/rules/app-rules.ts";
+import { RuleRequest } from "#routing/rules/rule-request.ts";
 import { compileRules, prepareRules } from "./rule-preparation.ts";
 
 const at = (path_regex: string, fields = {}) => ({ match: [{ path_regex }], ...fields });

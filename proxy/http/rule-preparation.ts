@@ -1,11 +1,11 @@
 /** Compiles routing rules on a data-plane thread, and keeps their slow work from delaying other apps. */
-import { AppRegexes } from "../../routing/rules/app-regexes.ts";
-import { AppRules } from "../../routing/rules/app-rules.ts";
-import type { Task } from "../../routing/rules/regex/task.ts";
-import type { Entrance } from "../../routing/rules/rule-index.ts";
-import { regexesIn } from "../../routing/rules/rule-regex.ts";
-import type { RuleRequest, StatefulRequest } from "../../routing/rules/rule-request.ts";
-import type { Rule } from "../../routing/rules/rule-settings.ts";
+import { AppRegexes } from "#routing/rules/app-regexes.ts";
+import { AppRules } from "#routing/rules/app-rules.ts";
+import type { Task } from "#routing/rules/regex/task.ts";
+import type { Entrance } from "#routing/rules/rule-index.ts";
+import { regexesIn } from "#routing/rules/rule-regex.ts";
+import type { RuleRequest, StatefulRequest } from "#routing/rules/rule-request.ts";
+import type { Rule } from "#routing/rules/rule-settings.ts";
 import { TaskQueue } from "./task-queue.ts";
 
 /** The filters' view of a request. Its slots are cleared when the request ends. */

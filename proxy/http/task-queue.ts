@@ -2,7 +2,7 @@
  * Runs tasks between the iterations of the event loop. Each queue runs its tasks in order, and all queues of a
  * thread share one short slice of each iteration.
  */
-import type { Task } from "../../routing/rules/regex/task.ts";
+import type { Task } from "#routing/rules/regex/task.ts";
 
 export class TaskQueue {
   static readonly #busy = new Set<TaskQueue>();

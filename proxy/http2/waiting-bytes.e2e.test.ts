@@ -1,7 +1,7 @@
 /** Tests that a stream releases the memory that it has counted for waiting bytes, however it ends. */
 import { once } from "node:events";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { http2Client } from "../testing/test-http2.ts";

@@ -10,7 +10,7 @@ import {
 import type { Logger } from "#base/logger.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { addressValue, NetworkSet } from "#base/net/network-set.ts";
-import { appRouteOf } from "../../routing/table/app-routes.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 import type { Router } from "../upstream/types.ts";
 
 interface BlockListOptions {

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { expect, test } from "vitest";
-import type { OwnAddresses } from "../../routing/types.ts";
+import type { OwnAddresses } from "#routing/types.ts";
 import { configFile } from "../config/config.ts";
 import { endsOf } from "../upstream/dial.ts";
 import { OwnListeners } from "./own-listeners.ts";

@@ -6,9 +6,9 @@
 import { networkInterfaces } from "node:os";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
-import { ownListenerAt } from "../../routing/table/own-listeners.ts";
-import type { OwnListener, OwnAddresses, Place } from "../../routing/types.ts";
-import { BoundListeners } from "../../watchdog/bound-listeners.ts";
+import { ownListenerAt } from "#routing/table/own-listeners.ts";
+import type { OwnListener, OwnAddresses, Place } from "#routing/types.ts";
+import { BoundListeners } from "#watchdog/bound-listeners.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { metricsAddressOf, type Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";

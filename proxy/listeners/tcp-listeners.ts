@@ -6,7 +6,7 @@
  */
 import { type AddressInfo, createServer } from "node:net";
 import { getSystemErrorName } from "node:util";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { type TcpAddresses, tcpPlacesOf } from "../config/tcp-ports.ts";
 import { HandleSocket } from "../sockets/handle-socket.ts";
 import type { AcceptOptions } from "../sockets/types.ts";

@@ -4,8 +4,8 @@
  */
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { decodeTcpService, portClaimOf } from "#model/rows/tcp-claims.ts";
-import type { RouteParts } from "../../routing/table/app-routes.ts";
-import type { Place } from "../../routing/types.ts";
+import type { RouteParts } from "#routing/table/app-routes.ts";
+import type { Place } from "#routing/types.ts";
 import type { NamedClient } from "../exchange/listener-share.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
 import { NO_BYTES, readFirstBytes } from "../sockets/first-bytes.ts";

@@ -16,11 +16,11 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { type Logger, LogLevelCell } from "#base/logger.ts";
-import type { Http3Status } from "../../replica/admin/admin-commands.ts";
-import { heldChangesets, NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
-import type { RelayNotice } from "../../watchdog/relay-messages.ts";
-import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
-import { attachLoop, startWatchdog, type Watchdog } from "../../watchdog/watchdog.ts";
+import type { Http3Status } from "#replica/admin/admin-commands.ts";
+import { heldChangesets, NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
+import type { RelayNotice } from "#watchdog/relay-messages.ts";
+import type { LoopBeat } from "#watchdog/core/loop-beat.ts";
+import { attachLoop, startWatchdog, type Watchdog } from "#watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import { QuarantineStore } from "../table-builder/quarantine/quarantine-store.ts";
 import type { UsageSaver } from "../usage/usage-saver.ts";

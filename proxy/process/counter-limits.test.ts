@@ -1,13 +1,13 @@
 /** Tests the 32-bit counters and clocks that an edge's threads share, from just below their limits. */
 import { describe, expect, test } from "vitest";
-import { LoopBeat } from "../../watchdog/core/loop-beat.ts";
+import { LoopBeat } from "#watchdog/core/loop-beat.ts";
 import {
   allocateLoops,
   CELL,
   currentBreadcrumb,
   loopRegion,
   readLoop,
-} from "../../watchdog/core/shared-layout.ts";
+} from "#watchdog/core/shared-layout.ts";
 import { CacheStore } from "../filters/cache/store/cache-store.ts";
 import {
   allocateMemory,

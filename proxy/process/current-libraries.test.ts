@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { expect, test } from "vitest";
-import { builtSocketsAddonPath } from "../../scripts/setup/paths.js";
+import { builtSocketsAddonPath } from "#scripts/setup/paths.js";
 import { currentLibraries, requireCurrentLibraries } from "./current-libraries.ts";
 
 test("an addon that was built for other sources prevents an upgrade until it is rebuilt", () => {

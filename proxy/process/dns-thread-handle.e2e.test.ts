@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import { createLogger, LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { planOfReader } from "../../routing/table/shared-table.ts";
-import { until } from "../../tests/support/request-fixture.ts";
-import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { planOfReader } from "#routing/table/shared-table.ts";
+import { until } from "#tests/support/request-fixture.ts";
+import { allocateLoops } from "#watchdog/core/shared-layout.ts";
 import { configFile } from "../config/config.ts";
 import { DNS_METRICS } from "../dns/metrics.ts";
 import { askUdp, machineAt, outcomeOf, queryOf, TestDns } from "../testing/test-dns.ts";

@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { STARTUP_FLAGS } from "./v8-flags.ts";
 import { helperThreadsFlag } from "../threads/data-plane-heap.ts";
-import { effectiveSourceOf } from "../../cli/commands/run/effective-source.ts";
-import { loadConfig } from "../../cli/config/config-file.ts";
-import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
+import { effectiveSourceOf } from "#cli/commands/run/effective-source.ts";
+import { loadConfig } from "#cli/config/config-file.ts";
+import { readSupervisorConfig } from "#watchdog/supervisor/supervisor-config.ts";
 import { readEffectiveConfig, writeEffectiveConfig } from "./effective-config.ts";
 import type { Mode } from "../config/host-role.ts";
 

@@ -11,12 +11,12 @@ import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { parseSecretJson } from "#base/text/secrets.ts";
-import { nextConfigFile } from "../../watchdog/supervisor/upgrade-files.ts";
+import { nextConfigFile } from "#watchdog/supervisor/upgrade-files.ts";
 import type {
   AlertRules,
   RelayConfig,
   SupervisorConfig,
-} from "../../watchdog/supervisor/supervisor-config.ts";
+} from "#watchdog/supervisor/supervisor-config.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";

@@ -1,5 +1,5 @@
 /** Maps the codes of fatal errors to process exit codes. */
-import { EXIT, type ExitMeaning } from "../../watchdog/supervisor/exit-codes.ts";
+import { EXIT, type ExitMeaning } from "#watchdog/supervisor/exit-codes.ts";
 import { SERVICE_ERRORS } from "../control/services.ts";
 
 /** Returns the exit code for an error code. An unknown code is treated as an internal error (1). */

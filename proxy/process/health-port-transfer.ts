@@ -15,7 +15,7 @@ import { getSystemErrorName } from "node:util";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import type { HealthSocket } from "../../watchdog/watchdog.ts";
+import type { HealthSocket } from "#watchdog/watchdog.ts";
 import type { Binding } from "../sockets/binding.ts";
 
 interface HealthPortTransferOptions {

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test } from "vitest";
-import { socketsAddonPath } from "../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 
 const addonPath = socketsAddonPath();
 

@@ -1,6 +1,6 @@
 /** Parses the description of the file descriptors that the supervisor passes to an edge process. */
 import { PatinaError } from "#base/errors.ts";
-import type { Http3Grant } from "../../watchdog/supervisor/http3-sockets.ts";
+import type { Http3Grant } from "#watchdog/supervisor/http3-sockets.ts";
 import type { ListenFds } from "../data-plane/data-plane.ts";
 import { duplicateFd, sharedAddon } from "./shared-addon.ts";
 

@@ -2,8 +2,8 @@
  * Publishes the time of this edge's last restart after a stall or crash in its `edge_stalls` row,
  * which operators can query.
  */
-import type { Replica } from "../../replica/replica.ts";
-import { listStalls, readStall } from "../../watchdog/stall-files.ts";
+import type { Replica } from "#replica/replica.ts";
+import { listStalls, readStall } from "#watchdog/stall-files.ts";
 
 interface LastRestartOptions {
   readonly replica: Pick<Replica, "publish">;

@@ -4,7 +4,7 @@
  * a firewall may restrict it further.
  */
 import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { globalApiOf, isApiOpen } from "../../replica/api/api-access.ts";
+import { globalApiOf, isApiOpen } from "#replica/api/api-access.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { adminPathOf, type EffectiveConfig } from "./effective-config.ts";
 import { acceptsRestrictedHosts, metricsAddressOf } from "../config/host-role.ts";

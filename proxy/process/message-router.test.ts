@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
+import { NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
 import { MessageRouter, type Recipients } from "./message-router.ts";
 
 /** Returns a router, and its deliveries as `recipient:kind`. */

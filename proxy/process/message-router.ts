@@ -3,9 +3,9 @@
  * message for a component that does not exist is dropped.
  */
 import type { EdgeQuery } from "../table-builder/edge-query.ts";
-import type { Http3Status } from "../../replica/admin/admin-commands.ts";
-import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
-import { heldChangesets, type QuarantineState } from "../../routing/quarantine/quarantine.ts";
+import type { Http3Status } from "#replica/admin/admin-commands.ts";
+import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
+import { heldChangesets, type QuarantineState } from "#routing/quarantine/quarantine.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { ListenerBound } from "../listeners/own-listeners.ts";
 import type { QuarantineStore } from "../table-builder/quarantine/quarantine-store.ts";

@@ -1,6 +1,6 @@
 /** Detects a new edge, which has never had its cluster's data and therefore must not accept visitors yet. */
 import { existsSync, rmSync } from "node:fs";
-import { isAwaitingSnapshot, isJoining, isRestored } from "../../replica/database/join-files.ts";
+import { isAwaitingSnapshot, isJoining, isRestored } from "#replica/database/join-files.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Cluster } from "../config/host-role.ts";
 import { tableFileOf } from "../table-builder/saved-table/table-file.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { ReadyState } from "../../watchdog/types.ts";
+import type { ReadyState } from "#watchdog/types.ts";
 import { Readiness } from "./readiness.ts";
 
 test("by default, a replica's isolation from its peers is reported in the readiness details but does not change readiness", () => {

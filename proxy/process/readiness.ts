@@ -2,8 +2,8 @@
  * Tracks, on the main thread, the state that `/readyz` reports: whether this process is ready, and
  * why.
  */
-import type { IsolationState, Staleness } from "../../replica/types.ts";
-import type { ReadyState } from "../../watchdog/types.ts";
+import type { IsolationState, Staleness } from "#replica/types.ts";
+import type { ReadyState } from "#watchdog/types.ts";
 import type { FirstTable } from "../table-builder/saved-table/first-table.ts";
 import type { ReplicaThreadEvent } from "./threads/messages.ts";
 

@@ -6,7 +6,7 @@ import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import { isStandardOutput } from "#base/standard-output.ts";
-import { waitAtExit } from "../../watchdog/bounded-exit.ts";
+import { waitAtExit } from "#watchdog/bounded-exit.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { PlaneOutputs } from "../data-plane/data-plane.ts";
 import {

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from "vitest";
-import type { Staleness } from "../../replica/types.ts";
-import type { ReadyState } from "../../watchdog/types.ts";
+import type { Staleness } from "#replica/types.ts";
+import type { ReadyState } from "#watchdog/types.ts";
 import { FirstSync } from "./first-sync.ts";
 import { ServingStatus } from "./serving-status.ts";
 

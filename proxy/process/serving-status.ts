@@ -10,9 +10,9 @@
 import { setCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isStoreClosed } from "../../replica/store/errors.ts";
-import { DiskState } from "../../watchdog/disk-state.ts";
-import type { Watchdog } from "../../watchdog/watchdog.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
+import { DiskState } from "#watchdog/disk-state.ts";
+import type { Watchdog } from "#watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { FirstTable } from "../table-builder/saved-table/first-table.ts";
 import type { TableReplacement } from "./table/table-replacement.ts";

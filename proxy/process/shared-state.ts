@@ -8,8 +8,8 @@ import type { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import type { Salt } from "#base/bytes/salted-hash.ts";
 import { SharedCounts } from "#base/shared-memory/shared-counts.ts";
-import { REPLICA_METRICS } from "../../replica/metrics.ts";
-import { RateTable } from "../../routing/rates/rate-table.ts";
+import { REPLICA_METRICS } from "#replica/metrics.ts";
+import { RateTable } from "#routing/rates/rate-table.ts";
 import { ConnectionSlots } from "../upstream/core/connection-slots.ts";
 import {
   allocateSharedTable,
@@ -17,7 +17,7 @@ import {
   planOfNextBuilder,
   planOfReader,
   type SharedTablePlan,
-} from "../../routing/table/shared-table.ts";
+} from "#routing/table/shared-table.ts";
 import { allocateUsage, type UsagePlan } from "../usage/usage-layout.ts";
 import { hasRoutingTable } from "../config/host-role.ts";
 import { SERVICE_METRICS } from "../control/services.ts";

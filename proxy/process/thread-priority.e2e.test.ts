@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { getPriority, release } from "node:os";
 import { promisify } from "node:util";
 import { expect, test } from "vitest";
-import { socketsAddonPath } from "../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 
 test.each([
   [

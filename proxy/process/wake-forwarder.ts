@@ -9,15 +9,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { sendAdminRequest } from "../../replica/admin/admin-client.ts";
-import { adminError } from "../../replica/admin/errors.ts";
-import type { Replica } from "../../replica/replica.ts";
-import type { ChangeStreamEvent, Watermark } from "../../replica/types.ts";
-import type {
-  WakeRequest,
-  WakeResult,
-  WakeTarget,
-} from "../../routing/autostart/autostart-client.ts";
+import { sendAdminRequest } from "#replica/admin/admin-client.ts";
+import { adminError } from "#replica/admin/errors.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { ChangeStreamEvent, Watermark } from "#replica/types.ts";
+import type { WakeRequest, WakeResult, WakeTarget } from "#routing/autostart/autostart-client.ts";
 
 interface ForwardRequest {
   /** The position of the old process's routing table. */

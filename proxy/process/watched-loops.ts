@@ -5,7 +5,7 @@
 import { dirname } from "node:path";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { MetricSlots, MetricSlotsPlan } from "#base/shared-memory/metric-slots.ts";
-import type { LoopDeclaration, WatchdogOptions } from "../../watchdog/types.ts";
+import type { LoopDeclaration, WatchdogOptions } from "#watchdog/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { metricsAddressOf } from "../config/host-role.ts";
 import type { EffectiveConfig } from "./effective-config.ts";

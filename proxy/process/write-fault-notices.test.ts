@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import type { DirectMessages } from "../../replica/types.ts";
+import type { DirectMessages } from "#replica/types.ts";
 import { WriteFaultNotices } from "./write-fault-notices.ts";
 
 beforeEach(() => void vi.useFakeTimers());

@@ -7,7 +7,7 @@
  * last resort, and another edge of its region publishes the apps. Earlier versions ignore the
  * messages.
  */
-import type { ActorId, DirectMessages } from "../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 
 /**
  * Sends and receives notices that an edge cannot write to its database. Runs on the global

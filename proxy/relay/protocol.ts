@@ -8,7 +8,7 @@
  *     host -> edge   reply      status (1) | unused (8)
  */
 import { placeText } from "#model/rows/service-via.ts";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { FrameOutput } from "../http2/core/frame-output.ts";
 import { FRAME, HTTP2_ERROR } from "../http2/core/frames.ts";
 import { FIELD_ADDED_BYTES_MAX, putField } from "../http2/core/hpack/encoder.ts";

@@ -8,7 +8,7 @@ import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { assert } from "#base/errors.ts";
-import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { certificatesIn } from "../tls/pem-files.ts";
 import type { RemovalStatement } from "./removal.ts";
 

@@ -1,6 +1,6 @@
 /** Creates CAs and signed removals for tests. */
 import { generateKeyPairSync, hash, type KeyObject } from "node:crypto";
-import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import type { RemovalStatement } from "./removal.ts";
 
 interface TestAuthority {

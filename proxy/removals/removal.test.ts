@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { DIRECT_PAYLOAD_BYTES_MAX } from "../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import { createAuthority, keyOf, statementOf } from "./removal-fixture.ts";
 import { blockedNamesOf, parseRemoval, signRemoval, verifyRemoval } from "./removal.ts";
 

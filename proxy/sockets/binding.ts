@@ -2,7 +2,7 @@
  * Types and loader for the addon in `native/`. Its socket functions return a negative errno on
  * failure.
  */
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { TcpState, TlsContext, TlsCredential, TlsIntermediate } from "./types.ts";
 
 export interface Binding extends TcpState {

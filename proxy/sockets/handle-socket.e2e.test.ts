@@ -10,7 +10,7 @@ import { buffer } from "node:stream/consumers";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { type ConnectionOptions, connect as connectTls, type TLSSocket } from "node:tls";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { builtSocketsAddonPath } from "../../scripts/setup/paths.js";
+import { builtSocketsAddonPath } from "#scripts/setup/paths.js";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { HandleSocket } from "./handle-socket.ts";

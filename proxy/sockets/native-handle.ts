@@ -8,7 +8,7 @@
  * accepts it unless the connection has failed or the host is out of socket memory.
  */
 import { constants } from "node:os";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { PollerCalls } from "./binding.ts";
 import type { Polled, Poller } from "./poller.ts";
 import type { QueuedSender } from "./send-queue.ts";

@@ -7,7 +7,7 @@ import { constants } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { getSystemErrorName } from "node:util";
 import { PatinaError } from "#base/errors.ts";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { type Binding, loadBinding } from "./binding.ts";
 import { KEEPALIVE_SECONDS } from "./keepalive.ts";
 import { AGAIN, NativeHandle } from "./native-handle.ts";

@@ -8,7 +8,7 @@
 /* oxlint-disable typescript/unbound-method -- Node calls them with the `this` that they declare. */
 import { Socket, type SocketConstructorOpts } from "node:net";
 import type { TLSSocket } from "node:tls";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { PeerCertificate } from "./core/client-tls.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
 import { waitingCopyOf } from "./socket-memory.ts";

@@ -8,7 +8,7 @@ import { constants } from "node:os";
 import { text } from "node:stream/consumers";
 import { rootCertificates } from "node:tls";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { socketsAddonPath } from "../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 import { type Binding, loadBinding, type PollerCalls } from "./binding.ts";
 import { HandleSocket } from "./handle-socket.ts";
 import { AGAIN, NativeHandle } from "./native-handle.ts";

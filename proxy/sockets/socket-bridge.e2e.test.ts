@@ -6,7 +6,7 @@ import { buffer } from "node:stream/consumers";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { untilTrue } from "../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { FrameCursor } from "../exchange/core/websocket-frames.ts";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";

@@ -2,7 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { constants } from "node:os";
 import { identityError } from "./peer-identity.ts";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { type Binding, TLS_FLAG, TLS_STATE, type TlsCalls } from "./binding.ts";
 import type { PeerCertificate } from "./core/client-tls.ts";
 import type { NativeHandle } from "./native-handle.ts";

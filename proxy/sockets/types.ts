@@ -3,7 +3,7 @@
  * addon, and `node-sockets.ts` with Node only, for hosts without the addon.
  */
 import type { Server } from "node:net";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { PeerCertificate } from "./core/client-tls.ts";
 
 export interface Sockets {

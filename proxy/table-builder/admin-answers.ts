@@ -10,9 +10,9 @@ import { APP_SETTINGS } from "../filters/settings.ts";
 import type { EdgeResults, GlobalClaims, QueryOf } from "./edge-query.ts";
 import type { ExplainedRoute, RouteLine, RoutePage } from "./route-views.ts";
 import { explainShares } from "./views/traffic-shares.ts";
-import { isUsable } from "../../routing/pick/explanation.ts";
-import type { RoutingTable } from "../../routing/routing-table.ts";
-import type { Explanation } from "../../routing/types.ts";
+import { isUsable } from "#routing/pick/explanation.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import type { Explanation } from "#routing/types.ts";
 import {
   settingsColumnOf,
   shownRttMs,
@@ -20,7 +20,7 @@ import {
   type SteeredExplanation,
   withSettings,
 } from "./settings-view.ts";
-import { hostRulesIn } from "../../routing/rules/rule-settings.ts";
+import { hostRulesIn } from "#routing/rules/rule-settings.ts";
 import { explainDestination, planRequest } from "./request-explanation.ts";
 
 /** The destination shared by all hostnames with the same route. */

@@ -1,8 +1,8 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { hostnameRow, machineRows, rowsEvent } from "../../routing/rows-fixture.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowsEvent } from "#routing/rows-fixture.ts";
 import { DistanceProber } from "./distance-prober.ts";
 
 test("the prober measures a machine that receives no requests, and includes the emulated delay", async () => {

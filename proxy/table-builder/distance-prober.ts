@@ -3,7 +3,7 @@
  * mostly idle, so its samples are more accurate than those of a thread that serves requests.
  */
 import { connect, type Socket } from "node:net";
-import type { DistanceProbe, DistanceSurvey } from "../../routing/table/places/distance-survey.ts";
+import type { DistanceProbe, DistanceSurvey } from "#routing/table/places/distance-survey.ts";
 
 interface DistanceProberOptions {
   readonly survey: DistanceSurvey;

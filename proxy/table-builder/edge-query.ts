@@ -1,12 +1,12 @@
 /** The queries that the replica thread sends to the edge's routing table and quarantine, and their results. */
-import type { AdminEdgeQuery, Http3Status } from "../../replica/admin/admin-commands.ts";
-import type { ExplainedRequest, TableOmissions } from "../../replica/types.ts";
-import type { MachineUsage } from "../../routing/autostart/autostart-message.ts";
-import type { RoutingObstacle } from "../../routing/pick/explanation.ts";
-import type { BlamedChangeset, Hold, OriginHold } from "../../routing/quarantine/quarantine.ts";
-import type { RegionConflicts } from "../../routing/regions/region-conflicts.ts";
-import type { InFlight } from "../../routing/routing-table.ts";
-import type { HostView } from "../../routing/table/table-inspector.ts";
+import type { AdminEdgeQuery, Http3Status } from "#replica/admin/admin-commands.ts";
+import type { ExplainedRequest, TableOmissions } from "#replica/types.ts";
+import type { MachineUsage } from "#routing/autostart/autostart-message.ts";
+import type { RoutingObstacle } from "#routing/pick/explanation.ts";
+import type { BlamedChangeset, Hold, OriginHold } from "#routing/quarantine/quarantine.ts";
+import type { RegionConflicts } from "#routing/regions/region-conflicts.ts";
+import type { InFlight } from "#routing/routing-table.ts";
+import type { HostView } from "#routing/table/table-inspector.ts";
 import type { ExplainedRoute, RoutePage } from "./route-views.ts";
 import type { HistoryQuery, MachinesQuery } from "./views/view-queries.ts";
 import type { AppMachines, History, RouteView, SettingsView } from "./views/view-schemas.ts";

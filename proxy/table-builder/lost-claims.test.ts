@@ -1,8 +1,8 @@
 /** Tests the alert for a port that a merge has given to another app. */
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { rowOf, rowsEvent } from "#routing/rows-fixture.ts";
 import { reportLostClaim } from "./lost-claims.ts";
 
 test.each([

@@ -5,7 +5,7 @@
 import { raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
-import type { RowChange, TableRow } from "../../routing/types.ts";
+import type { RowChange, TableRow } from "#routing/types.ts";
 
 export function reportLostClaim(
   log: Logger,

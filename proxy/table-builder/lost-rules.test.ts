@@ -2,9 +2,9 @@ import { expect, test } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { guardToId, ruleRowId } from "#model/rows/route-guards.ts";
 import { protect } from "#model/settings/protected-settings.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { hostnameRow, rowsEvent, settingsRow } from "../../routing/rows-fixture.ts";
-import type { RowChange } from "../../routing/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import type { RowChange } from "#routing/types.ts";
 import { LostRules } from "./lost-rules.ts";
 
 const APP = settingsRow(protect({ ip_allow: [] }, ["ip_allow"]));

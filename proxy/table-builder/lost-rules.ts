@@ -8,9 +8,9 @@ import { Repeats } from "#base/repeats.ts";
 import { listCondition } from "#model/conditions/conditions.ts";
 import { describeRuleLoss, logRuleLoss, type RuleLoss } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf, idToGuard, isRuleRow, missingRules } from "#model/rows/route-guards.ts";
-import type { RoutingTable } from "../../routing/routing-table.ts";
-import { appRouteOf } from "../../routing/table/app-routes.ts";
-import type { ImageRow, RowChange } from "../../routing/types.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
+import type { ImageRow, RowChange } from "#routing/types.ts";
 
 export class LostRules {
   readonly #log: Logger;

@@ -1,5 +1,5 @@
 /** Follows the listeners, interface addresses and container bridges of this edge for its routing table. */
-import type { OwnAddresses, OwnBridge } from "../../routing/types.ts";
+import type { OwnAddresses, OwnBridge } from "#routing/types.ts";
 import { OwnListeners } from "../listeners/own-listeners.ts";
 import { ContainerBridges } from "../relay/host/container-bridges.ts";
 

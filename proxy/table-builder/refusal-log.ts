@@ -3,8 +3,8 @@
  */
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { rowId } from "../../routing/quarantine/deny-set.ts";
-import type { RowChange } from "../../routing/types.ts";
+import { rowId } from "#routing/quarantine/deny-set.ts";
+import type { RowChange } from "#routing/types.ts";
 
 interface RefusalLogOptions {
   readonly metrics: MetricWriter;

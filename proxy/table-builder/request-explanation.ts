@@ -8,22 +8,22 @@ import { SECRET } from "#base/text/secrets.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
-import type { ExplainedRequest } from "../../replica/types.ts";
-import { admitsVersion } from "../../routing/pick/steering.ts";
-import type { RoutingTable } from "../../routing/routing-table.ts";
-import { AppRules, type RuleOutcome, UNCHANGED } from "../../routing/rules/app-rules.ts";
-import { mayRoute } from "../../routing/rules/app-consent.ts";
-import { createChanges } from "../../routing/rules/header-changes.ts";
-import { changeRequest, describeEffects } from "../../routing/rules/rule-effects.ts";
+import type { ExplainedRequest } from "#replica/types.ts";
+import { admitsVersion } from "#routing/pick/steering.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import { AppRules, type RuleOutcome, UNCHANGED } from "#routing/rules/app-rules.ts";
+import { mayRoute } from "#routing/rules/app-consent.ts";
+import { createChanges } from "#routing/rules/header-changes.ts";
+import { changeRequest, describeEffects } from "#routing/rules/rule-effects.ts";
 import {
   headerKeyOf,
   pathOf,
   type RequestFacts,
   RuleRequest,
-} from "../../routing/rules/rule-request.ts";
-import { type Destination, Split } from "../../routing/rules/split.ts";
-import { appRouteOf } from "../../routing/table/app-routes.ts";
-import type { Explanation } from "../../routing/types.ts";
+} from "#routing/rules/rule-request.ts";
+import { type Destination, Split } from "#routing/rules/split.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
+import type { Explanation } from "#routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { APP_SETTINGS, describeFilters, inspectFilters } from "../filters/settings.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";

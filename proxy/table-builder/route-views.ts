@@ -1,6 +1,6 @@
 /** The results of the queries `routes` and `explain`. */
 import type { TcpMode } from "#model/rows/tcp-claims.ts";
-import type { Via } from "../../routing/types.ts";
+import type { Via } from "#routing/types.ts";
 import type { RequestPlan } from "./request-explanation.ts";
 import type { ExplainedSetting } from "./settings-view.ts";
 

@@ -1,8 +1,8 @@
 /** These tests apply rows directly to a routing table and open no connections. */
 import { expect, test } from "vitest";
-import { gatewaysOf, tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { hostnameRow, machineRows, rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
+import { gatewaysOf, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent } from "#routing/rows-fixture.ts";
 import { routingSection } from "../config/routing-section.ts";
 import { guardsKey, machineHostTest } from "./routing-guards.ts";
 

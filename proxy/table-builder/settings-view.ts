@@ -1,10 +1,10 @@
 /** Shows how an app's settings affect its route, for `patina explain`. */
 import type { AppSettings, SettingProblem } from "#model/settings/settings-schema.ts";
-import type { RoutingTable } from "../../routing/routing-table.ts";
-import { regionRefusal, type Steering } from "../../routing/pick/steering.ts";
-import { appRouteOf } from "../../routing/table/app-routes.ts";
-import type { Candidate, CandidateView, Explanation } from "../../routing/types.ts";
-import { steeringOfSettings } from "../../routing/pick/region-lists.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import { regionRefusal, type Steering } from "#routing/pick/steering.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
+import type { Candidate, CandidateView, Explanation } from "#routing/types.ts";
+import { steeringOfSettings } from "#routing/pick/region-lists.ts";
 import { redactSettings } from "../filters/redacted-settings.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
 import { longRowOf } from "#model/settings/long-settings.ts";

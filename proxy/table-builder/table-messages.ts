@@ -3,10 +3,10 @@
  * plain data and ports.
  */
 import type { MessagePort } from "node:worker_threads";
-import type { Statement } from "../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type { TableQuery } from "./edge-query.ts";
-import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
-import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
+import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
+import type { QuarantineState } from "#routing/quarantine/quarantine.ts";
 import type { TableUpdate } from "../data-plane/updates.ts";
 import type { TableInit } from "./table-worker.ts";
 

@@ -3,8 +3,8 @@
  * snapshots. It keeps running when a store is closed or handed over, and then follows the next
  * store.
  */
-import type { ImageRow, RowChange } from "../../routing/types.ts";
-import { ServingMarker } from "../../watchdog/serving-marker.ts";
+import type { ImageRow, RowChange } from "#routing/types.ts";
+import { ServingMarker } from "#watchdog/serving-marker.ts";
 import { OUTDATED_ROUTES } from "../data-plane/updates.ts";
 import { blockedNamesOf } from "../removals/removal.ts";
 import { RemovalStore } from "../removals/removal-store.ts";

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { type ConnectionOptions, connect as connectTls, TLSSocket } from "node:tls";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { hostnameRow, settingsRow } from "../../routing/rows-fixture.ts";
+import { hostnameRow, settingsRow } from "#routing/rows-fixture.ts";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";

@@ -8,8 +8,8 @@
  * of another region receives that output. Each direction of an open tunnel can end before the other.
  */
 import { assert } from "#base/errors.ts";
-import type { Steering } from "../../routing/pick/steering.ts";
-import { tcpRouteOf } from "../../routing/table/tcp-routes.ts";
+import type { Steering } from "#routing/pick/steering.ts";
+import { tcpRouteOf } from "#routing/table/tcp-routes.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
 import type { ExchangeClient, TcpClient } from "../exchange/exchange-client.ts";
 import type { Exchange } from "../exchange/exchange.ts";

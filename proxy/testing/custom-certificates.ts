@@ -2,7 +2,7 @@
 import { webcrypto } from "node:crypto";
 import { isIP } from "node:net";
 import type { Extension } from "@peculiar/x509";
-import { provideReflectMetadata } from "../../replica/driver/certificates/reflect-metadata.ts";
+import { provideReflectMetadata } from "#replica/driver/certificates/reflect-metadata.ts";
 
 /** The properties of the certificate to create. */
 export interface CustomCertificateOptions {

@@ -7,7 +7,7 @@ import {
   issueClientCertificate,
   issueServerCertificate,
   type CertificatePems,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import type { CertificateFiles } from "../tls/certificate-files.ts";
 
 /** A test CA with a temporary directory for its certificates. */

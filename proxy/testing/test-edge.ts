@@ -6,27 +6,22 @@ import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import type { RequestListener } from "node:http";
 import type { z } from "zod";
-import { http3AddonPath, socketsAddonPath } from "../../scripts/setup/paths.js";
+import { http3AddonPath, socketsAddonPath } from "#scripts/setup/paths.js";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import {
-  hostnameRow,
-  machineRows,
-  type MachineFacts,
-  rowsEvent,
-} from "../../routing/rows-fixture.ts";
+import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, type MachineFacts, rowsEvent } from "#routing/rows-fixture.ts";
 import {
   allocateSharedTable,
   planOfReader,
   type SharedTablePlan,
-} from "../../routing/table/shared-table.ts";
-import type { RowChange } from "../../routing/types.ts";
-import { RateTable } from "../../routing/rates/rate-table.ts";
-import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
-import { attachLoop } from "../../watchdog/watchdog.ts";
-import { handleOf } from "../../watchdog/supervisor/http3-sockets.ts";
+} from "#routing/table/shared-table.ts";
+import type { RowChange } from "#routing/types.ts";
+import { RateTable } from "#routing/rates/rate-table.ts";
+import { allocateLoops } from "#watchdog/core/shared-layout.ts";
+import { attachLoop } from "#watchdog/watchdog.ts";
+import { handleOf } from "#watchdog/supervisor/http3-sockets.ts";
 import { configFile, type proxySection } from "../config/config.ts";
 import { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { PROXY_METRICS } from "../data-plane/metrics.ts";

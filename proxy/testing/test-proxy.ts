@@ -3,7 +3,7 @@
  * in order, and an observer that records events.
  */
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { RateTable } from "../../routing/rates/rate-table.ts";
+import { RateTable } from "#routing/rates/rate-table.ts";
 import { FILTER_METRICS } from "../filters/settings.ts";
 import { createEngine, type Engine, type EngineOptions } from "../data-plane/engine.ts";
 import { createHttpListener, type HttpListener } from "../listeners/http-listener.ts";

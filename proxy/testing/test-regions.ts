@@ -2,8 +2,8 @@
  * Runs two data planes on the test's thread. One reaches the app `a` through the other's gateway.
  */
 import { join } from "node:path";
-import { ROOM, tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { hostnameRow, rowOf } from "../../routing/rows-fixture.ts";
+import { ROOM, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { hostnameRow, rowOf } from "#routing/rows-fixture.ts";
 import { TestCertificates } from "./test-certificates.ts";
 import { TestEdge } from "./test-edge.ts";
 import type { TestStack } from "./test-stack.ts";

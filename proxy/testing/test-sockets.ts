@@ -2,7 +2,7 @@
  * The socket implementation that an edge would use on this host. `PATINA_SOCKETS_ADDON=off` selects
  * Node's sockets.
  */
-import { socketsAddonPath } from "../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 import { NativeSockets } from "../sockets/native-sockets.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";

@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { encodeTcpService, type TcpMode } from "#model/rows/tcp-claims.ts";
-import { type MachineFacts, machineRows, rowOf } from "../../routing/rows-fixture.ts";
-import type { RowChange } from "../../routing/types.ts";
+import { type MachineFacts, machineRows, rowOf } from "#routing/rows-fixture.ts";
+import type { RowChange } from "#routing/types.ts";
 import type { TestEdge } from "./test-edge.ts";
 import type { TestStack } from "./test-stack.ts";
 

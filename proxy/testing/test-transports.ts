@@ -1,7 +1,7 @@
 /** Sends the same request to an app over HTTP/1.1, over HTTP/2 or through the edge of another region. */
 import type { RequestListener } from "node:http";
-import { ROOM, tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { hostnameRow, type MachineFacts, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
+import { ROOM, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { hostnameRow, type MachineFacts, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import type { TestResponse } from "./test-client.ts";
 import { TestEdge, type TestRequest } from "./test-edge.ts";
 import { ask, http2Client } from "./test-http2.ts";

@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { LoopBeat } from "../../watchdog/core/loop-beat.ts";
-import { allocateLoops, currentBreadcrumb, loopRegion } from "../../watchdog/core/shared-layout.ts";
-import type { RowChange } from "../../replica/types.ts";
-import { readSuspect } from "../../routing/quarantine/quarantine-state.ts";
+import { LoopBeat } from "#watchdog/core/loop-beat.ts";
+import { allocateLoops, currentBreadcrumb, loopRegion } from "#watchdog/core/shared-layout.ts";
+import type { RowChange } from "#replica/types.ts";
+import { readSuspect } from "#routing/quarantine/quarantine-state.ts";
 import { withView } from "../sockets/core/word-views.ts";
 import { decodeBreadcrumb, noteBatch, noteRequest, noteRow } from "./breadcrumbs.ts";
 

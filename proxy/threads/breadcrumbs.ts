@@ -2,11 +2,11 @@
  * Records and decodes breadcrumbs, which describe what a thread is working on. The hot path stores
  * only a kind, a number and raw bytes. They are decoded when the watchdog writes a stall report.
  */
-import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
-import type { BreadcrumbRecord } from "../../watchdog/types.ts";
-import type { Changeset, RowChange, Watermark } from "../../replica/types.ts";
-import { isDown, keyText } from "../../routing/quarantine/deny-set.ts";
-import type { ImageRow, StreamNumber } from "../../routing/types.ts";
+import type { LoopBeat } from "#watchdog/core/loop-beat.ts";
+import type { BreadcrumbRecord } from "#watchdog/types.ts";
+import type { Changeset, RowChange, Watermark } from "#replica/types.ts";
+import { isDown, keyText } from "#routing/quarantine/deny-set.ts";
+import type { ImageRow, StreamNumber } from "#routing/types.ts";
 import type { Window } from "../http/types.ts";
 import { viewOf } from "../sockets/core/word-views.ts";
 

@@ -3,7 +3,7 @@
  * backoff, any number of times.
  */
 import { Worker } from "node:worker_threads";
-import { smallHeap } from "../../watchdog/thread-heap.ts";
+import { smallHeap } from "#watchdog/thread-heap.ts";
 import type { RestartPolicy } from "./core/restart-state.ts";
 import { SupervisedThread } from "./supervised-thread.ts";
 

@@ -6,7 +6,7 @@
  * global replica, the table thread and the data-plane threads all restart this way.
  */
 import { pause } from "#base/time-limit.ts";
-import { setStarvedTimeout } from "../../watchdog/starved-timeout.ts";
+import { setStarvedTimeout } from "#watchdog/starved-timeout.ts";
 import {
   RestartState,
   type RestartDecision,

@@ -8,7 +8,7 @@
 import type { X509Certificate } from "node:crypto";
 import { failure, success, type Result } from "#base/result.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { claimedIdentityOf, voucherOf } from "./restricted-claim.ts";
 
 /** `hand-made` covers every certificate that names no role, such as those of `patina tls` and Corrosion. */

@@ -1,7 +1,7 @@
 /** Reads the certificates of restricted hosts. `proxy/control/hosts/enrollment/signer/restricted-certificate.ts` has their format. */
 import { verify, type X509Certificate } from "node:crypto";
 import type { RestrictedIdentity } from "#model/rows/grants.ts";
-import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 
 export interface CertifiedHost extends RestrictedIdentity {
   /** The pin of the host's key, by which a removal names it. */

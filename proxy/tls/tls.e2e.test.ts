@@ -9,7 +9,7 @@ import { buffer } from "node:stream/consumers";
 import { checkServerIdentity, connect, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { createLogger, type LogFields } from "#base/logger.ts";
-import { socketsAddonPath } from "../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 import { makeCustomCertificate } from "../testing/custom-certificates.ts";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import { TestClient } from "../testing/test-client.ts";

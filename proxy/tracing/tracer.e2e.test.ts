@@ -2,7 +2,7 @@
 import type { IncomingHttpHeaders, RequestListener } from "node:http";
 import { afterEach, expect, test, vi } from "vitest";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
-import { machineRows, settingsRow } from "../../routing/rows-fixture.ts";
+import { machineRows, settingsRow } from "#routing/rows-fixture.ts";
 import type { TracingConfig } from "../config/tracing-section.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";

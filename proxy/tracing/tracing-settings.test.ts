@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { redactedConfig } from "../../cli/config/redacted-config.ts";
+import { redactedConfig } from "#cli/config/redacted-config.ts";
 import { configFile } from "../config/config.ts";
 import { tracingSettingsOf } from "./tracing-settings.ts";
 

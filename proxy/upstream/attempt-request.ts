@@ -1,5 +1,5 @@
 /** The facts about a request that the code in this directory uses to find it an upstream. */
-import { NO_STEERING, type Steering } from "../../routing/pick/steering.ts";
+import { NO_STEERING, type Steering } from "#routing/pick/steering.ts";
 import type { AuthSession } from "./auth-sessions.ts";
 import type { PickRequest, Router } from "./types.ts";
 

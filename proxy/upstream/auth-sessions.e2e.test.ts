@@ -7,9 +7,9 @@ import { promisify } from "node:util";
 import { afterEach, describe, expect, test } from "vitest";
 
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
-import { tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { hostnameRow, machineRows, rowOf } from "../../routing/rows-fixture.ts";
-import { checkRow } from "../../routing/table/large-apps-fixture.ts";
+import { tableRowsOf } from "#routing/regions/global-rows.ts";
+import { hostnameRow, machineRows, rowOf } from "#routing/rows-fixture.ts";
+import { checkRow } from "#routing/table/large-apps-fixture.ts";
 import { until } from "../filters/cache/cache-fixture.ts";
 import { NTLM_HELLO, ntlmApp, ntlmSignIn } from "../testing/ntlm-app.ts";
 import { TestEdge } from "../testing/test-edge.ts";

@@ -12,7 +12,7 @@ import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import { KEEPALIVE_RETRIES, KEEPALIVE_SECONDS } from "../sockets/keepalive.ts";
 import { identityError } from "../sockets/peer-identity.ts";
 import type { SocketHandle, Sockets, ClientSocket, ReadInto } from "../sockets/types.ts";
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { delayedSocket } from "./delayed-socket.ts";
 import type { UpstreamTls } from "../tls/upstream-tls.ts";
 

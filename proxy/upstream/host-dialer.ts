@@ -1,5 +1,5 @@
 /** The interface through which the pool reaches upstreams that have a `via`. `proxy/relay/` implements it. */
-import type { Place } from "../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { DialOptions, UpstreamSocket } from "./dial.ts";
 import type { Upstream } from "./types.ts";
 

@@ -2,12 +2,12 @@
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import type { RowChange, SqlValue } from "../../replica/types.ts";
-import { gatewaysOf, globalNodeOf, tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { createAttemptFacts } from "../../routing/pick/attempt-facts.ts";
-import { NO_STEERING } from "../../routing/pick/steering.ts";
-import type { Candidate } from "../../routing/types.ts";
+import type { RowChange, SqlValue } from "#replica/types.ts";
+import { gatewaysOf, globalNodeOf, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { createAttemptFacts } from "#routing/pick/attempt-facts.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
+import type { Candidate } from "#routing/types.ts";
 import { proxySection } from "../config/config.ts";
 import { PROXY_METRICS } from "../data-plane/metrics.ts";
 import type { PickRequest, Upstream } from "./types.ts";

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
-import type { RowChange } from "../../replica/types.ts";
-import { machineRows } from "../../routing/rows-fixture.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { NO_STEERING } from "../../routing/pick/steering.ts";
+import type { RowChange } from "#replica/types.ts";
+import { machineRows } from "#routing/rows-fixture.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
 import { TableRouter, type TableRouterOptions } from "./table-router.ts";
 import type { Pick, PickRequest, Upstream } from "./types.ts";
 

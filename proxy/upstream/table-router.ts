@@ -6,14 +6,14 @@
  */
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
-import type { AppUse } from "../../routing/table/places/distance-survey.ts";
-import type { TableReader } from "../../routing/table/table-reader.ts";
-import { isAppRoute, type RouteParts } from "../../routing/table/app-routes.ts";
-import { gatewaysBehindOf, gatewaysOf } from "../../routing/regions/global-rows.ts";
-import { AttemptTracker, type TrackerOptions } from "../../routing/pick/attempt-tracker.ts";
-import type { AttemptFacts } from "../../routing/pick/attempt-facts.ts";
-import { NO_STEERING, SteeredPicker } from "../../routing/pick/steering.ts";
-import type { Candidate, NoPickReason, StoredSettings } from "../../routing/types.ts";
+import type { AppUse } from "#routing/table/places/distance-survey.ts";
+import type { TableReader } from "#routing/table/table-reader.ts";
+import { isAppRoute, type RouteParts } from "#routing/table/app-routes.ts";
+import { gatewaysBehindOf, gatewaysOf } from "#routing/regions/global-rows.ts";
+import { AttemptTracker, type TrackerOptions } from "#routing/pick/attempt-tracker.ts";
+import type { AttemptFacts } from "#routing/pick/attempt-facts.ts";
+import { NO_STEERING, SteeredPicker } from "#routing/pick/steering.ts";
+import type { Candidate, NoPickReason, StoredSettings } from "#routing/types.ts";
 import type { AttemptOutcome, NoPickCode, Pick, PickRequest, Router, Upstream } from "./types.ts";
 import { GatewayMisses } from "./core/gateway-misses.ts";
 import { ReportWindow } from "./core/report-window.ts";

@@ -4,13 +4,13 @@
  * The data-plane thread calls them for every request. Implementations must not throw or block, and should
  * not allocate. Their arguments are reused objects that are valid only during the call.
  */
-import type { RouteParts } from "../../routing/table/app-routes.ts";
+import type { RouteParts } from "#routing/table/app-routes.ts";
 import type { SourceChoice } from "#model/rows/source-address.ts";
 import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
-import type { AttemptFacts } from "../../routing/pick/attempt-facts.ts";
-import type { SessionRequest } from "../../routing/pick/failing-sessions.ts";
-import type { Steering } from "../../routing/pick/steering.ts";
-import type { StoredSettings, Via } from "../../routing/types.ts";
+import type { AttemptFacts } from "#routing/pick/attempt-facts.ts";
+import type { SessionRequest } from "#routing/pick/failing-sessions.ts";
+import type { Steering } from "#routing/pick/steering.ts";
+import type { StoredSettings, Via } from "#routing/types.ts";
 
 /**
  * A service of a machine that can receive requests. The engine compares upstreams by `key` and

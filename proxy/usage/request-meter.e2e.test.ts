@@ -1,8 +1,8 @@
 /** Sends requests through real data planes, and compares their counters with the bytes on the wire. */
 import type { RequestListener, ServerResponse } from "node:http";
 import { afterEach, expect, test } from "vitest";
-import { hostnameRow, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
-import { LIMIT_MS } from "../../tests/support/request-fixture.ts";
+import { hostnameRow, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
+import { LIMIT_MS } from "#tests/support/request-fixture.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { ask, http2Client } from "../testing/test-http2.ts";
 import { startRegions } from "../testing/test-regions.ts";

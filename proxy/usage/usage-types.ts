@@ -3,7 +3,7 @@
  * OpenAPI document loads the schemas.
  */
 import { z } from "zod";
-import type { JsonOf } from "../../replica/api/api-description.ts";
+import type { JsonOf } from "#replica/api/api-description.ts";
 import { type TotalName, TOTALS } from "./usage-counters.ts";
 
 export const UsageTotals = z.object(

@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import { request as httpRequest, type IncomingHttpHeaders } from "node:http";
 import { createLogger } from "#base/logger.ts";
-import { sqlDeadlinePath } from "../../scripts/setup/paths.js";
+import { sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { readSchemaFolder } from "../database/schema-folder.ts";
 import { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
 import type { LocalCommit } from "../types.ts";
@@ -23,13 +23,13 @@ import type { ApiBackend, Health } from "./api-types.ts";
 import { Http2Client, type ClientRequest, type ReadableResponse } from "./server/http2-fixture.ts";
 import { createStoreBackend } from "./store-backend.ts";
 import { VersionWaiters } from "./routes/version-waiters.ts";
-import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { REPLICA_ROUTES } from "./routes/replica-routes.ts";
-import { serviceHandlers, type ServiceParts } from "../../proxy/control/handlers-fixture.ts";
+import { serviceHandlers, type ServiceParts } from "#proxy/control/handlers-fixture.ts";
 import {
   createObjectBackend,
   type ObjectBackend,
-} from "../../proxy/control/apps/objects/object-backend.ts";
+} from "#proxy/control/apps/objects/object-backend.ts";
 
 export interface ApiFixtureOptions {
   /** `backend` replaces the backend of both the replica's routes and the object routes. */

@@ -17,7 +17,7 @@ import { join } from "node:path";
 import { zstdDecompressSync } from "node:zlib";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { needs } from "../../tests/support/peer-tests.ts";
+import { needs } from "#tests/support/peer-tests.ts";
 import { checkpointsSection, type CheckpointsConfig } from "../config.ts";
 import { actor, rowsOf, StoreFolder, write } from "../store/store-fixture.ts";
 import type { Store } from "../store/store.ts";

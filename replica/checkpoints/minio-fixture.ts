@@ -3,8 +3,8 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { until } from "#tests/support/request-fixture.ts";
 
 /** Starts a server with the bucket `locked`, which has Object Lock. `section` is its `[checkpoints.s3]`. */
 export async function startMinio(directory: string) {

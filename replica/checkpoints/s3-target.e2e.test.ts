@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { buffer, text } from "node:stream/consumers";
 import { ListMultipartUploadsCommand, S3Client } from "@aws-sdk/client-s3";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { needs } from "../../tests/support/peer-tests.ts";
+import { needs } from "#tests/support/peer-tests.ts";
 import { checkpointsSection } from "../config.ts";
 import { startMinio } from "./minio-fixture.ts";
 import { openS3 } from "./s3-target.ts";

@@ -4,7 +4,7 @@
 import { describe, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import type { ActorBookkeeping, ActorId, Changeset, FullChangeset } from "../types.ts";
-import { ACTOR_A, ACTOR_B } from "../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import { VERSION_ACCEPTED_MAX } from "./bookkeeping/bookkeeping.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "./broadcast/types.ts";

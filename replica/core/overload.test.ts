@@ -1,6 +1,6 @@
 import { expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A, ACTOR_B } from "../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import { coreFigures } from "../driver/monitors/replica-metrics.ts";
 import type { ActorId, ColumnChange, FullChangeset } from "../types.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ACTOR_A } from "../../tests/support/wire-fixtures.ts";
+import { ACTOR_A } from "#tests/support/wire-fixtures.ts";
 import { Quarantine } from "./quarantine.ts";
 
 test("a version stays quarantined until a call of hold() omits it, and changesets without changes (Empty) are never quarantined", () => {

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A, ACTOR_B } from "../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import type { ActorId, Address, ApplyOutcome, FullChangeset, LocalCommit } from "../types.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "./broadcast/types.ts";

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A, ACTOR_B } from "../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import type { ColumnChange, FullChangeset } from "../types.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "./broadcast/types.ts";

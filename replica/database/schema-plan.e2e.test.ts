@@ -1,6 +1,6 @@
 /** Compares schema plans with the result of applying them to real databases. */
 import { afterAll, expect, test } from "vitest";
-import { crsqlitePath } from "../../scripts/setup/paths.js";
+import { crsqlitePath } from "#scripts/setup/paths.js";
 import { readSchema } from "../store/schema/schema-files.ts";
 import type { Store } from "../store/store.ts";
 import {

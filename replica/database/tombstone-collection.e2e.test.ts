@@ -9,7 +9,7 @@
 import { afterAll, expect, test } from "vitest";
 import type { Prng } from "#base/prng.ts";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { lastClusterId } from "../store/cluster-id.ts";
 import { clearEmptyVersions } from "../store/maintenance/empty-versions.ts";
 import type { Store } from "../store/store.ts";

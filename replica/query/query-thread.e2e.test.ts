@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { IdleTimeout } from "#base/idle-timeout.ts";
-import { untilTrue } from "../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { StoreFolder, write } from "../store/store-fixture.ts";
 import type { Store } from "../store/store.ts";
 import { QueryThread, type QueryResult, type QueryThreadOptions } from "./query-thread.ts";

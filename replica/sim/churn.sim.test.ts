@@ -8,7 +8,7 @@
  * idle period just before.
  */
 import { expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { SYNC_CLIENT_WAN } from "../core/sync/config.ts";
 import type { Changeset } from "../types.ts";
 import { eventuallyMembersAgree } from "./checkers.ts";

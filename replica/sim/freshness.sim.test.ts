@@ -4,7 +4,7 @@
  */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { ALONE_LIMIT_MS, BUDGET_MS, Fleet } from "./freshness-fixture.ts";
 
 const SEEDS = roundsOf("PATINA_FRESHNESS_SEEDS", { usual: 3, full: 100 });

@@ -5,7 +5,7 @@
  */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { rowKey } from "./model-rows.ts";
 import { keyOf, runUntilHolds, startStory, writeRow } from "./scenarios.ts";
 import type { SimReplica } from "./sim-replica.ts";

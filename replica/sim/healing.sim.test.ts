@@ -1,6 +1,6 @@
 /** With the default timing, a cluster recovers within 15 s of virtual time after a partition heals. */
 import { expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { type HealingStory, timeHealing } from "./healing-fixture.ts";
 
 const TARGET_MS = 15_000;

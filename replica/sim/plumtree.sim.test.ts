@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { PLUMTREE_CORROSION } from "../core/broadcast/plumtree-types.ts";
 import { TreeNetwork } from "./tree-network-fixture.ts";
 

@@ -3,12 +3,12 @@
  * production router, and the summary that publishes its region to the global cluster. The work that
  * `RouteBuilder` and `RegionWriter` do with threads and timers runs here in virtual time.
  */
-import { TableRouter } from "../../proxy/upstream/table-router.ts";
-import { tableRowsOf } from "../../routing/regions/global-rows.ts";
-import { RegionSummary } from "../../routing/regions/region-summary.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
-import { allocateSharedTable } from "../../routing/table/shared-table.ts";
-import type { StreamNumber } from "../../routing/types.ts";
+import { TableRouter } from "#proxy/upstream/table-router.ts";
+import { tableRowsOf } from "#routing/regions/global-rows.ts";
+import { RegionSummary } from "#routing/regions/region-summary.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { allocateSharedTable } from "#routing/table/shared-table.ts";
+import type { StreamNumber } from "#routing/types.ts";
 import { StreamPublisher } from "../core/change-stream/stream-publisher.ts";
 import type { SwimEvent } from "../core/swim/events.ts";
 import type { SyncClientEvent } from "../core/sync/client-types.ts";

@@ -4,10 +4,10 @@
  * or `proxy/process/replicas/own-gateway.ts`.
  */
 import { assert } from "#base/errors.ts";
-import { GLOBAL_TABLES, ROOM } from "../../routing/regions/global-rows.ts";
-import type { GlobalPage, GlobalQuery } from "../../routing/regions/region-comparison.ts";
-import type { NameRow } from "../../routing/regions/region-names.ts";
-import type { SummaryOutput } from "../../routing/regions/region-summary.ts";
+import { GLOBAL_TABLES, ROOM } from "#routing/regions/global-rows.ts";
+import type { GlobalPage, GlobalQuery } from "#routing/regions/region-comparison.ts";
+import type { NameRow } from "#routing/regions/region-names.ts";
+import type { SummaryOutput } from "#routing/regions/region-summary.ts";
 import { packKey, unpackKey } from "../core/wire/packed-key.ts";
 import type { RowChange } from "../types.ts";
 import { rowKey } from "./model-rows.ts";

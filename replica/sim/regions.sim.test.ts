@@ -4,9 +4,9 @@
  * machines.
  */
 import { expect, test } from "vitest";
-import { NO_STEERING } from "../../routing/pick/steering.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
-import type { Candidate } from "../../routing/types.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
+import type { Candidate } from "#routing/types.ts";
 import {
   eventuallyMembersAgree,
   eventuallyNothingIsMissing,

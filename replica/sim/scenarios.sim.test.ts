@@ -1,7 +1,7 @@
 /** Scripted scenarios, each run with several seeds. */
 import { describe, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import {
   eventuallyMembersAgree,
   eventuallyNothingIsMissing,

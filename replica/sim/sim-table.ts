@@ -6,8 +6,8 @@
  * The new builder then fills a second buffer while the data plane keeps using the current one.
  */
 import { assert } from "#base/errors.ts";
-import { ImageLoad, type TableImage } from "../../routing/table/memory/table-image.ts";
-import { RoutingTable } from "../../routing/routing-table.ts";
+import { ImageLoad, type TableImage } from "#routing/table/memory/table-image.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
 import {
   allocateSharedTable,
   attachReader,
@@ -16,7 +16,7 @@ import {
   planOfNextBuilder,
   planOfReader,
   type SharedTablePlan,
-} from "../../routing/table/shared-table.ts";
+} from "#routing/table/shared-table.ts";
 import type { ChangeStreamEvent, RowChange } from "../types.ts";
 import { HOSTNAMES, type PlatformRow, platformRowOf, type WrittenRow } from "./platform-rows.ts";
 

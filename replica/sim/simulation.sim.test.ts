@@ -5,7 +5,7 @@
  */
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { SITUATIONS, SMALL_CLUSTER_SITUATIONS } from "./situations.ts";
 import { checkSeed } from "./sweep-fixture.ts";
 

@@ -1,6 +1,6 @@
 /** The first half of the seed sweep. It has its own file so that the two halves run in parallel. */
 import { expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { SITUATIONS } from "./situations.ts";
 import { sweepTwelve } from "./sweep-fixture.ts";
 

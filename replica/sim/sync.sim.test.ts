@@ -1,6 +1,6 @@
 /** Tests sync, with and without broadcasts. */
 import { describe, expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { BRAKE_DEFAULTS } from "../core/brake/brake.ts";
 import { startStory } from "./scenarios.ts";
 import { drawSetup, type SimulationSetup } from "./setup.ts";

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Prng } from "#base/prng.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import type { ActorId, Changeset, SqlValue, Statement, VersionRange } from "../types.ts";
 import type { OutcomeRecord } from "./merge/apply.ts";
 import type { SchemaFile } from "./schema/schema-files.ts";

@@ -9,7 +9,7 @@
 import { afterAll, expect, test } from "vitest";
 import type { Prng } from "#base/prng.ts";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import type { Store } from "./store.ts";
 import type { Pull } from "./store-fixture.ts";
 import {

@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect } from "vitest";
-import { sqlDeadlinePath } from "../../scripts/setup/paths.js";
+import { sqlDeadlinePath } from "#scripts/setup/paths.js";
 import type { Store } from "../store/store.ts";
 import { StoreFolder } from "../store/store-fixture.ts";
 import { Reader } from "./reader.ts";

@@ -1,7 +1,7 @@
 /** Tests the content and timing of subscription lines, on a real store in a single thread. */
 import * as fc from "fast-check";
 import { afterEach, expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { readCrrTables } from "../store/crsqlite/crr-tables.ts";
 import { apply, write, writeAll } from "../store/store-fixture.ts";
 import { QueryPlan } from "./query-plan.ts";

@@ -4,7 +4,7 @@
  * running an older version, is treated as having refused.
  */
 import type { StateMachine } from "#base/state-machine.ts";
-import type { ActorId } from "../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { AutostartMessage, Send } from "./autostart-message.ts";
 
 /**

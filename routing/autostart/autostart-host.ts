@@ -3,7 +3,7 @@
  * `MachineLifecycle` per machine, all driven by a single timer.
  */
 import type { StateMachine } from "#base/state-machine.ts";
-import type { ActorId } from "../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { AutostartMessage } from "./autostart-message.ts";
 import {
   type HostContext,

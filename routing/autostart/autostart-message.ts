@@ -5,7 +5,7 @@
  */
 import { tryParseJson } from "#base/text/json.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import type { ActorId } from "../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 
 /** One edge's report on how a machine is being used. */
 export interface MachineUsage {

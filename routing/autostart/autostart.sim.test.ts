@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { AutostartWorld, NO_FAULTS } from "./autostart-fixture.ts";
 
 // Simulation tests for autostart. The simulator asserts that every stopped machine was idle and not

@@ -20,7 +20,7 @@
  * that it is allowed to replace.
  */
 import type { Prng } from "#base/prng.ts";
-import type { ActorId } from "../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { AutostartMessage, Send, WakeAnswer } from "./autostart-message.ts";
 import { isManaged, MANAGED_STATES, type ManagedState } from "./autostart-states.ts";
 import { StartBackoff } from "./start-backoff.ts";

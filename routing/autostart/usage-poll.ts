@@ -2,7 +2,7 @@
  * Tracks one round of a worker host's poll, which asks the edges whether they are using a machine,
  * and aggregates their responses.
  */
-import type { ActorId } from "../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { MachineUsage } from "./autostart-message.ts";
 
 interface UsagePollOptions {

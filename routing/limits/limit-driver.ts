@@ -3,7 +3,7 @@
  * timer.
  */
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { ActorId, DirectMessages } from "../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { SLOTS_TAKEN } from "./limit-cells.ts";
 import { LimitSharing, type LimitInput } from "./limit-sharing.ts";
 import { ServiceCells, type ServiceCellsPlan } from "../table/cells/service-cells.ts";

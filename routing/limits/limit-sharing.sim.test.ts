@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { LEASE_MS } from "./limit-cells.ts";
 import { SimEdges, type SimEdge } from "./limit-fixture.ts";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { DIRECT_PAYLOAD_BYTES_MAX } from "../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import { ServiceCells } from "../table/cells/service-cells.ts";
 import { decodeLimitMessage, encodeLimitMessage } from "./limit-message.ts";
 import { LimitSharing } from "./limit-sharing.ts";

@@ -1,7 +1,7 @@
 /** Runs `RateSharing` on the replica thread. It sets no timer while there is no usage to report. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { DirectMessages } from "../../replica/types.ts";
+import type { DirectMessages } from "#replica/types.ts";
 import { type RateOutput, RateSharing, ROUND_MS } from "./rate-sharing.ts";
 import { RateTable, type RateTablePlan } from "./rate-table.ts";
 

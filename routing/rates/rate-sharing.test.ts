@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { DIRECT_PAYLOAD_BYTES_MAX } from "../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import { admitted, chargeOf } from "./rate-fixture.ts";
 import { encodeRateMessage } from "./rate-message.ts";
 import { type RateOutput, RateSharing, ROUND_MS } from "./rate-sharing.ts";

@@ -16,7 +16,7 @@
  */
 import { BLOCK_LIST_ROWS, PLATFORM_BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
 import { GATEWAY_PROTOCOL } from "#model/rows/http-protocols.ts";
-import type { RowChange } from "../../replica/types.ts";
+import type { RowChange } from "#replica/types.ts";
 import { OWNING_REGION, regionGuardKey, regionGuardRow } from "./region-guards.ts";
 
 /**

@@ -1,7 +1,7 @@
 /** Checks `findOpenings` against the rules' real decisions, for random rules and small edits of them. */
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { AppRules } from "./app-rules.ts";
 import { findOpenings } from "./opened-rules.ts";
 import { RuleRequest } from "./rule-request.ts";

@@ -1,7 +1,7 @@
 /** Compares the index with a plain search of the rules, and checks the work that it does for a request. */
 import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { AppRules } from "./app-rules.ts";
 import { isWithin, withoutTrailingSlash } from "./request-path.ts";
 import { type RequestFacts, RuleRequest } from "./rule-request.ts";

@@ -3,7 +3,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { locateProblem } from "#model/settings/setting-shapes.ts";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { AppRegexes } from "./app-regexes.ts";
 import { AppRules, type RuleOutcome } from "./app-rules.ts";
 import { keyOffsetsOf } from "./path-rewrite.ts";

@@ -8,7 +8,7 @@
  * missing ones. A restricted host reports no count, and must have as many machines as before. An
  * operator can end the wait if a host will not return.
  */
-import type { ChangeStreamEvent, RowChange, Watermark } from "../../replica/types.ts";
+import type { ChangeStreamEvent, RowChange, Watermark } from "#replica/types.ts";
 
 export interface WorkerHosts {
   /** Node IDs of the worker hosts that are members. */

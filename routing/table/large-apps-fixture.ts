@@ -1,5 +1,5 @@
 /** Builds apps with many services, checks and routes, and measures the work that they cause. */
-import type { CountSteps } from "../../tests/fuzz/step-counter.ts";
+import type { CountSteps } from "#tests/fuzz/step-counter.ts";
 import { NO_STEERING, SteeredPicker } from "../pick/steering.ts";
 import { RoutingTable } from "../routing-table.ts";
 import { rowOf, rowsEvent, settingsRow } from "../rows-fixture.ts";

@@ -1,8 +1,8 @@
 /** Tests apps with many services, checks and routes: their candidates, and the work that they cause. */
 import * as fc from "fast-check";
 import { beforeAll, describe, expect, test } from "vitest";
-import { runCounted } from "../../tests/fuzz/step-counter.ts";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { runCounted } from "#tests/fuzz/step-counter.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import type { RoutingTable } from "../routing-table.ts";
 import { rowsEvent, settingsRow } from "../rows-fixture.ts";
 import type { RowChange } from "../types.ts";

@@ -7,7 +7,7 @@
  * order that keeps them traversable. This class modifies nothing that readers use, except to take
  * something out of service.
  */
-import type { Watermark } from "../../replica/types.ts";
+import type { Watermark } from "#replica/types.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
 import type { ServiceRow } from "./table-rows.ts";
 import { HostGrants } from "./grants/host-grants.ts";

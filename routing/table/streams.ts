@@ -5,7 +5,7 @@
  * Each row is stored with its stream's current tag. A reset (`begin`) changes that tag, so rows
  * that still have the old tag at the end of the reset have been deleted.
  */
-import type { Watermark } from "../../replica/types.ts";
+import type { Watermark } from "#replica/types.ts";
 import type { StreamNumber } from "../types.ts";
 import { MARK, OF_SECOND, STREAM } from "./memory/layout.ts";
 import type { Names } from "./memory/names.ts";

@@ -1,7 +1,7 @@
 /** Reads hosts and machines from the routing table for display. It runs on the table's own thread. */
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { decodeTcpService, encodeTcpService, TCP_MODES } from "#model/rows/tcp-claims.ts";
-import type { ActorId } from "../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import {
   explainMachines,
   findObstacle,

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import {
   addressOf,
   type ReaderThreadData,

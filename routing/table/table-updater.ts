@@ -3,7 +3,7 @@
  * the affected apps once per batch. It also decides what happens when the memory is full.
  */
 import { splitVia } from "#model/rows/service-via.ts";
-import type { ChangeStreamEvent, Watermark } from "../../replica/types.ts";
+import type { ChangeStreamEvent, Watermark } from "#replica/types.ts";
 import type { TableAutostart } from "../autostart/table-autostart.ts";
 import type { DirectoryWriter } from "../directory/directory-writer.ts";
 import { isDown, isRegionGone } from "../quarantine/deny-set.ts";

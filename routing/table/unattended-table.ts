@@ -6,7 +6,7 @@
  * For each row, this module only hides a hostname or disables a machine's service slots. It avoids
  * the code that applies rows, because that code may be what crashed the table thread.
  */
-import type { Watermark } from "../../replica/types.ts";
+import type { Watermark } from "#replica/types.ts";
 import { isDown, rowId, targetOf } from "../quarantine/deny-set.ts";
 import { stopTraffic } from "./cells/cell-allocator.ts";
 import { changedGrantOf } from "./grants/host-grants.ts";

@@ -9,7 +9,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, posix, relative } from "node:path";
 import { type OutputChunk, type Plugin, type PluginContext, rolldown } from "rolldown";
 import { writeSourceHash } from "#base/source-hash.ts";
-import { encodeLineTable, LINE_TABLE_SUFFIX } from "../../watchdog/line-table.ts";
+import { encodeLineTable, LINE_TABLE_SUFFIX } from "#watchdog/line-table.ts";
 import { rootFolder } from "../setup/paths.js";
 import { ChunkGraph } from "./chunk-groups.ts";
 import { compactChunk } from "./compact-chunk.ts";

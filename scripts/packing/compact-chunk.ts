@@ -5,7 +5,7 @@
  */
 import { SourceMap, type SourceMapPayload } from "node:module";
 import { minifySync } from "rolldown/utils";
-import type { LineStart } from "../../watchdog/line-table.ts";
+import type { LineStart } from "#watchdog/line-table.ts";
 
 type Mappings = Pick<SourceMapPayload, "sources" | "mappings">;
 

@@ -2,7 +2,7 @@ import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
-import { ROOT } from "../../tests/support/source-tree.ts";
+import { ROOT } from "#tests/support/source-tree.ts";
 import { PINNED_NODE } from "../setup/paths.js";
 import { formatComponents, listComponents } from "./components.js";
 

@@ -16,7 +16,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
-import { ROOT } from "../../tests/support/source-tree.ts";
+import { ROOT } from "#tests/support/source-tree.ts";
 import { PINNED_NODE, platformName } from "../setup/paths.js";
 import { rejectOlderNode } from "../setup/setup.js";
 import { findNodeProblem, requireOneNodeVersion } from "./node-version.js";

@@ -4,9 +4,9 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { HAS_QUICHE } from "../../replica/driver/quic/transport-fixture.ts";
-import { canMount, runPatina } from "../../tests/support/process-fixture.ts";
-import { ROOT } from "../../tests/support/source-tree.ts";
+import { HAS_QUICHE } from "#replica/driver/quic/transport-fixture.ts";
+import { canMount, runPatina } from "#tests/support/process-fixture.ts";
+import { ROOT } from "#tests/support/source-tree.ts";
 import { platformName } from "./paths.js";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-bindings-"));

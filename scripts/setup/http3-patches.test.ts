@@ -3,7 +3,7 @@ import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { builtHttp3AddonPath, http3LibrariesFolder } from "../../proxy/process/library-paths.js";
+import { builtHttp3AddonPath, http3LibrariesFolder } from "#proxy/process/library-paths.js";
 import { applyPatches } from "./http3-patches.js";
 
 const PATCH = { file: "a.c", upstream: "abc1234", find: "f();\ng();", replace: "$& h();" };

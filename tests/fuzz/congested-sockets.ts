@@ -3,9 +3,9 @@
  * loopback the kernel accepts megabytes immediately, so a writer that reuses its buffer too early
  * would almost never be caught.
  */
-import { NativeHandle } from "../../proxy/sockets/native-handle.ts";
-import { NodeHandle } from "../../proxy/sockets/node-handle.ts";
-import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "../../proxy/sockets/types.ts";
+import { NativeHandle } from "#proxy/sockets/native-handle.ts";
+import { NodeHandle } from "#proxy/sockets/node-handle.ts";
+import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "#proxy/sockets/types.ts";
 
 export function congestSockets(): void {
   congest(NativeHandle.prototype);

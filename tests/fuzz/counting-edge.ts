@@ -5,10 +5,10 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 
-import { TestEdge } from "../../proxy/testing/test-edge.ts";
-import { TestStack } from "../../proxy/testing/test-stack.ts";
-import { hostnameRow, machineRows, settingsRow } from "../../routing/rows-fixture.ts";
-import type { CertificateFiles } from "../../proxy/tls/certificate-files.ts";
+import { TestEdge } from "#proxy/testing/test-edge.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
+import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
+import type { CertificateFiles } from "#proxy/tls/certificate-files.ts";
 import { congestSockets } from "./congested-sockets.ts";
 
 export interface FuzzedApp {

@@ -5,7 +5,7 @@
 import { decode } from "dns-packet";
 import { errorText } from "#base/errors.ts";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { machineAt, queryOf, responseOf, TestDns, withEdns } from "../../proxy/testing/test-dns.ts";
+import { machineAt, queryOf, responseOf, TestDns, withEdns } from "#proxy/testing/test-dns.ts";
 
 export class DnsFuzzer {
   /** Number of cases by response code, or `dropped`. */

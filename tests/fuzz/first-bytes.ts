@@ -5,8 +5,8 @@
  */
 import { errorText } from "#base/errors.ts";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { readPostgresPreamble, SSL_REQUEST } from "../../proxy/tcp/core/postgres-preamble.ts";
-import { offeredProtocols, readClientHello } from "../../proxy/tls/core/client-hello.ts";
+import { readPostgresPreamble, SSL_REQUEST } from "#proxy/tcp/core/postgres-preamble.ts";
+import { offeredProtocols, readClientHello } from "#proxy/tls/core/client-hello.ts";
 
 export class FirstBytesFuzzer {
   readonly tally = { named: 0, malformed: 0, incomplete: 0, preambles: 0, refusedPreambles: 0 };

@@ -1,6 +1,6 @@
 /** Generates the frames of one HTTP/2 stream: a legal message, often in an unusual form, and often broken. */
 import type { Prng } from "#base/prng.ts";
-import { FLAG, FRAME, SETTING } from "../../proxy/http2/core/frames.ts";
+import { FLAG, FRAME, SETTING } from "#proxy/http2/core/frames.ts";
 import {
   dataFrame,
   type Fields,
@@ -9,7 +9,7 @@ import {
   requestFields,
   settingsFrame,
   words,
-} from "../../proxy/testing/raw-http2.ts";
+} from "#proxy/testing/raw-http2.ts";
 
 /** Every generated body consists of this text, which the other app must never receive. */
 const HOSTILE_MARK = "hostile!";

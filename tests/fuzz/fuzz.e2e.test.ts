@@ -4,8 +4,8 @@ import { once } from "node:events";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 
-import { socketsAddonPath } from "../../scripts/setup/paths.js";
-import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { needs } from "../support/peer-tests.ts";
 import { ROOT } from "../support/source-tree.ts";
 import { startLive, type LiveTally, type Reader } from "./live.ts";

@@ -25,7 +25,7 @@
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 
-import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { runSanitized } from "../support/sanitizers.ts";
 import { addTally, createTally, Differential, type FuzzTally } from "./differential.ts";
 import { DnsFuzzer } from "./dns-fuzzer.ts";

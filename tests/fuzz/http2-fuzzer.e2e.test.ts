@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from "vitest";
 
-import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { roundsOf } from "../support/rounds.ts";
 import { Http2Fuzzer } from "./http2-fuzzer.ts";
 

@@ -14,11 +14,11 @@ import { connect as connectTls } from "node:tls";
 import { Worker } from "node:worker_threads";
 
 import { createPrng, type Prng } from "#base/prng.ts";
-import { FRAME, SETTING } from "../../proxy/http2/core/frames.ts";
-import { POISON } from "../../proxy/sockets/poison.ts";
-import { frame, RawPeer, type Settings, words } from "../../proxy/testing/raw-http2.ts";
-import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
-import type { TestStack } from "../../proxy/testing/test-stack.ts";
+import { FRAME, SETTING } from "#proxy/http2/core/frames.ts";
+import { POISON } from "#proxy/sockets/poison.ts";
+import { frame, RawPeer, type Settings, words } from "#proxy/testing/raw-http2.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import type { CountingEdgeData, FuzzedApp } from "./counting-edge.ts";
 import { FrameGrammar } from "./frame-grammar.ts";
 import {

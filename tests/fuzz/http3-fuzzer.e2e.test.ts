@@ -1,5 +1,5 @@
 import { afterEach, expect, test } from "vitest";
-import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { needs } from "../support/peer-tests.ts";
 import { Http3Fuzzer } from "./http3-fuzzer.ts";
 

@@ -10,11 +10,11 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
-import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
-import { TestEdge } from "../../proxy/testing/test-edge.ts";
-import type { TestStack } from "../../proxy/testing/test-stack.ts";
-import { rowOf, settingsRow } from "../../routing/rows-fixture.ts";
+import { ProcessLimits } from "#proxy/exchange/core/process-limits.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
+import { TestEdge } from "#proxy/testing/test-edge.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { PEERS } from "../support/peer-catalog.ts";
 
 export class Http3Fuzzer {

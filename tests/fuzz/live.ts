@@ -9,8 +9,8 @@ import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { connect, type Socket } from "node:net";
 
-import type { TestProxy } from "../../proxy/testing/test-proxy.ts";
-import type { TestStack } from "../../proxy/testing/test-stack.ts";
+import type { TestProxy } from "#proxy/testing/test-proxy.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import { cutsOf, Differential, hasOddExtension } from "./differential.ts";
 import { requestStream, responseCase, type ResponseCase } from "./message-grammar.ts";
 import { startNginx } from "./nginx.ts";

@@ -4,8 +4,8 @@
  */
 import { text } from "node:stream/consumers";
 
-import { ask, http2Client, http2Machine } from "../../proxy/testing/test-http2.ts";
-import type { TestStack } from "../../proxy/testing/test-stack.ts";
+import { ask, http2Client, http2Machine } from "#proxy/testing/test-http2.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import type { FuzzedApp } from "./counting-edge.ts";
 
 export const SECRET_MARK = "secret-of-the-shop";

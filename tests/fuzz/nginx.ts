@@ -9,8 +9,8 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { nginxCommand } from "../../bench/proxy/installed.ts";
-import type { TestStack } from "../../proxy/testing/test-stack.ts";
+import { nginxCommand } from "#bench/proxy/installed.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 
 /** Returns whether nginx is installed. */
 export function hasNginx(): boolean {

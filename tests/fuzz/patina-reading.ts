@@ -2,22 +2,22 @@
  * Runs bytes through Patina's HTTP/1.1 parsers and head writers to find out what it would forward.
  * It calls the engine's pure parts in the same order as a real exchange, without sockets.
  */
-import { Body, BODY } from "../../proxy/http/core/body.ts";
-import { bytesOf } from "../../proxy/http/core/bytes.ts";
-import { createListenerBlock, type PeerBlock } from "../../proxy/http/core/forwarding-lines.ts";
-import { HeadWriter } from "../../proxy/http/core/head-writer.ts";
-import { DONE, MORE } from "../../proxy/http/core/header-lines.ts";
-import { RequestHead } from "../../proxy/http/core/request-head.ts";
-import { writeRequestHead } from "../../proxy/http/core/request-head-writer.ts";
+import { Body, BODY } from "#proxy/http/core/body.ts";
+import { bytesOf } from "#proxy/http/core/bytes.ts";
+import { createListenerBlock, type PeerBlock } from "#proxy/http/core/forwarding-lines.ts";
+import { HeadWriter } from "#proxy/http/core/head-writer.ts";
+import { DONE, MORE } from "#proxy/http/core/header-lines.ts";
+import { RequestHead } from "#proxy/http/core/request-head.ts";
+import { writeRequestHead } from "#proxy/http/core/request-head-writer.ts";
 import {
   CONNECTION_CLOSE,
   CONNECTION_NONE,
   CONNECTION_UPGRADE,
   writeResponseHead,
-} from "../../proxy/http/core/response-head-writer.ts";
-import { ResponseHead } from "../../proxy/http/core/response-head.ts";
-import { DEFAULT_ENGINE } from "../../proxy/testing/test-proxy.ts";
-import { afterEmptyLines, readResponseHead } from "../../proxy/http/read-response-head.ts";
+} from "#proxy/http/core/response-head-writer.ts";
+import { ResponseHead } from "#proxy/http/core/response-head.ts";
+import { DEFAULT_ENGINE } from "#proxy/testing/test-proxy.ts";
+import { afterEmptyLines, readResponseHead } from "#proxy/http/read-response-head.ts";
 
 /** How parsing ended: at the end of a message, in the middle of one, or with a parse error. */
 type Ending = "whole" | "open" | { readonly refused: string };

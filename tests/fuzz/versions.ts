@@ -7,25 +7,25 @@
  * HTTP/2 client would send them.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
-import { bytesOf } from "../../proxy/http/core/bytes.ts";
-import { createListenerBlock } from "../../proxy/http/core/forwarding-lines.ts";
-import { HeadWriter } from "../../proxy/http/core/head-writer.ts";
-import { DONE } from "../../proxy/http/core/header-lines.ts";
-import { RequestHead } from "../../proxy/http/core/request-head.ts";
-import { writeRequestHead } from "../../proxy/http/core/request-head-writer.ts";
-import { ResponseHead } from "../../proxy/http/core/response-head.ts";
-import { DEFAULT_ENGINE } from "../../proxy/testing/test-proxy.ts";
+import { bytesOf } from "#proxy/http/core/bytes.ts";
+import { createListenerBlock } from "#proxy/http/core/forwarding-lines.ts";
+import { HeadWriter } from "#proxy/http/core/head-writer.ts";
+import { DONE } from "#proxy/http/core/header-lines.ts";
+import { RequestHead } from "#proxy/http/core/request-head.ts";
+import { writeRequestHead } from "#proxy/http/core/request-head-writer.ts";
+import { ResponseHead } from "#proxy/http/core/response-head.ts";
+import { DEFAULT_ENGINE } from "#proxy/testing/test-proxy.ts";
 import {
   fieldBytesMax,
   isConnectionSpecific,
   putLines,
   putRequestFields,
-} from "../../proxy/http2/core/field-lines.ts";
-import { HpackDecoder } from "../../proxy/http2/core/hpack/decoder.ts";
-import { putField, putStatus } from "../../proxy/http2/core/hpack/encoder.ts";
-import { FIELD_STRIDE, FieldBlock } from "../../proxy/http2/core/hpack/field-block.ts";
-import { PlainBody } from "../../proxy/http2/core/plain-body.ts";
-import { StreamTools } from "../../proxy/http2/stream-tools.ts";
+} from "#proxy/http2/core/field-lines.ts";
+import { HpackDecoder } from "#proxy/http2/core/hpack/decoder.ts";
+import { putField, putStatus } from "#proxy/http2/core/hpack/encoder.ts";
+import { FIELD_STRIDE, FieldBlock } from "#proxy/http2/core/hpack/field-block.ts";
+import { PlainBody } from "#proxy/http2/core/plain-body.ts";
+import { StreamTools } from "#proxy/http2/stream-tools.ts";
 import { requestStream, responseCase } from "./message-grammar.ts";
 import * as words from "./message-words.ts";
 import { isKnownToNode, type NodeMessage, NodeReader } from "./node-reading.ts";

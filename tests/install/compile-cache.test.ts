@@ -2,8 +2,8 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync }
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { claimFilling } from "../../scripts/setup/compile-cache.js";
-import { pruneCompileCache } from "../../scripts/setup/package-cache.js";
+import { claimFilling } from "#scripts/setup/compile-cache.js";
+import { pruneCompileCache } from "#scripts/setup/package-cache.js";
 
 test("the compile cache is refilled after a source file is changed or added, but not for a test file", () => {
   const { folder, root } = checkout();

@@ -31,7 +31,7 @@ import { basename, dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { requirePortable } from "../../scripts/packing/portability.js";
+import { requirePortable } from "#scripts/packing/portability.js";
 import { send, until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { copySource } from "../support/source-copy.ts";

@@ -19,8 +19,8 @@ import { once } from "node:events";
 import { hostname, tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { ensureBuilt, testCrsqlite } from "../../scripts/setup/crsqlite.js";
-import { withLock } from "../../scripts/setup/lock.js";
+import { ensureBuilt, testCrsqlite } from "#scripts/setup/crsqlite.js";
+import { withLock } from "#scripts/setup/lock.js";
 import {
   cacheFolder,
   crsqlitePath,
@@ -28,7 +28,7 @@ import {
   pinnedNodePath,
   rootFolder,
   sqlDeadlinePath,
-} from "../../scripts/setup/paths.js";
+} from "#scripts/setup/paths.js";
 import { untilTrue } from "../support/request-fixture.ts";
 
 const setupFolder = join(rootFolder, "scripts", "setup");

@@ -8,8 +8,8 @@ import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import * as http from "node:http";
 import * as https from "node:https";
 import { createSecureContext } from "node:tls";
-import { startPebble } from "../../proxy/control/certificates/acme/pebble-fixture.ts";
-import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
+import { startPebble } from "#proxy/control/certificates/acme/pebble-fixture.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 
 const root = process.argv[2]!;
 const pebble = await startPebble({ httpPort: 80, tlsPort: 443 });

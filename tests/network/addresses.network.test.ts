@@ -5,11 +5,11 @@ import { writeFileSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
 import { beforeAll, expect, test } from "vitest";
 import { wildcardHost } from "#base/net/own-address.ts";
-import { defaultIp } from "../../cli/enrollment/host-address.ts";
+import { defaultIp } from "#cli/enrollment/host-address.ts";
 import {
   type ClientFiles,
   connectToMember,
-} from "../../proxy/control/hosts/uplink/member-connection.ts";
+} from "#proxy/control/hosts/uplink/member-connection.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { Platform } from "../support/enrollment-fixture.ts";
 import { type PatinaProcess, startPatina } from "../support/process-fixture.ts";

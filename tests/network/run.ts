@@ -1,6 +1,6 @@
 /** `npm run test:network`: runs vitest on this directory inside the lab's sandbox. */
 import { join } from "node:path";
-import { exitAs, runForeground } from "../../scripts/setup/child.js";
+import { exitAs, runForeground } from "#scripts/setup/child.js";
 import { ROOT } from "../support/source-tree.ts";
 import { describeMissingRequirements, sandboxCommand } from "./lab/sandbox.ts";
 

@@ -3,15 +3,15 @@ import { rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { encodeDirectMessage } from "../../replica/core/wire/direct-message.ts";
-import type { QuicTransport } from "../../replica/driver/quic/quic-transport.ts";
+import { encodeDirectMessage } from "#replica/core/wire/direct-message.ts";
+import type { QuicTransport } from "#replica/driver/quic/quic-transport.ts";
 import {
   createTestCertificates,
   HAS_QUICHE,
   openEndpoint,
   RecordedEvents,
   type Endpoint,
-} from "../../replica/driver/quic/transport-fixture.ts";
+} from "#replica/driver/quic/transport-fixture.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
 import { earlierTree, PREVIOUS_RELEASE } from "../support/earlier-tree.ts";
 import { until } from "../support/request-fixture.ts";

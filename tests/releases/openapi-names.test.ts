@@ -1,6 +1,6 @@
 /** Generated clients name their types after the schemas, and their methods after the operation IDs. */
 import { expect, test } from "vitest";
-import { printOpenApiDocument } from "../../proxy/control/openapi/openapi-document.ts";
+import { printOpenApiDocument } from "#proxy/control/openapi/openapi-document.ts";
 import released from "../vectors/openapi-names.json" with { type: "json" };
 
 interface Document {

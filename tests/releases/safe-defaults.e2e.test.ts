@@ -14,7 +14,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { errorText } from "#base/errors.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { runPatina, startPatina } from "../support/process-fixture.ts";

@@ -1,7 +1,7 @@
 /** Generates the tables of docs/reference/cli.md from the command definitions that `--help` prints. */
 import { type Command, Help } from "commander";
-import { program } from "../../cli/cli.ts";
-import { COMMAND_GROUPS } from "../../cli/commands/definitions/help.ts";
+import { program } from "#cli/cli.ts";
+import { COMMAND_GROUPS } from "#cli/commands/definitions/help.ts";
 
 /** Returns the global flags, followed by one section of commands for each group in `patina help --all`. */
 export function commandReference(): string {

@@ -7,15 +7,15 @@ import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts"
 import { CONDITION_CODES, CONDITIONS } from "#model/conditions/declarations.ts";
 import { installationOf, remedyOf } from "#model/conditions/remedies.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { conditionLines } from "../../cli/commands/monitor/problem-lines.ts";
-import { installationFor, startHint, SYSTEM_CONFIG } from "../../cli/config/system-host.ts";
-import { createReport } from "../../proxy/control/monitoring/dashboard/fleet/own-report.ts";
-import { hostConditions } from "../../proxy/control/monitoring/problems/host-conditions.ts";
-import { createAlertingLog } from "../../watchdog/alerting-log.ts";
-import { PipeReader } from "../../watchdog/core/pipe-messages.ts";
-import { ProcessMetrics } from "../../watchdog/driver/process-metrics.ts";
-import { watchdogMetrics } from "../../watchdog/metric-declarations.ts";
-import { shareConditions } from "../../watchdog/process-conditions.ts";
+import { conditionLines } from "#cli/commands/monitor/problem-lines.ts";
+import { installationFor, startHint, SYSTEM_CONFIG } from "#cli/config/system-host.ts";
+import { createReport } from "#proxy/control/monitoring/dashboard/fleet/own-report.ts";
+import { hostConditions } from "#proxy/control/monitoring/problems/host-conditions.ts";
+import { createAlertingLog } from "#watchdog/alerting-log.ts";
+import { PipeReader } from "#watchdog/core/pipe-messages.ts";
+import { ProcessMetrics } from "#watchdog/driver/process-metrics.ts";
+import { watchdogMetrics } from "#watchdog/metric-declarations.ts";
+import { shareConditions } from "#watchdog/process-conditions.ts";
 import { isCode, isTestCode, readTree } from "../support/source-tree.ts";
 
 shareConditions();

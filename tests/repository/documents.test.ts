@@ -6,22 +6,22 @@
 import { writeFileSync } from "node:fs";
 import { dirname, join, normalize } from "node:path";
 import { expect, test } from "vitest";
-import { loadConfig } from "../../cli/config/config-file.ts";
-import { COMMAND_ERRORS } from "../../cli/errors.ts";
-import { exitCodeOf } from "../../proxy/process/exit-code-of.ts";
-import { MACHINE_METRICS } from "../../proxy/usage/app-metrics.ts";
-import { ADMIN_ERRORS } from "../../replica/admin/errors.ts";
-import { CHECKPOINT_ERRORS } from "../../replica/checkpoints/errors.ts";
-import { API_ERRORS } from "../../replica/api/errors.ts";
-import { readDocument } from "../../proxy/control/apps/objects/documents/documents.ts";
-import { QUERY_ERRORS } from "../../replica/query/errors.ts";
-import { STORE_ERRORS } from "../../replica/store/errors.ts";
-import { SUBSCRIPTION_ERRORS } from "../../replica/subscriptions/errors.ts";
-import { GLOBAL_TABLES } from "../../routing/regions/global-rows.ts";
+import { loadConfig } from "#cli/config/config-file.ts";
+import { COMMAND_ERRORS } from "#cli/errors.ts";
+import { exitCodeOf } from "#proxy/process/exit-code-of.ts";
+import { MACHINE_METRICS } from "#proxy/usage/app-metrics.ts";
+import { ADMIN_ERRORS } from "#replica/admin/errors.ts";
+import { CHECKPOINT_ERRORS } from "#replica/checkpoints/errors.ts";
+import { API_ERRORS } from "#replica/api/errors.ts";
+import { readDocument } from "#proxy/control/apps/objects/documents/documents.ts";
+import { QUERY_ERRORS } from "#replica/query/errors.ts";
+import { STORE_ERRORS } from "#replica/store/errors.ts";
+import { SUBSCRIPTION_ERRORS } from "#replica/subscriptions/errors.ts";
+import { GLOBAL_TABLES } from "#routing/regions/global-rows.ts";
 import { toAnchor } from "../../docs-website/manual.ts";
-import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
-import { SERVICE_ERRORS, SERVICE_TABLES } from "../../proxy/control/services.ts";
-import { APP_METRICS } from "../../proxy/usage/usage-counters.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
+import { SERVICE_ERRORS, SERVICE_TABLES } from "#proxy/control/services.ts";
+import { APP_METRICS } from "#proxy/usage/usage-counters.ts";
 import {
   ALL_METRICS,
   configKeys,
@@ -40,7 +40,7 @@ import {
   withoutComments,
   type SourceFile,
 } from "../support/source-tree.ts";
-import { REQUEST_ERRORS } from "../../proxy/filters/settings.ts";
+import { REQUEST_ERRORS } from "#proxy/filters/settings.ts";
 
 const tree = readTree();
 const documents = tree.filter(({ path }) => path.endsWith(".md"));

@@ -8,7 +8,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { parse, stringify, type TomlTable } from "smol-toml";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { until } from "../support/request-fixture.ts";
 import { matchesOutput, parseSteps, type CommandStep, type Step } from "./example-blocks.ts";
 import { ROOT } from "../support/source-tree.ts";

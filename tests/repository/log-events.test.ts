@@ -7,7 +7,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { ALERT_KINDS } from "../../watchdog/core/alert-outbox.ts";
+import { ALERT_KINDS } from "#watchdog/core/alert-outbox.ts";
 import { isCode, isTestCode, readTree, ROOT, withoutComments } from "../support/source-tree.ts";
 
 const DIRECT_CALL = /\.(info|warn|error)(?:\?\.)?\(\s*"([a-z\d-]+)"/g;

@@ -3,15 +3,15 @@ import { rmSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterAll, expect, test, vi } from "vitest";
-import { API_ERRORS } from "../../replica/api/errors.ts";
-import { readSchema } from "../../replica/store/schema/schema-files.ts";
-import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
-import { exitCodeOf } from "../../proxy/process/exit-code-of.ts";
-import { allocateGlobalMetrics } from "../../proxy/process/replicas/global-metrics.ts";
-import { readSchemaFiles } from "../../proxy/process/replicas/schema-sources.ts";
-import { apiHandlersOf } from "../../proxy/control/control-plane.ts";
-import type { ServiceDeclarations } from "../../proxy/control/service-declarations.ts";
-import { SERVICE_TABLES, SERVICES } from "../../proxy/control/services.ts";
+import { API_ERRORS } from "#replica/api/errors.ts";
+import { readSchema } from "#replica/store/schema/schema-files.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
+import { exitCodeOf } from "#proxy/process/exit-code-of.ts";
+import { allocateGlobalMetrics } from "#proxy/process/replicas/global-metrics.ts";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import { apiHandlersOf } from "#proxy/control/control-plane.ts";
+import type { ServiceDeclarations } from "#proxy/control/service-declarations.ts";
+import { SERVICE_TABLES, SERVICES } from "#proxy/control/services.ts";
 
 const schema = await vi.hoisted(async () => {
   const [fs, os, url] = [
@@ -25,18 +25,15 @@ const schema = await vi.hoisted(async () => {
 });
 afterAll(() => rmSync(dirname(fileURLToPath(schema)), { recursive: true }));
 
-vi.mock(
-  "../../proxy/control/apps/checks/declarations.ts",
-  (): Record<string, ServiceDeclarations> => ({
-    CHECKS_DECLARATIONS: {
-      metrics: [{ name: "patina_trial_total", help: "Trials.", type: "counter" }],
-      errors: {
-        TRIAL: { meaning: "", effect: "", retryable: false, httpStatus: 418, exit: "refused" },
-      },
-      tables: [{ name: "patina_trial", schema, isUrgent: true }],
+vi.mock("#proxy/control/apps/checks/declarations.ts", (): Record<string, ServiceDeclarations> => ({
+  CHECKS_DECLARATIONS: {
+    metrics: [{ name: "patina_trial_total", help: "Trials.", type: "counter" }],
+    errors: {
+      TRIAL: { meaning: "", effect: "", retryable: false, httpStatus: 418, exit: "refused" },
     },
-  }),
-);
+    tables: [{ name: "patina_trial", schema, isUrgent: true }],
+  },
+}));
 
 test("a declared error has its HTTP status and its exit code", () => {
   expect(apiHandlersOf(new Map()).errors?.get("TRIAL")?.httpStatus).toBe(418);

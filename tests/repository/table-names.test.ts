@@ -2,7 +2,7 @@
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { OWN_TABLES } from "../../replica/store/schema/own-tables.ts";
+import { OWN_TABLES } from "#replica/store/schema/own-tables.ts";
 
 const ROOT = join(import.meta.dirname, "../..");
 const PLAIN_NAME = new RegExp(

@@ -218,6 +218,20 @@ test("every import names an existing file, including its extension", () => {
   expect(shown(found)).toEqual([]);
 });
 
+test("a relative import climbs at most three directories, and stays in its top-level directory", () => {
+  const topOf = (path: string) => path.split("/")[0];
+  const found = code
+    .filter(({ path }) => !RELATIVE_ONLY.test(path))
+    // `new URL` cannot resolve a subpath import.
+    .flatMap((file) => importsOf({ ...file, text: file.text.replaceAll("new URL(", "file(") }))
+    .filter(({ specifier, target }) => specifier.startsWith("../") && areaOf(target ?? "") !== null)
+    .filter(
+      ({ from, specifier, target }) =>
+        specifier.startsWith("../".repeat(4)) || topOf(from) !== topOf(target ?? ""),
+    );
+  expect(shown(found)).toEqual([]);
+});
+
 test("built-in Node modules are imported with the node: prefix", () => {
   // Newer modules are listed with the prefix and cannot be imported without it.
   const builtins = new Set(builtinModules.filter((name) => !name.startsWith("node:")));
@@ -474,6 +488,9 @@ const BASE_WITH_IO: ReadonlySet<string> = new Set([
   "replica/base/running-build.ts",
   "replica/base/source-hash.ts",
 ]);
+
+/** Matches the code that is not bundled or has its own manifest, and therefore uses no subpath imports. */
+const RELATIVE_ONLY = /^(?:scripts\/setup\/[\w-]+\.js|docs-website\/)/;
 
 /** The areas that each area may import from. */
 const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {

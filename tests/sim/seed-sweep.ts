@@ -4,13 +4,9 @@
  */
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { drawSetup, type SimulationSetup } from "../../replica/sim/setup.ts";
-import { runSimulation } from "../../replica/sim/simulation.ts";
-import {
-  RARE_SITUATIONS,
-  SITUATIONS,
-  SMALL_CLUSTER_SITUATIONS,
-} from "../../replica/sim/situations.ts";
+import { drawSetup, type SimulationSetup } from "#replica/sim/setup.ts";
+import { runSimulation } from "#replica/sim/simulation.ts";
+import { RARE_SITUATIONS, SITUATIONS, SMALL_CLUSTER_SITUATIONS } from "#replica/sim/situations.ts";
 
 /** The parsed command-line arguments. */
 interface Plan {

@@ -3,11 +3,11 @@ import { createPrng } from "#base/prng.ts";
 import {
   describeTransport,
   type TransportNetwork,
-} from "../../replica/driver/quic/conformance-fixture.ts";
-import { EventQueue } from "../../replica/sim/event-queue.ts";
-import { calmNetwork } from "../../replica/sim/setup.ts";
-import { type ByteNetwork, SimTransport } from "../../replica/sim/sim-transport.ts";
-import { SimNetwork } from "../../replica/sim/sim-network.ts";
+} from "#replica/driver/quic/conformance-fixture.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
+import { calmNetwork } from "#replica/sim/setup.ts";
+import { type ByteNetwork, SimTransport } from "#replica/sim/sim-transport.ts";
+import { SimNetwork } from "#replica/sim/sim-network.ts";
 
 describeTransport("the simulated network", async () => createNetwork());
 

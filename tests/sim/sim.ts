@@ -8,7 +8,7 @@
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { exitAs, runForeground } from "../../scripts/setup/child.js";
+import { exitAs, runForeground } from "#scripts/setup/child.js";
 import { describeMissingRequirements, sandboxCommand } from "../network/lab/sandbox.ts";
 
 const USAGE = `usage: npm run sim -- [--seed N | --seeds A-B] [--replicas N] [--faults-seconds N] [--jobs N]

@@ -1,16 +1,16 @@
 /** A simulated network of up to twenty regions on six continents, and the default settings for it. */
 import { createPrng, type Prng } from "#base/prng.ts";
-import { BRAKE_DEFAULTS } from "../../replica/core/brake/brake.ts";
-import type { SwimPacket } from "../../replica/core/swim/packet.ts";
-import { SYNC_CLIENT_WAN } from "../../replica/core/sync/config.ts";
-import type { SessionMessage } from "../../replica/core/sync/messages.ts";
-import { actorIdFromBytes } from "../../replica/core/wire/actor-id.ts";
-import type { EventQueue } from "../../replica/sim/event-queue.ts";
-import { calmNetwork } from "../../replica/sim/setup.ts";
-import { SimNetwork, TRANSPORT_TIMEOUTS } from "../../replica/sim/sim-network.ts";
-import type { SimReplicaTraits } from "../../replica/sim/sim-replica-options.ts";
-import type { ActorId, Address } from "../../replica/types.ts";
-import { distanceKm } from "../../routing/pick/distance.ts";
+import { BRAKE_DEFAULTS } from "#replica/core/brake/brake.ts";
+import type { SwimPacket } from "#replica/core/swim/packet.ts";
+import { SYNC_CLIENT_WAN } from "#replica/core/sync/config.ts";
+import type { SessionMessage } from "#replica/core/sync/messages.ts";
+import { actorIdFromBytes } from "#replica/core/wire/actor-id.ts";
+import type { EventQueue } from "#replica/sim/event-queue.ts";
+import { calmNetwork } from "#replica/sim/setup.ts";
+import { SimNetwork, TRANSPORT_TIMEOUTS } from "#replica/sim/sim-network.ts";
+import type { SimReplicaTraits } from "#replica/sim/sim-replica-options.ts";
+import type { ActorId, Address } from "#replica/types.ts";
+import { distanceKm } from "#routing/pick/distance.ts";
 
 export interface Region {
   readonly name: string;

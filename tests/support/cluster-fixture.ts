@@ -14,10 +14,10 @@ import { join, resolve } from "node:path";
 import { stringify } from "smol-toml";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
-import { createRestrictedCredentials } from "../../proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
-import { sendAdminRequest } from "../../replica/admin/admin-client.ts";
-import { createCertificateAuthority } from "../../replica/driver/certificates/certificates.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { createRestrictedCredentials } from "#proxy/control/hosts/enrollment/signer/restricted-credentials-fixture.ts";
+import { sendAdminRequest } from "#replica/admin/admin-client.ts";
+import { createCertificateAuthority } from "#replica/driver/certificates/certificates.ts";
 import {
   clientFiles,
   type ConfigSections,

@@ -4,7 +4,7 @@
  * commands that read stdin, exit on a signal or replace their process (`run`, `agent`).
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { main } from "../../cli/cli.ts";
+import { main } from "#cli/cli.ts";
 
 /** A command's output and exit code. */
 export interface CommandOutcome {

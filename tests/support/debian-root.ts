@@ -3,10 +3,10 @@ import { execFile } from "node:child_process";
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { withLock } from "../../scripts/setup/lock.js";
-import { printWaiting } from "../../scripts/setup/packages.js";
-import { cacheFolder } from "../../scripts/setup/paths.js";
-import { sha256 } from "../../scripts/setup/stamps.js";
+import { withLock } from "#scripts/setup/lock.js";
+import { printWaiting } from "#scripts/setup/packages.js";
+import { cacheFolder } from "#scripts/setup/paths.js";
+import { sha256 } from "#scripts/setup/stamps.js";
 
 /**
  * Returns a root directory with the essential packages and `packages`. It is cached, because creating it

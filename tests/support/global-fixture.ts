@@ -1,7 +1,7 @@
 /**
  * Builds the `[global]` config section for edges in a `Cluster`, using the cluster's certificates.
  */
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 
 /** The ports of one edge's global listeners, and the config section that sets them. */
 interface GlobalListeners {

@@ -6,7 +6,7 @@ import {
   type CertificatePems,
   issueClientCertificate,
   issueServerCertificate,
-} from "../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 
 /** Config keys by section. */
 export type ConfigSections = Readonly<Record<string, Readonly<Record<string, unknown>>>>;

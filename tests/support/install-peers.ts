@@ -8,7 +8,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync
 import { isAbsolute, join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import { findOnPath } from "../../scripts/setup/command.js";
+import { findOnPath } from "#scripts/setup/command.js";
 import { type Peer, PEER_DIRECTORY, PEERS, type PeerSource } from "./peer-catalog.ts";
 
 /** Packages that would start a service of the same name. */

@@ -5,8 +5,8 @@
 import { createHash } from "node:crypto";
 import { readFileSync, readdirSync } from "node:fs";
 import { basename, delimiter, join } from "node:path";
-import { findOnPath } from "../../scripts/setup/command.js";
-import { cacheFolder } from "../../scripts/setup/paths.js";
+import { findOnPath } from "#scripts/setup/command.js";
+import { cacheFolder } from "#scripts/setup/paths.js";
 
 export type PeerSource =
   /**

@@ -6,7 +6,7 @@ import { type AddressInfo, connect, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { freePortFlags, Platform } from "./enrollment-fixture.ts";
 import { type PatinaProcess, startPatina, type StartOptions } from "./process-fixture.ts";

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { parse, stringify } from "smol-toml";
 import { expect } from "vitest";
-import { setKey } from "../../cli/config/config-file.ts";
+import { setKey } from "#cli/config/config-file.ts";
 import { callPatina } from "./command-fixture.ts";
 import { LIMIT_MS } from "./request-fixture.ts";
 

@@ -8,13 +8,13 @@ import { createHash } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { isAbsolute, join } from "node:path";
-import { runForeground } from "../../scripts/setup/child.js";
-import { runCommand } from "../../scripts/setup/command.js";
-import { ensureBuilt } from "../../scripts/setup/crsqlite.js";
-import { buildHttp3Addon } from "../../scripts/setup/http3-addon.js";
-import { builtHttp3AddonPath, builtSocketsAddonPath } from "../../scripts/setup/paths.js";
-import { buildSocketsAddon } from "../../scripts/setup/sockets-addon.js";
-import { findTools } from "../../scripts/setup/tools.js";
+import { runForeground } from "#scripts/setup/child.js";
+import { runCommand } from "#scripts/setup/command.js";
+import { ensureBuilt } from "#scripts/setup/crsqlite.js";
+import { buildHttp3Addon } from "#scripts/setup/http3-addon.js";
+import { builtHttp3AddonPath, builtSocketsAddonPath } from "#scripts/setup/paths.js";
+import { buildSocketsAddon } from "#scripts/setup/sockets-addon.js";
+import { findTools } from "#scripts/setup/tools.js";
 
 export interface SanitizedOptions {
   /** Also sanitizes the HTTP/3 addon, whose first build takes about a minute. */

@@ -5,7 +5,7 @@ import { createServer, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { generatedToken } from "./host-files.ts";
 import { startPatina } from "./process-fixture.ts";

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs";
 import * as fc from "fast-check";
-import type { Changeset, ColumnChange, SqlValue } from "../../replica/types.ts";
+import type { Changeset, ColumnChange, SqlValue } from "#replica/types.ts";
 
 /** Actor IDs A and B of the wire format examples in the tests. */
 export const ACTOR_A = "00112233-4455-6677-8899-aabbccddeeff";

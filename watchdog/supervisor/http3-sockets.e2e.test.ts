@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { success } from "#base/result.ts";
-import { freePorts } from "../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { socketsPassed } from "./held-sockets.ts";
 import { type Http3Lease, Http3Sockets } from "./http3-sockets.ts";
 

@@ -1,7 +1,7 @@
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { until } from "../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import type { RelayNotice } from "../relay-messages.ts";
 import { RelayProcesses } from "./relay-processes.ts";
 import type { EdgeConfig } from "./upgrade-files.ts";

@@ -4,7 +4,7 @@
  */
 import { spawnSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { IS_FULL } from "../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { openSupervised } from "./fixtures/supervised-edge.ts";
 
 const HAS_TASKSET = spawnSync("taskset", ["--version"]).status === 0;

@@ -8,7 +8,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { expect, test } from "vitest";
-import { roundsOf } from "../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { listStalls, readStall } from "../stall-files.ts";
 import type { StallReport } from "../types.ts";
 import { fetchText, openSupervised, type SupervisedEdge } from "./fixtures/supervised-edge.ts";

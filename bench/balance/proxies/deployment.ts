@@ -1,5 +1,5 @@
 /** The interface between the benchmark and a proxy, and the process handling that the rivals share. */
-import type { Host } from "../../../tests/network/lab/host.ts";
+import type { Host } from "#tests/network/lab/host.ts";
 import type { Scenario } from "../scenario.ts";
 import type { Machine, Site } from "../site.ts";
 

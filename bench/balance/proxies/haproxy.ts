@@ -1,6 +1,6 @@
 /** Runs HAProxy with `leastconn` on an app's edges. */
 import { join } from "node:path";
-import type { Host } from "../../../tests/network/lab/host.ts";
+import type { Host } from "#tests/network/lab/host.ts";
 import { writeHostFile } from "../../fleet/stacks/consul.ts";
 import { runCommand } from "../../fleet/stacks/haproxy-api.ts";
 import { fillTemplate } from "../../platform/stage.ts";

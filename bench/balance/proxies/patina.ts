@@ -1,8 +1,8 @@
 /** Runs Patina on all hosts of a site. Only addresses, certificates and threads are configured. */
-import { createCertificateAuthority } from "../../../replica/driver/certificates/certificates.ts";
-import { writeHostFiles } from "../../../tests/network/lab/host-config.ts";
-import { PORTS } from "../../../tests/network/lab/host.ts";
-import { until } from "../../../tests/support/request-fixture.ts";
+import { createCertificateAuthority } from "#replica/driver/certificates/certificates.ts";
+import { writeHostFiles } from "#tests/network/lab/host-config.ts";
+import { PORTS } from "#tests/network/lab/host.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { forEachConcurrently } from "../../fleet/polling.ts";
 import { THREADS_PER_EDGE } from "../scenarios.ts";
 import type { Machine, Site } from "../site.ts";

@@ -1,6 +1,6 @@
 /** Runs the production picker on the benchmark's scenarios in virtual time, beside models of the rivals. */
 import { describe, expect, test } from "vitest";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { percentile } from "../../support/measure.ts";
 import type { Endpoint, Phase, Scenario } from "../scenario.ts";
 import { SCENARIOS } from "../scenarios.ts";

@@ -1,7 +1,7 @@
 /** Runs workers that poll a job queue on healthy machines, through the production picker in virtual time. */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
 import type { Arrival } from "../arrivals.ts";
 import { VirtualEdge } from "./virtual-edge.ts";
 

@@ -1,6 +1,6 @@
 /** Runs a generated scenario in virtual time. Every balancer receives the same requests for a seed. */
 import { createPrng } from "#base/prng.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
 import type { Status } from "../scenario.ts";
 import {
   drawOwnRequests,

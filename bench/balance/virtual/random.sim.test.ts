@@ -1,6 +1,6 @@
 /** Runs the production picker on a sample of the generated scenarios, and on variations of one of them. */
 import { expect, test } from "vitest";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { percentile } from "../../support/measure.ts";
 import { compareOnSeed, geometricMean } from "./random-bench.ts";
 import { type RandomResult, runRandom } from "./random-run.ts";

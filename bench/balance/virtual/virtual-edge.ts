@@ -3,22 +3,18 @@ import assert from "node:assert";
 import { createLogger } from "#base/logger.ts";
 import type { Prng } from "#base/prng.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { proxySection } from "../../../proxy/config/config.ts";
-import { routerHealthOf } from "../../../proxy/data-plane/health-reports.ts";
-import { PROXY_METRICS } from "../../../proxy/data-plane/metrics.ts";
-import { evidenceOf } from "../../../proxy/exchange/attempts/attempt-evidence.ts";
-import { TableRouter } from "../../../proxy/upstream/table-router.ts";
-import { createAttemptFacts, setResponseKind } from "../../../routing/pick/attempt-facts.ts";
-import { NO_STEERING } from "../../../routing/pick/steering.ts";
-import { globalNodeOf, tableRowsOf } from "../../../routing/regions/global-rows.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import { hostnameRow, machineRows, rowOf, rowsEvent } from "../../../routing/rows-fixture.ts";
-import { endpointOf } from "../../../routing/table/cells/endpoint-cells.ts";
-import {
-  allocateSharedTable,
-  attachReader,
-  planOfReader,
-} from "../../../routing/table/shared-table.ts";
+import { proxySection } from "#proxy/config/config.ts";
+import { routerHealthOf } from "#proxy/data-plane/health-reports.ts";
+import { PROXY_METRICS } from "#proxy/data-plane/metrics.ts";
+import { evidenceOf } from "#proxy/exchange/attempts/attempt-evidence.ts";
+import { TableRouter } from "#proxy/upstream/table-router.ts";
+import { createAttemptFacts, setResponseKind } from "#routing/pick/attempt-facts.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
+import { globalNodeOf, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent } from "#routing/rows-fixture.ts";
+import { endpointOf } from "#routing/table/cells/endpoint-cells.ts";
+import { allocateSharedTable, attachReader, planOfReader } from "#routing/table/shared-table.ts";
 import type { Arrival } from "../arrivals.ts";
 import type { Clock } from "../machine-model.ts";
 import type { MachineSpec } from "../scenario.ts";

@@ -1,6 +1,6 @@
 /** Runs a scenario in virtual time, against any balancer. */
 import { createPrng, type Prng } from "#base/prng.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
 import { type Arrival, drawArrivals } from "../arrivals.ts";
 import { type Clock, MachineModel } from "../machine-model.ts";
 import {

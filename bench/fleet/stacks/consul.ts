@@ -4,8 +4,8 @@
  */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Host } from "../../../tests/network/lab/host.ts";
-import { send, until } from "../../../tests/support/request-fixture.ts";
+import type { Host } from "#tests/network/lab/host.ts";
+import { send, until } from "#tests/support/request-fixture.ts";
 import { fillTemplate } from "../../platform/stage.ts";
 import { nameOf } from "../../platform/workload.ts";
 import { forEachConcurrently, poll } from "../polling.ts";

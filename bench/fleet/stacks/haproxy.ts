@@ -3,8 +3,8 @@
  * The other regions' edges are backup servers.
  */
 import { join } from "node:path";
-import { PORTS } from "../../../tests/network/lab/host.ts";
-import { until } from "../../../tests/support/request-fixture.ts";
+import { PORTS } from "#tests/network/lab/host.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { fillTemplate } from "../../platform/stage.ts";
 import { hostnameOf, nameOf } from "../../platform/workload.ts";
 import type { Stack, Testbed } from "../testbed.ts";

@@ -1,8 +1,8 @@
 /** Runs Patina with a cluster per region. Only addresses and certificates are configured. */
-import { createCertificateAuthority } from "../../../replica/driver/certificates/certificates.ts";
-import { writeHostFiles } from "../../../tests/network/lab/host-config.ts";
-import { startSecureCluster } from "../../../tests/network/lab/secure-cluster.ts";
-import { until } from "../../../tests/support/request-fixture.ts";
+import { createCertificateAuthority } from "#replica/driver/certificates/certificates.ts";
+import { writeHostFiles } from "#tests/network/lab/host-config.ts";
+import { startSecureCluster } from "#tests/network/lab/secure-cluster.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { hostnameOf, nameOf } from "../../platform/workload.ts";
 import { forEachConcurrently, poll } from "../polling.ts";
 import type { Stack, Testbed } from "../testbed.ts";

@@ -2,8 +2,8 @@
  * Runs Traefik with Consul's catalog provider. That provider reads one datacenter and cannot declare a
  * failover, so a generated file sends requests to the other regions' edges.
  */
-import { PORTS } from "../../../tests/network/lab/host.ts";
-import { get } from "../../../tests/support/request-fixture.ts";
+import { PORTS } from "#tests/network/lab/host.ts";
+import { get } from "#tests/support/request-fixture.ts";
 import { fillTemplate } from "../../platform/stage.ts";
 import { hostnameOf, nameOf } from "../../platform/workload.ts";
 import type { Stack, Testbed } from "../testbed.ts";

@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
-import { send } from "../../../tests/support/request-fixture.ts";
+import { send } from "#tests/support/request-fixture.ts";
 import { callApi } from "../../support/local-cluster.ts";
 import { remove } from "../churn.ts";
 import { type SoakMachine, startSoakMachine } from "../machine.ts";

@@ -3,26 +3,26 @@
  * their handover in the same order as for a watched directory.
  */
 import { visibleText } from "#base/text/visible-text.ts";
-import { type DeployEvent, PUBLISH_MAX } from "../../../proxy/control/deploys/operations.ts";
-import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
-import type { FileObject } from "../../../proxy/control/sources/files/document-file.ts";
-import type { AppHandover } from "../../../proxy/control/deploys/handover-route.ts";
-import { isStarting } from "../../../proxy/control/deploys/machine-health.ts";
+import { type DeployEvent, PUBLISH_MAX } from "#proxy/control/deploys/operations.ts";
+import { printDeclaration } from "#proxy/control/sources/declaration.ts";
+import type { FileObject } from "#proxy/control/sources/files/document-file.ts";
+import type { AppHandover } from "#proxy/control/deploys/handover-route.ts";
+import { isStarting } from "#proxy/control/deploys/machine-health.ts";
 import {
   type ChangeOrder,
   changesOnlyHosts,
   orderOf,
-} from "../../../proxy/control/sources/machine-retirement.ts";
+} from "#proxy/control/sources/machine-retirement.ts";
 import {
   type Backend,
   findPublishedIds,
   isSiteMachine,
   serviceOf,
   withMachineId,
-} from "../../../proxy/control/sources/sites/site-machines.ts";
-import { compareProtection } from "../../../proxy/filters/protection-changes.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
+} from "#proxy/control/sources/sites/site-machines.ts";
+import { compareProtection } from "#proxy/filters/protection-changes.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import type { HostnameDocument, MachineDocument } from "#replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../client/objects-client.ts";

@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { callPatina } from "../../../tests/support/command-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
 
 test.each([
   ["succeeds", "shop", { code: 0, stdout: expect.stringContaining("1 unchanged") }],

@@ -1,24 +1,21 @@
 /** `patina apply`: publishes the objects in a file or directory, or shows what would change. */
 import { PatinaError } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
-import { sitesSection } from "../../../proxy/config/sites-section.ts";
-import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
-import {
-  type SiteDefaults,
-  withSiteDefaults,
-} from "../../../proxy/control/sources/sites/site-defaults.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
+import { sitesSection } from "#proxy/config/sites-section.ts";
+import { NOUNS, type FileObject } from "#proxy/control/sources/files/document-file.ts";
+import { type SiteDefaults, withSiteDefaults } from "#proxy/control/sources/sites/site-defaults.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { printDeclaration } from "#proxy/control/sources/declaration.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
 import {
   plannedRuleWarnings,
   ruleHostnamesIn,
   UNUSED_RULE,
-} from "../../../proxy/control/apps/objects/documents/rule-warnings.ts";
-import { diffObjects } from "../../../proxy/control/apps/objects/documents/object-diff.ts";
+} from "#proxy/control/apps/objects/documents/rule-warnings.ts";
+import { diffObjects } from "#proxy/control/apps/objects/documents/object-diff.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";
-import type { AppDocument, HostnameDocument } from "../../../replica/store/write/objects.ts";
+import type { AppDocument, HostnameDocument } from "#replica/store/write/objects.ts";
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";
 import {
   type AppliedSites,

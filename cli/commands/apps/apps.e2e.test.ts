@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import { ApiFixture } from "../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { readApp, set } from "./apps.ts";
 
 let api: ApiFixture;

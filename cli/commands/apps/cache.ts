@@ -3,7 +3,7 @@ import { PatinaError } from "#base/errors.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { usageError } from "../../errors.ts";
-import type { EdgeConfirmation } from "../../../proxy/filters/cache/purge-messages.ts";
+import type { EdgeConfirmation } from "#proxy/filters/cache/purge-messages.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callApi } from "../client/api-client.ts";

@@ -3,14 +3,11 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { usageError } from "../../errors.ts";
-import { addressesOf, assemble } from "../../../proxy/certificates/certificate-input.ts";
-import type { ResealResult } from "../../../proxy/certificates/certificate-store.ts";
-import { edgeKeyError } from "../../../proxy/certificates/errors.ts";
-import type {
-  HostnameView,
-  InternalRootView,
-} from "../../../proxy/certificates/certificate-types.ts";
-import { INTERNAL_CA_NAME } from "../../../proxy/certificates/records.ts";
+import { addressesOf, assemble } from "#proxy/certificates/certificate-input.ts";
+import type { ResealResult } from "#proxy/certificates/certificate-store.ts";
+import { edgeKeyError } from "#proxy/certificates/errors.ts";
+import type { HostnameView, InternalRootView } from "#proxy/certificates/certificate-types.ts";
+import { INTERNAL_CA_NAME } from "#proxy/certificates/records.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { minuteText } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";

@@ -3,8 +3,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { parse, stringify } from "yaml";
-import { parseObjects } from "../../../proxy/control/sources/kubernetes/migration/cluster-objects.ts";
-import { checkIngresses } from "../../../proxy/control/sources/kubernetes/migration/ingress-check.ts";
+import { parseObjects } from "#proxy/control/sources/kubernetes/migration/cluster-objects.ts";
+import { checkIngresses } from "#proxy/control/sources/kubernetes/migration/ingress-check.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { describeClasses, printIngressCheck } from "./check-ingresses.ts";
 

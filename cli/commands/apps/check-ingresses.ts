@@ -8,12 +8,12 @@ import { usageError } from "../../errors.ts";
 import {
   type ClusterObjects,
   parseObjects,
-} from "../../../proxy/control/sources/kubernetes/migration/cluster-objects.ts";
+} from "#proxy/control/sources/kubernetes/migration/cluster-objects.ts";
 import {
   checkIngresses,
   type CheckOptions,
-} from "../../../proxy/control/sources/kubernetes/migration/ingress-check.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+} from "#proxy/control/sources/kubernetes/migration/ingress-check.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 
 type Ingress = ClusterObjects["ingresses"][number];

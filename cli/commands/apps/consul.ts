@@ -14,8 +14,8 @@ import {
   ConsulResponseError,
   ConsulStatusError,
   createConsulReader,
-} from "../../../proxy/control/sources/consul/consul-agent.ts";
-import type { ConsulConfig } from "../../../replica/config.ts";
+} from "#proxy/control/sources/consul/consul-agent.ts";
+import type { ConsulConfig } from "#replica/config.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
 import type { ConsulRow } from "../../consul/consul-rows.ts";
 import { ConsulSync, type ConsulSyncOptions } from "../../consul/consul-sync.ts";

@@ -8,7 +8,7 @@ import type {
   DeployEvent,
   DeployRequest,
   DeployResult,
-} from "../../../proxy/control/deploys/operations.ts";
+} from "#proxy/control/deploys/operations.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiOptions, callApi } from "../client/api-client.ts";
 import { type ObjectOptions, objectPath, requireSupported } from "../client/objects-client.ts";

@@ -7,7 +7,7 @@ import {
   writeEdgeKeys,
   type EdgeKey,
   type EdgeKeys,
-} from "../../../proxy/certificates/edge-keys.ts";
+} from "#proxy/certificates/edge-keys.ts";
 import { existsSync } from "node:fs";
 import { confirm } from "../../terminal/confirm.ts";
 import { print } from "../../terminal/output.ts";

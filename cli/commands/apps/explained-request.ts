@@ -1,6 +1,6 @@
 /** Prints what rules and filters do with the request that `patina explain` asks about. */
-import type { RequestPlan } from "../../../proxy/table-builder/request-explanation.ts";
-import type { ExplainedRequest } from "../../../replica/types.ts";
+import type { RequestPlan } from "#proxy/table-builder/request-explanation.ts";
+import type { ExplainedRequest } from "#replica/types.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 
 export function planLines(plan: RequestPlan, request: ExplainedRequest): string[] {

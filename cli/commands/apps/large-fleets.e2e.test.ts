@@ -3,7 +3,7 @@ import { mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { ApiFixture } from "../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { listObjects } from "../client/objects-client.ts";
 import { apply } from "./apply.ts";
 import { list as listHostnames } from "./hostnames.ts";

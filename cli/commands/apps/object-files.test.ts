@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { Ajv } from "ajv";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { parse } from "yaml";
-import { callPatina } from "../../../tests/support/command-fixture.ts";
-import { ROOT } from "../../../tests/support/source-tree.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
+import { ROOT } from "#tests/support/source-tree.ts";
 
 let directory: string;
 const write = (name: string, text: string) => writeFileSync(join(directory, name), text);

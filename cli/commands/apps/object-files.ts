@@ -7,13 +7,13 @@ import {
   listDocumentFiles,
   loadDocumentFile,
   skippedFileWarning,
-} from "../../../proxy/control/sources/files/document-directory.ts";
-import { findConditionalErrors } from "../../../proxy/control/sources/files/conditional-errors.ts";
-import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
-import type { Environment } from "../../../proxy/control/sources/files/environment-values.ts";
-import { unusedRulesWarning } from "../../../proxy/control/sources/object-audit.ts";
-import { DECLARED_KINDS } from "../../../proxy/control/sources/source-update.ts";
-import type { AppDocument } from "../../../replica/store/write/objects.ts";
+} from "#proxy/control/sources/files/document-directory.ts";
+import { findConditionalErrors } from "#proxy/control/sources/files/conditional-errors.ts";
+import { NOUNS, type FileObject } from "#proxy/control/sources/files/document-file.ts";
+import type { Environment } from "#proxy/control/sources/files/environment-values.ts";
+import { unusedRulesWarning } from "#proxy/control/sources/object-audit.ts";
+import { DECLARED_KINDS } from "#proxy/control/sources/source-update.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { print, remark } from "../../terminal/output.ts";
 
 type Found = FileObject & { readonly file: string };

@@ -15,8 +15,8 @@ import { isObject } from "#model/settings/setting-values.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { usageError } from "../../errors.ts";
-import { holdsAccessRule } from "../../../proxy/control/apps/objects/documents/unknown-fields.ts";
-import { unquoteValues } from "../../../proxy/control/sources/files/quoted-values.ts";
+import { holdsAccessRule } from "#proxy/control/apps/objects/documents/unknown-fields.ts";
+import { unquoteValues } from "#proxy/control/sources/files/quoted-values.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
 import { print, remark } from "../../terminal/output.ts";
 

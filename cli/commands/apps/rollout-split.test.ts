@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
-import { Split } from "../../../routing/rules/split.ts";
-import { admitsVersion } from "../../../routing/pick/steering.ts";
+import { RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
+import { Split } from "#routing/rules/split.ts";
+import { admitsVersion } from "#routing/pick/steering.ts";
 import { canaryOf, type Destination, promoted, withCanary } from "./rollout-split.ts";
 
 const ABORTED = withCanary("a", [], { version: "v2" }, 0);

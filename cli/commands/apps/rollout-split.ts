@@ -4,7 +4,7 @@
  * otherwise send traffic to their machines.
  */
 import { usageError } from "../../errors.ts";
-import { DESTINATIONS_MAX, type SplitSetting } from "../../../routing/rules/rule-settings.ts";
+import { DESTINATIONS_MAX, type SplitSetting } from "#routing/rules/rule-settings.ts";
 
 export type Destination = SplitSetting["to"][number];
 

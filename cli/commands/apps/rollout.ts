@@ -1,6 +1,6 @@
 /** `patina rollout`: moves an app's traffic to a new version, service or app, by changing its `split`. */
 import { usageError } from "../../errors.ts";
-import type { SplitSetting } from "../../../routing/rules/rule-settings.ts";
+import type { SplitSetting } from "#routing/rules/rule-settings.ts";
 import { print, printJson } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import { type AppsOptions, patchApp, readApp } from "./apps.ts";

@@ -2,24 +2,24 @@
 import type { SettingProblem } from "#model/settings/settings-schema.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { placeText } from "#model/rows/service-via.ts";
-import type { ExplainedSetting } from "../../../proxy/table-builder/settings-view.ts";
+import type { ExplainedSetting } from "#proxy/table-builder/settings-view.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { databaseTarget, type GlobalOptions, stateFolderTarget } from "../client/targets.ts";
 import { adminRequest } from "../admin.ts";
 import { planLines } from "./explained-request.ts";
 import { problemLines } from "../monitor/problem-lines.ts";
-import type { ExplainedRequest } from "../../../replica/types.ts";
-import type { FleetProblem } from "../../../proxy/control/problem-schema.ts";
-import { readRequest } from "../../../proxy/table-builder/views/typed-request.ts";
-import type { TypedRequest } from "../../../proxy/table-builder/views/view-queries.ts";
-import type { RequestPlan } from "../../../proxy/table-builder/request-explanation.ts";
+import type { ExplainedRequest } from "#replica/types.ts";
+import type { FleetProblem } from "#proxy/control/problem-schema.ts";
+import { readRequest } from "#proxy/table-builder/views/typed-request.ts";
+import type { TypedRequest } from "#proxy/table-builder/views/view-queries.ts";
+import type { RequestPlan } from "#proxy/table-builder/request-explanation.ts";
 import { throwWithStartObstacles } from "../monitor/start-obstacles.ts";
 import { unappliedConfig } from "../monitor/unapplied-config.ts";
 import { recentReplacement, withUnderlyingCause } from "./underlying-causes.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { stepLines } from "./step-lines.ts";
-import type { Step } from "../../../proxy/control/monitoring/diagnosis/steps.ts";
+import type { Step } from "#proxy/control/monitoring/diagnosis/steps.ts";
 
 interface Route {
   readonly hostname: string;

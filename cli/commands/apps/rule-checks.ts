@@ -1,13 +1,13 @@
 /** Rejects an input whose access rules cannot work in the cluster, before a command writes anything. */
 import { isObject } from "#model/settings/setting-values.ts";
-import { isRestricted } from "../../../proxy/control/sources/app-holds.ts";
+import { isRestricted } from "#proxy/control/sources/app-holds.ts";
 import {
   confirmErrors,
   findConditionalErrors,
   type InputObject,
-} from "../../../proxy/control/sources/files/conditional-errors.ts";
-import type { DeclaredKind } from "../../../proxy/control/sources/source-update.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
+} from "#proxy/control/sources/files/conditional-errors.ts";
+import type { DeclaredKind } from "#proxy/control/sources/source-update.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { usageError } from "../../errors.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { listObjects, objectPath } from "../client/objects-client.ts";

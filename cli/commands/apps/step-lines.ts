@@ -1,5 +1,5 @@
 /** Formats the checks of `patina explain`. The cause comes last, where a terminal keeps it in view. */
-import type { Step } from "../../../proxy/control/monitoring/diagnosis/steps.ts";
+import type { Step } from "#proxy/control/monitoring/diagnosis/steps.ts";
 
 export function stepLines(steps: readonly Step[], wasProbed: boolean): string[] {
   const first = steps.find(({ result }) => result === "failed");

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import type { Step } from "../../../proxy/control/monitoring/diagnosis/steps.ts";
+import type { Step } from "#proxy/control/monitoring/diagnosis/steps.ts";
 import { recentReplacement, withUnderlyingCause } from "./underlying-causes.ts";
 
 const problems = [

@@ -6,7 +6,7 @@ import { afterAll, expect, test, vi } from "vitest";
 import {
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { callApi } from "./api-client.ts";
 import { query } from "../database/query.ts";
 

@@ -5,7 +5,7 @@ import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { http } from "#base/net/node-http.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { parseJson } from "../../../replica/api/body/api-json.ts";
+import { parseJson } from "#replica/api/body/api-json.ts";
 
 /** Address and credentials of a replica's API. */
 export interface ApiOptions {

@@ -8,8 +8,8 @@
 import { randomUUID } from "node:crypto";
 import { constants } from "node:os";
 import { PatinaError } from "#base/errors.ts";
-import { lockStore } from "../../../replica/store/database.ts";
-import { beginStage, clearStage } from "../../../replica/database/staged-database.ts";
+import { lockStore } from "#replica/store/database.ts";
+import { beginStage, clearStage } from "#replica/database/staged-database.ts";
 import { runningOn, upgrade } from "../run/upgrade.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { configFileOf, type GlobalOptions } from "./targets.ts";

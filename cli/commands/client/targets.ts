@@ -7,16 +7,12 @@ import { readStrictPem } from "#base/net/pem.ts";
 import { errorText } from "#base/errors.ts";
 import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { usageError } from "../../errors.ts";
-import { adminPathOf } from "../../../proxy/process/effective-config.ts";
-import { globalReplicaConfig } from "../../../proxy/process/replicas/global-replica-config.ts";
-import type { PatinaConfig } from "../../../proxy/config/config.ts";
-import { sitesSection } from "../../../proxy/config/sites-section.ts";
-import { isApiOpen } from "../../../replica/api/api-access.ts";
-import {
-  checkpointsSection,
-  type CheckpointsConfig,
-  openApiSection,
-} from "../../../replica/config.ts";
+import { adminPathOf } from "#proxy/process/effective-config.ts";
+import { globalReplicaConfig } from "#proxy/process/replicas/global-replica-config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { sitesSection } from "#proxy/config/sites-section.ts";
+import { isApiOpen } from "#replica/api/api-access.ts";
+import { checkpointsSection, type CheckpointsConfig, openApiSection } from "#replica/config.ts";
 import type { ApiOptions } from "./api-client.ts";
 import { findAdminToken } from "../../config/admin-token.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";

@@ -2,9 +2,9 @@
 import { mkdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
-import { initActor } from "../../../replica/store/database.ts";
+import { initActor } from "#replica/store/database.ts";
 import { print } from "../../terminal/output.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { databaseTarget, type GlobalOptions } from "../client/targets.ts";
 
 /** Prints the database's actor ID, creating the database if it does not exist. Idempotent. */

@@ -3,9 +3,9 @@ import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { usageError } from "../../errors.ts";
-import { isRestricted, type HostRecord } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/signer/removal-issuer.ts";
-import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
+import { isRestricted, type HostRecord } from "#proxy/control/hosts/enrollment/protocol.ts";
+import { RemovalIssuer } from "#proxy/control/hosts/enrollment/signer/removal-issuer.ts";
+import { storeRemovals } from "#proxy/removals/removal-store.ts";
 import { describeOutcomes, sendRemovals } from "../../enrollment/removal-report.ts";
 import {
   describeOtherNames,

@@ -9,18 +9,14 @@ import { join as joinPath } from "node:path";
 import { parse, stringify } from "smol-toml";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
-import { signerSection } from "../../../proxy/config/enrollment-sections.ts";
-import { kubernetesSection } from "../../../proxy/config/kubernetes-section.ts";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { decodeToken } from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
-import {
-  ApiClient,
-  apiAccessOf,
-  hasStatus,
-} from "../../../proxy/control/sources/kubernetes/api-client.ts";
-import { ensureApiToken } from "../../../proxy/control/sources/kubernetes/api-token-secret.ts";
-import { CaSecret } from "../../../proxy/control/sources/kubernetes/ca-secret.ts";
+import { signerSection } from "#proxy/config/enrollment-sections.ts";
+import { kubernetesSection } from "#proxy/config/kubernetes-section.ts";
+import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { decodeToken } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { writePrivately } from "#proxy/control/hosts/enrollment/record-files.ts";
+import { ApiClient, apiAccessOf, hasStatus } from "#proxy/control/sources/kubernetes/api-client.ts";
+import { ensureApiToken } from "#proxy/control/sources/kubernetes/api-token-secret.ts";
+import { CaSecret } from "#proxy/control/sources/kubernetes/ca-secret.ts";
 import { loadConfig, setKey } from "../../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags } from "../../config/overrides.ts";
 import { announceArrival } from "../../enrollment/announce-arrival.ts";

@@ -3,23 +3,20 @@ import { ambiguousUnitWarning, readDuration } from "#base/text/duration.ts";
 import { PatinaError } from "#base/errors.ts";
 import { NO_ADDRESS } from "#model/rows/grants.ts";
 import { usageError } from "../../errors.ts";
-import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
-import type { ClusterAuthorities } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import {
-  decodeToken,
-  termsOf,
-} from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { isRestricted, type Role } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { RemovalIssuer } from "../../../proxy/control/hosts/enrollment/signer/removal-issuer.ts";
-import { advertisedAddressOf } from "../../../proxy/control/hosts/enrollment/signer/signer.ts";
+import { SIGNERS_MAX } from "#proxy/config/enrollment-sections.ts";
+import type { ClusterAuthorities } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { decodeToken, termsOf } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { isRestricted, type Role } from "#proxy/control/hosts/enrollment/protocol.ts";
+import { RemovalIssuer } from "#proxy/control/hosts/enrollment/signer/removal-issuer.ts";
+import { advertisedAddressOf } from "#proxy/control/hosts/enrollment/signer/signer.ts";
 import {
   isRevoked,
   confirmationOf,
   REUSABLE_TTL_MAX_MS,
   revocationOf,
   unconfirmedTimes,
-} from "../../../proxy/control/hosts/enrollment/signer/token-revocations.ts";
-import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
+} from "#proxy/control/hosts/enrollment/signer/token-revocations.ts";
+import { storeRemovals } from "#proxy/removals/removal-store.ts";
 import { addressFlags, durationFlag } from "../../enrollment/boot.ts";
 import { ipFlag, nameFlag } from "../../enrollment/host-files.ts";
 import {

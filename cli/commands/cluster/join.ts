@@ -7,36 +7,33 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { sourceIpFor } from "#base/net/stable-address.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { usageError } from "../../errors.ts";
-import { ignoredProxyWarning, proxyOf } from "../../../proxy/sockets/outbound-socket.ts";
+import { ignoredProxyWarning, proxyOf } from "#proxy/sockets/outbound-socket.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
-import type { PatinaConfig } from "../../../proxy/config/config.ts";
-import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
-import { ipOfHost } from "../../../proxy/control/hosts/enrollment/signer/certified-record.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { SIGNERS_MAX } from "#proxy/config/enrollment-sections.ts";
+import { ipOfHost } from "#proxy/control/hosts/enrollment/signer/certified-record.ts";
 import {
   decodeToken,
   termsOf,
   type JoinToken,
-} from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { ownRecordOf } from "../../../proxy/control/hosts/enrollment/host-identity.ts";
-import * as protocol from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { removed } from "../../../proxy/control/hosts/enrollment/signer/readmission.ts";
-import { writePrivately } from "../../../proxy/control/hosts/enrollment/record-files.ts";
-import {
-  currentSigners,
-  renewCertificates,
-} from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
+} from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { ownRecordOf } from "#proxy/control/hosts/enrollment/host-identity.ts";
+import * as protocol from "#proxy/control/hosts/enrollment/protocol.ts";
+import { removed } from "#proxy/control/hosts/enrollment/signer/readmission.ts";
+import { writePrivately } from "#proxy/control/hosts/enrollment/record-files.ts";
+import { currentSigners, renewCertificates } from "#proxy/control/hosts/enrollment/host/renewal.ts";
 import {
   callSigner,
   fetchAuthority,
   isUnconfirmed,
   statusesOf,
   trySigners,
-} from "../../../proxy/control/hosts/enrollment/signer-client.ts";
-import { OwnRemoval } from "../../../proxy/removals/own-removal.ts";
-import { RemovalStore, storeRemovals } from "../../../proxy/removals/removal-store.ts";
-import { isTakeover } from "../../../proxy/removals/removal.ts";
-import { certificatesIn } from "../../../proxy/tls/pem-files.ts";
-import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+} from "#proxy/control/hosts/enrollment/signer-client.ts";
+import { OwnRemoval } from "#proxy/removals/own-removal.ts";
+import { RemovalStore, storeRemovals } from "#proxy/removals/removal-store.ts";
+import { isTakeover } from "#proxy/removals/removal.ts";
+import { certificatesIn } from "#proxy/tls/pem-files.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { defaultNodeName } from "../../config/node-name.ts";
 import { announceArrival } from "../../enrollment/announce-arrival.ts";

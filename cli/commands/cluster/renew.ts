@@ -1,6 +1,6 @@
 /** `patina tls renew`: renews a joined host's certificates without waiting until they are due. */
 import { usageError } from "../../errors.ts";
-import { renewCertificates } from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
+import { renewCertificates } from "#proxy/control/hosts/enrollment/host/renewal.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { requireOwner } from "../../enrollment/signing-host.ts";
 import { print } from "../../terminal/output.ts";

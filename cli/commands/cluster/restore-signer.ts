@@ -6,21 +6,21 @@ import { createLogger } from "#base/logger.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { usageError } from "../../errors.ts";
-import type { PatinaConfig } from "../../../proxy/config/config.ts";
-import { signerSection, type SignerConfig } from "../../../proxy/config/enrollment-sections.ts";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { ownRecordOf } from "../../../proxy/control/hosts/enrollment/host-identity.ts";
-import { createMemberClient } from "../../../proxy/control/hosts/enrollment/signer/member-client.ts";
-import { Rejection, STATUS_RETRY } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { installRenewal } from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
-import { Signer } from "../../../proxy/control/hosts/enrollment/signer/signer.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { signerSection, type SignerConfig } from "#proxy/config/enrollment-sections.ts";
+import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { ownRecordOf } from "#proxy/control/hosts/enrollment/host-identity.ts";
+import { createMemberClient } from "#proxy/control/hosts/enrollment/signer/member-client.ts";
+import { Rejection, STATUS_RETRY } from "#proxy/control/hosts/enrollment/protocol.ts";
+import { installRenewal } from "#proxy/control/hosts/enrollment/host/renewal.ts";
+import { Signer } from "#proxy/control/hosts/enrollment/signer/signer.ts";
 import {
   unconfirmedAt,
   unconfirmedTimes,
-} from "../../../proxy/control/hosts/enrollment/signer/token-revocations.ts";
-import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
-import { certificatesIn } from "../../../proxy/tls/pem-files.ts";
-import { resolveBootstrap } from "../../../replica/bootstrap.ts";
+} from "#proxy/control/hosts/enrollment/signer/token-revocations.ts";
+import { RemovalStore } from "#proxy/removals/removal-store.ts";
+import { certificatesIn } from "#proxy/tls/pem-files.ts";
+import { resolveBootstrap } from "#replica/bootstrap.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags } from "../../config/overrides.ts";
 import { announceArrival } from "../../enrollment/announce-arrival.ts";
@@ -28,7 +28,7 @@ import * as boot from "../../enrollment/boot.ts";
 import { defaultIp, requireSameVersion, withUsableAddress } from "../../enrollment/host-address.ts";
 import * as files from "../../enrollment/host-files.ts";
 import { requireOwner } from "../../enrollment/signing-host.ts";
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 import { print, remark } from "../../terminal/output.ts";
 import { describeSigner, type InitOptions } from "./init.ts";
 

@@ -16,25 +16,25 @@ import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync }
 import { join } from "node:path";
 import { certificatesAmong, readPemFile, readStrictPem } from "#base/net/pem.ts";
 import { usageError } from "../../errors.ts";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { isFromSigner } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import type { GossipConfig } from "../../../replica/config.ts";
+import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { isFromSigner } from "#proxy/control/hosts/enrollment/protocol.ts";
+import type { GossipConfig } from "#replica/config.ts";
 import {
   actorOf,
   type TransportCertificates,
-} from "../../../replica/driver/certificates/certificate-check.ts";
-import { probeHandshake } from "../../../replica/driver/certificates/certificate-probe.ts";
+} from "#replica/driver/certificates/certificate-check.ts";
+import { probeHandshake } from "#replica/driver/certificates/certificate-probe.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,
   issueServerCertificate,
   type CertificatePems,
-} from "../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { gossipTarget, type GlobalOptions } from "../client/targets.ts";
 import { adminRequest } from "../admin.ts";
 import { readAuthority, save } from "./tls.ts";
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 
 type RotateOptions = GlobalOptions & {
   /** Directory that contains the current and the new CA. */

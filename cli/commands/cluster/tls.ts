@@ -13,8 +13,8 @@ import {
   issueServerCertificate,
   type CertificatePems,
   type LeafOptions,
-} from "../../../replica/driver/certificates/certificates.ts";
-import type { ActorId } from "../../../replica/types.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import type { ActorId } from "#replica/types.ts";
 import { print } from "../../terminal/output.ts";
 
 /** Writes `ca.pem` and `ca.key`. Never overwrites an existing CA. */

@@ -3,12 +3,12 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { constants } from "node:os";
 import Database from "better-sqlite3";
-import { openSource } from "../../../replica/database/backup.ts";
-import { closeDatabase } from "../../../replica/store/database.ts";
-import { writeChangeSamples } from "../../../replica/database/change-samples.ts";
-import { toFileError } from "../../../replica/store/errors.ts";
+import { openSource } from "#replica/database/backup.ts";
+import { closeDatabase } from "#replica/store/database.ts";
+import { writeChangeSamples } from "#replica/database/change-samples.ts";
+import { toFileError } from "#replica/store/errors.ts";
 import { print, remark } from "../../terminal/output.ts";
-import { crsqlitePath } from "../../../scripts/setup/paths.js";
+import { crsqlitePath } from "#scripts/setup/paths.js";
 import { databaseTarget, type GlobalOptions } from "../client/targets.ts";
 
 /**

@@ -1,8 +1,8 @@
 /** `patina query` and `patina exec`: run SQL on a replica through its API. */
 import { PatinaError } from "#base/errors.ts";
 import { visibleText, visibleJson } from "#base/text/visible-text.ts";
-import { INCOMPLETE_HEADER } from "../../../replica/api/api-types.ts";
-import { parseJson } from "../../../replica/api/body/api-json.ts";
+import { INCOMPLETE_HEADER } from "#replica/api/api-types.ts";
+import { parseJson } from "#replica/api/body/api-json.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
 import { print, printExact, remark } from "../../terminal/output.ts";
 

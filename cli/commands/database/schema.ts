@@ -10,21 +10,17 @@ import {
   readSchemaFiles,
   readSchemaPaths,
   type SchemaSource as SchemaFile,
-} from "../../../proxy/process/replicas/schema-sources.ts";
-import {
-  applyToFile,
-  planForFile,
-  type OfflineSchema,
-} from "../../../replica/database/schema-offline.ts";
+} from "#proxy/process/replicas/schema-sources.ts";
+import { applyToFile, planForFile, type OfflineSchema } from "#replica/database/schema-offline.ts";
 import {
   DISK_FACTOR,
   SAMPLE_ROWS,
   type SchemaPlan,
   type TablePlan,
-} from "../../../replica/database/schema-plan.ts";
-import { sendAdminRequest, isNotRunning } from "../../../replica/admin/admin-client.ts";
+} from "#replica/database/schema-plan.ts";
+import { sendAdminRequest, isNotRunning } from "#replica/admin/admin-client.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { adminTarget, databaseTarget, type GlobalOptions } from "../client/targets.ts";
 
 interface SchemaOptions extends GlobalOptions {

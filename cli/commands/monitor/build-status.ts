@@ -1,9 +1,9 @@
 /** Reports which builds the processes of a host run, and how to replace those that are outdated. */
 import type { Build } from "#base/running-build.ts";
 import { type Installation, phrasesOf } from "#model/conditions/remedies.ts";
-import { recordedBuild, runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
-import { installedBuild } from "../../../watchdog/supervisor/supervisor-build.ts";
-import { isVersionAtLeast } from "../../../scripts/setup/paths.js";
+import { recordedBuild, runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
+import { installedBuild } from "#watchdog/supervisor/supervisor-build.ts";
+import { isVersionAtLeast } from "#scripts/setup/paths.js";
 import { type HostProcess, listHostProcesses } from "./host-processes.ts";
 
 export interface SupervisorStatus {

@@ -1,7 +1,7 @@
 /** `patina debug decode`: prints a captured replication message as JSON. */
 import { readFileSync } from "node:fs";
 import { usageError } from "../../errors.ts";
-import { messageToJson, type MessageKind } from "../../../replica/message-json.ts";
+import { messageToJson, type MessageKind } from "#replica/message-json.ts";
 import { printJson } from "../../terminal/output.ts";
 
 /**

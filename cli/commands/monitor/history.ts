@@ -1,7 +1,7 @@
 /** `patina history`: lists the routing changes that an edge has applied. */
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
 import { usageError } from "../../errors.ts";
-import type { History, HistoryEntry } from "../../../proxy/table-builder/views/view-schemas.ts";
+import type { History, HistoryEntry } from "#proxy/table-builder/views/view-schemas.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callJson, type ObjectOptions } from "../client/objects-client.ts";

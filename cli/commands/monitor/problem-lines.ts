@@ -1,6 +1,6 @@
 /** Formats conditions and problems for `patina status` and `patina explain`. */
 import type { ConditionView } from "#model/conditions/condition-views.ts";
-import type { FleetProblem } from "../../../proxy/control/problem-schema.ts";
+import type { FleetProblem } from "#proxy/control/problem-schema.ts";
 
 /** Returns one line for each entry. Consecutive entries with the same remedy share its line. */
 export function conditionLines(

@@ -4,15 +4,15 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
-import { readQuarantine } from "../../../proxy/table-builder/quarantine/quarantine-file.ts";
-import { listing } from "../../../proxy/table-builder/quarantine/quarantine-store.ts";
-import { isNotRunning } from "../../../replica/admin/admin-client.ts";
+import { readQuarantine } from "#proxy/table-builder/quarantine/quarantine-file.ts";
+import { listing } from "#proxy/table-builder/quarantine/quarantine-store.ts";
+import { isNotRunning } from "#replica/admin/admin-client.ts";
 import type {
   BlamedChangeset,
   ChangeName,
   Hold,
   OriginHold,
-} from "../../../routing/quarantine/quarantine.ts";
+} from "#routing/quarantine/quarantine.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";

@@ -3,7 +3,7 @@ import type {
   RecentRequests,
   RecordedAttempt,
   RecordedRequest,
-} from "../../../proxy/data-plane/request-types.ts";
+} from "#proxy/data-plane/request-types.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callJson, type ObjectOptions, objectPath } from "../client/objects-client.ts";

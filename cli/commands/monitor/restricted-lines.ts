@@ -1,6 +1,6 @@
 /** Formats the state of restricted hosts for `patina status`, on such a host and on a member. */
 import { firstItems } from "#model/conditions/conditions.ts";
-import type { HostSessions } from "../../../proxy/control/monitoring/dashboard/api-schemas.ts";
+import type { HostSessions } from "#proxy/control/monitoring/dashboard/api-schemas.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { downHostsMax, hiddenHostsText, upHostsMax } from "./gone-hosts.ts";
 import type { Status } from "./status-reply.ts";

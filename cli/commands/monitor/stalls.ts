@@ -1,6 +1,6 @@
 /** `patina stalls`: shows the stall reports written by the watchdog. */
 import { usageError } from "../../errors.ts";
-import { listStalls, readStall } from "../../../watchdog/stall-files.ts";
+import { listStalls, readStall } from "#watchdog/stall-files.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { formatListing } from "../../terminal/listing.ts";

@@ -5,7 +5,7 @@ import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { callPatina } from "../../../tests/support/command-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
 
 describe.each(["status", "explain a.test"])("patina %s on a stopped host", (command) => {
   async function errorWith(proxy: string): Promise<string> {

@@ -5,13 +5,10 @@
 import { existsSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { findListeningProcess } from "../../../proxy/control/monitoring/diagnosis/local-listeners.ts";
-import {
-  effectiveConfigFile,
-  readEffectiveConfig,
-} from "../../../proxy/process/effective-config.ts";
-import { isNotRunning } from "../../../replica/admin/admin-client.ts";
-import { runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
+import { findListeningProcess } from "#proxy/control/monitoring/diagnosis/local-listeners.ts";
+import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
+import { isNotRunning } from "#replica/admin/admin-client.ts";
+import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
 import { loadConfig } from "../../config/config-file.ts";
 import { configFileOf, type GlobalOptions, stateFolderTarget } from "../client/targets.ts";
 

@@ -1,14 +1,14 @@
 /** The admin socket's reply to a `Status` request. */
 import type { Build } from "#base/running-build.ts";
 import type { ConditionView } from "#model/conditions/condition-views.ts";
-import type { Http3Status } from "../../../replica/admin/admin-commands.ts";
-import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
-import type { RemovedSummary } from "../../../replica/store/collection/removed-row.ts";
-import type { UplinkSummary } from "../../../proxy/control/hosts/uplink/agent/uplink-status.ts";
-import type { HostSummary } from "../../../proxy/control/hosts/uplink/member/restricted-hosts.ts";
-import type { FleetProblem } from "../../../proxy/control/problem-schema.ts";
-import type { HostSessions } from "../../../proxy/control/monitoring/dashboard/api-schemas.ts";
-import type { SnapshotProgress } from "../../../replica/snapshots/snapshot-progress.ts";
+import type { Http3Status } from "#replica/admin/admin-commands.ts";
+import type { CollectionReport } from "#replica/admin/admin-views.ts";
+import type { RemovedSummary } from "#replica/store/collection/removed-row.ts";
+import type { UplinkSummary } from "#proxy/control/hosts/uplink/agent/uplink-status.ts";
+import type { HostSummary } from "#proxy/control/hosts/uplink/member/restricted-hosts.ts";
+import type { FleetProblem } from "#proxy/control/problem-schema.ts";
+import type { HostSessions } from "#proxy/control/monitoring/dashboard/api-schemas.ts";
+import type { SnapshotProgress } from "#replica/snapshots/snapshot-progress.ts";
 import type { GoneHost } from "./gone-hosts.ts";
 import type { Replicas } from "./replica-lines.ts";
 

@@ -2,9 +2,9 @@
 import { PatinaError } from "#base/errors.ts";
 import { CONDITIONS } from "#model/conditions/declarations.ts";
 import { callApi, requireSuccess } from "../client/api-client.ts";
-import { isNotRunning } from "../../../replica/admin/admin-client.ts";
-import { STANDALONE_ADDRESS } from "../../../replica/types.ts";
-import { readStartup, type Startup } from "../../../watchdog/supervisor/startup-file.ts";
+import { isNotRunning } from "#replica/admin/admin-client.ts";
+import { STANDALONE_ADDRESS } from "#replica/types.ts";
+import { readStartup, type Startup } from "#watchdog/supervisor/startup-file.ts";
 import { print, printJson } from "../../terminal/output.ts";
 import {
   apiTarget,
@@ -15,8 +15,8 @@ import {
   stateFolderTarget,
   type GlobalOptions,
 } from "../client/targets.ts";
-import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts";
-import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
+import { OwnRemoval, REMOVED_TEXT } from "#proxy/removals/own-removal.ts";
+import { RemovalStore } from "#proxy/removals/removal-store.ts";
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
 import { goneHostsText } from "./gone-hosts.ts";
@@ -24,7 +24,7 @@ import { conditionLines, problemLines } from "./problem-lines.ts";
 import { replicaLines } from "./replica-lines.ts";
 import { restrictedText, uplinkText } from "./restricted-lines.ts";
 import { outdatedLines, supervisorStatus, versionText } from "./build-status.ts";
-import { progressText } from "../../../replica/snapshots/snapshot-progress.ts";
+import { progressText } from "#replica/snapshots/snapshot-progress.ts";
 import type { Status } from "./status-reply.ts";
 import { throwWithStartObstacles } from "./start-obstacles.ts";
 import { unappliedConfig } from "./unapplied-config.ts";

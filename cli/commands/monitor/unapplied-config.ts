@@ -2,10 +2,7 @@
 import { statSync } from "node:fs";
 import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
-import {
-  effectiveConfigFile,
-  readEffectiveConfig,
-} from "../../../proxy/process/effective-config.ts";
+import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
 import { planReload } from "../../config/config-changes.ts";
 
 export interface UnappliedConfig {

@@ -1,10 +1,10 @@
 /** `patina usage`: prints the usage totals of one edge. */
-import type { UsagePage } from "../../../proxy/usage/usage-types.ts";
+import type { UsagePage } from "#proxy/usage/usage-types.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callJson, type ObjectOptions } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
-import { TOTALS, type Totals } from "../../../proxy/usage/usage-counters.ts";
+import { TOTALS, type Totals } from "#proxy/usage/usage-counters.ts";
 import { printFirst, rowsMax } from "../../terminal/long-output.ts";
 
 export async function showUsage(app: string | undefined, options: ObjectOptions): Promise<void> {

@@ -6,7 +6,7 @@ import { closeSync, existsSync, openSync, readSync, rmSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
 import {
   backupDatabase,
   hasStartedCollection,
@@ -15,16 +15,12 @@ import {
   restoreDatabase,
   storedClusterId,
   type RestoreIdentity,
-} from "../../../replica/database/backup.ts";
-import { isJoining } from "../../../replica/database/join-files.ts";
-import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";
-import {
-  dropSubscriptions,
-  replacedPath,
-  stagedPath,
-} from "../../../replica/database/staged-database.ts";
-import { adminError } from "../../../replica/admin/errors.ts";
-import { asFolder } from "../../../replica/checkpoints/checkpoint-target.ts";
+} from "#replica/database/backup.ts";
+import { isJoining } from "#replica/database/join-files.ts";
+import { enableCorrosionDialect } from "#replica/database/sql-dialect.ts";
+import { dropSubscriptions, replacedPath, stagedPath } from "#replica/database/staged-database.ts";
+import { adminError } from "#replica/admin/errors.ts";
+import { asFolder } from "#replica/checkpoints/checkpoint-target.ts";
 import {
   chooseCheckpoint,
   isStoreUrl,
@@ -35,12 +31,12 @@ import {
   restoreCheckpoint,
   sweepScratch,
   takeCheckpoint,
-} from "../../../replica/checkpoints/checkpoints.ts";
-import type { ActorId } from "../../../replica/types.ts";
+} from "#replica/checkpoints/checkpoints.ts";
+import type { ActorId } from "#replica/types.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { sizeText, withProgress } from "../../terminal/progress.ts";
-import { sqlDeadlinePath } from "../../../scripts/setup/paths.js";
+import { sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { switchOver } from "../client/switchover.ts";
 import {
   checkpointsTarget,
@@ -50,7 +46,7 @@ import {
   type GlobalOptions,
 } from "../client/targets.ts";
 import { runningOn } from "../run/upgrade.ts";
-import { SERVICE_TABLES } from "../../../proxy/control/services.ts";
+import { SERVICE_TABLES } from "#proxy/control/services.ts";
 
 type RestoreOptions = GlobalOptions & {
   readonly selfActorId?: boolean;

@@ -1,13 +1,13 @@
 /** `patina checkpoints`: lists stored checkpoints and verifies their integrity. */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { asFolder } from "../../../replica/checkpoints/checkpoint-target.ts";
+import { asFolder } from "#replica/checkpoints/checkpoint-target.ts";
 import {
   chooseCheckpoint,
   manifestOf,
   openTarget,
   locationText,
   verifyCheckpoint,
-} from "../../../replica/checkpoints/checkpoints.ts";
+} from "#replica/checkpoints/checkpoints.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { sizeText, withProgress } from "../../terminal/progress.ts";
 import { checkpointsTarget, clusterIdTarget, type GlobalOptions } from "../client/targets.ts";

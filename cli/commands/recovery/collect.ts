@@ -7,7 +7,7 @@
 import { setTimeout as wait } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { HOUR_MS } from "#base/text/duration.ts";
-import { lastClusterIdAt } from "../../../replica/database/backup.ts";
+import { lastClusterIdAt } from "#replica/database/backup.ts";
 import {
   cancelCollection,
   drawHorizon,
@@ -15,7 +15,7 @@ import {
   readHorizon,
   assertSameGeneration,
   requestCollection,
-} from "../../../replica/database/tombstone-collection.ts";
+} from "#replica/database/tombstone-collection.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { switchOver } from "../client/switchover.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
+import type { CollectionReport } from "#replica/admin/admin-views.ts";
 import { collectionText, removedText } from "./collection-status.ts";
 
 const OFF: CollectionReport = {

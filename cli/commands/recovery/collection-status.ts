@@ -1,8 +1,8 @@
 /** `patina collect enable`, and the lines of `patina status` about automatic tombstone collection. */
 import { setTimeout as wait } from "node:timers/promises";
 import { DAY_MS, HOUR_MS } from "#base/text/duration.ts";
-import type { CollectionReport } from "../../../replica/admin/admin-views.ts";
-import type { RemovedSummary } from "../../../replica/store/collection/removed-row.ts";
+import type { CollectionReport } from "#replica/admin/admin-views.ts";
+import type { RemovedSummary } from "#replica/store/collection/removed-row.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { print } from "../../terminal/output.ts";
 import { adminRequest } from "../admin.ts";

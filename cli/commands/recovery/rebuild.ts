@@ -9,17 +9,13 @@ import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { setTimeout as wait } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
-import { rebuildMarkerOf } from "../../../proxy/table-builder/stream/rebuild-hold.ts";
-import { createInCluster, storedClusterId } from "../../../replica/database/backup.ts";
-import {
-  replacedPath,
-  stagedPartPath,
-  stagedPath,
-} from "../../../replica/database/staged-database.ts";
+import { rebuildMarkerOf } from "#proxy/table-builder/stream/rebuild-hold.ts";
+import { createInCluster, storedClusterId } from "#replica/database/backup.ts";
+import { replacedPath, stagedPartPath, stagedPath } from "#replica/database/staged-database.ts";
 import { callApi, requireSuccess } from "../client/api-client.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { print } from "../../terminal/output.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../../../scripts/setup/paths.js";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { switchOver } from "../client/switchover.ts";
 import {
   apiTarget,

@@ -2,13 +2,9 @@
 import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
-import { REQUEST_BYTES_MAX } from "../../../replica/admin/admin-messages.ts";
-import { isRemovedRow, savedValueText } from "../../../replica/store/collection/removed-row.ts";
-import type {
-  RemovedRow,
-  SavedRow,
-  SkippedRow,
-} from "../../../replica/store/collection/removed-row.ts";
+import { REQUEST_BYTES_MAX } from "#replica/admin/admin-messages.ts";
+import { isRemovedRow, savedValueText } from "#replica/store/collection/removed-row.ts";
+import type { RemovedRow, SavedRow, SkippedRow } from "#replica/store/collection/removed-row.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson } from "../../terminal/output.ts";

@@ -5,7 +5,7 @@
 import { setTimeout as wait } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { CERTIFICATES_TABLE } from "../../../proxy/certificates/records.ts";
+import { CERTIFICATES_TABLE } from "#proxy/certificates/records.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { callApi, requireSuccess, type ApiCall, type ApiOptions } from "../client/api-client.ts";
 import type { SavedObjects } from "./saved-objects.ts";

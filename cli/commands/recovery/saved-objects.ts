@@ -11,20 +11,20 @@ import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#model/rows/grants.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { usageError } from "../../errors.ts";
-import { CERTIFICATES_TABLE, parseRecord } from "../../../proxy/certificates/records.ts";
-import { printCheck } from "../../../proxy/control/apps/objects/documents/print-object.ts";
+import { CERTIFICATES_TABLE, parseRecord } from "#proxy/certificates/records.ts";
+import { printCheck } from "#proxy/control/apps/objects/documents/print-object.ts";
 import {
   type Approval,
   listedApproval,
   parseApproval,
-} from "../../../proxy/control/hosts/grants/approval-documents.ts";
-import { openSource } from "../../../replica/database/backup.ts";
-import { hasTable } from "../../../replica/store/sql/catalog.ts";
-import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";
-import { withNamesInFile } from "../../../replica/store/schema/own-tables.ts";
-import type { CheckDefinition } from "../../../replica/store/write/check-definition.ts";
-import { storedDefinitions } from "../../../replica/store/write/check-definitions.ts";
-import { sqlDeadlinePath } from "../../../scripts/setup/paths.js";
+} from "#proxy/control/hosts/grants/approval-documents.ts";
+import { openSource } from "#replica/database/backup.ts";
+import { hasTable } from "#replica/store/sql/catalog.ts";
+import { enableCorrosionDialect } from "#replica/database/sql-dialect.ts";
+import { withNamesInFile } from "#replica/store/schema/own-tables.ts";
+import type { CheckDefinition } from "#replica/store/write/check-definition.ts";
+import { storedDefinitions } from "#replica/store/write/check-definitions.ts";
+import { sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { remark } from "../../terminal/output.ts";
 
 /** Chains come first, because certificates refer to them. Saving ACME records avoids the CA's rate limits. */

@@ -5,19 +5,19 @@
 import { existsSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { socketPathOf } from "#model/rows/service-via.ts";
-import type { Mode } from "../../../proxy/config/host-role.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
 import {
   accessWarnings,
   listenersOf,
   type ListenerAccess,
-} from "../../../proxy/process/listener-access.ts";
-import { aboutGlobalReplica } from "../../../proxy/process/replicas/global-replica-config.ts";
-import { LocalTargets } from "../../../proxy/relay/host/local-targets.ts";
-import { authenticationWarningsOf } from "../../../replica/gossip-options.ts";
-import type { HostnameDocument } from "../../../replica/store/write/objects.ts";
+} from "#proxy/process/listener-access.ts";
+import { aboutGlobalReplica } from "#proxy/process/replicas/global-replica-config.ts";
+import { LocalTargets } from "#proxy/relay/host/local-targets.ts";
+import { authenticationWarningsOf } from "#replica/gossip-options.ts";
+import type { HostnameDocument } from "#replica/store/write/objects.ts";
 import { certificateRemarks, dnsSecretWarnings } from "../../config/certificate-warnings.ts";
 import { loadConfig, type LoadedConfig, stateFolderOf } from "../../config/config-file.ts";
-import { http3AddonPath, socketsAddonPath } from "../../../scripts/setup/paths.js";
+import { http3AddonPath, socketsAddonPath } from "#scripts/setup/paths.js";
 import { printJson, remark } from "../../terminal/output.ts";
 import { overridesFromFlags } from "../../config/overrides.ts";
 import { mebibytes, type MemoryBudget } from "../../config/memory-budget.ts";
@@ -28,7 +28,7 @@ import { requireQuicBackends } from "../../config/native-components.ts";
 import { checkStart, findRunningProcess } from "../../config/start-check.ts";
 import { upgradeSteps } from "../../config/upgrade-steps.ts";
 import { overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
-import { hasAuthentication } from "../../../proxy/filters/auth-mistakes.ts";
+import { hasAuthentication } from "#proxy/filters/auth-mistakes.ts";
 import { loadFiles, unusedProtections } from "../apps/object-files.ts";
 import { foldColumns } from "../../terminal/listing.ts";
 import { alignColumns } from "../../terminal/text-table.ts";

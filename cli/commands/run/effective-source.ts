@@ -6,7 +6,7 @@ import {
   http3AddonPath,
   socketsAddonPath,
   sqlDeadlinePath,
-} from "../../../scripts/setup/paths.js";
+} from "#scripts/setup/paths.js";
 
 /**
  * Returns the fields that come from the config file and from this build's native components. It

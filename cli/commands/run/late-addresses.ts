@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
-import type { PatinaConfig } from "../../../proxy/config/config.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 
 /**
  * Waits for the gossip address, and for any address of a systemd service that has run before. Another

@@ -20,7 +20,7 @@ import {
 import { planProxy, type ProxyFlags, type ProxyPlan } from "../../quick-proxy/proxy-flags.ts";
 import type { ProxyJob } from "../../quick-proxy/proxy-main.ts";
 import type { GlobalOptions } from "../client/targets.ts";
-import { createEdgeKeyFile } from "../../../proxy/certificates/edge-keys.ts";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
 import { acmeDirectory } from "../../quick-proxy/public-names.ts";
 import { executeInstead, prepareHost } from "./run.ts";
 

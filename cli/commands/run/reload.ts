@@ -9,8 +9,8 @@ import {
   type EffectiveConfig,
   effectiveConfigFile,
   readEffectiveConfig,
-} from "../../../proxy/process/effective-config.ts";
-import { runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
+} from "#proxy/process/effective-config.ts";
+import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
 import { type ConfigChange, planReload } from "../../config/config-changes.ts";
 import { loadConfig, type LoadedConfig, stateFolderOf } from "../../config/config-file.ts";
 import { foldColumns } from "../../terminal/listing.ts";

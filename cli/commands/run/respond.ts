@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { usageError } from "../../errors.ts";
-import { hostPort } from "../../../replica/config-fields.ts";
+import { hostPort } from "#replica/config-fields.ts";
 import { print } from "../../terminal/output.ts";
 
 /** Serves until a signal terminates the process. */

@@ -9,21 +9,17 @@ import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 import { PatinaError } from "#base/errors.ts";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
-import type { PatinaConfig } from "../../../proxy/config/config.ts";
-import {
-  globalListenOf,
-  listenOf,
-  writeEffectiveConfig,
-} from "../../../proxy/process/effective-config.ts";
-import type { Mode } from "../../../proxy/config/host-role.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
-import { socketsPassed, tryAddresses } from "../../../watchdog/supervisor/held-sockets.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import { globalListenOf, listenOf, writeEffectiveConfig } from "#proxy/process/effective-config.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
+import { socketsPassed, tryAddresses } from "#watchdog/supervisor/held-sockets.ts";
 import {
   claimStateFolder,
   inUseText,
   releaseStateFolder,
-} from "../../../watchdog/supervisor/state-folder.ts";
-import { readSupervisorConfig } from "../../../watchdog/supervisor/supervisor-config.ts";
+} from "#watchdog/supervisor/state-folder.ts";
+import { readSupervisorConfig } from "#watchdog/supervisor/supervisor-config.ts";
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../../config/config-file.ts";
 import { databaseGroupsOf } from "../../config/database-group.ts";
 import { permissionWarnings } from "../../config/file-warnings.ts";
@@ -120,7 +116,7 @@ async function loadWithFormerName(
   const loaded = loadConfig(options);
   const { path } = loaded.config.db;
   if (!loaded.hasNewNodeName || !existsSync(path)) return loaded;
-  const { publishedNodeName } = await import("../../../replica/database/published-name.ts");
+  const { publishedNodeName } = await import("#replica/database/published-name.ts");
   try {
     const node = publishedNodeName(path);
     return node === null ? loaded : loadConfig({ ...options, node });
@@ -182,6 +178,6 @@ function claim(stateFolder: string, databasePath: string): void {
 async function superviseHere(path: string): Promise<never> {
   const config = readSupervisorConfig(path);
   if (!config.ok) throw new PatinaError("CONFIG_INVALID", config.error);
-  const { runSupervisor } = await import("../../../watchdog/supervisor/supervisor.ts");
+  const { runSupervisor } = await import("#watchdog/supervisor/supervisor.ts");
   process.exit(await runSupervisor(config.value, path));
 }

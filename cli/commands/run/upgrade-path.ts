@@ -1,7 +1,7 @@
 /** Rejects an upgrade from before the previous release. It checks only this host. */
 import { PatinaError } from "#base/errors.ts";
-import { isVersionAtLeast } from "../../../scripts/setup/paths.js";
-import { recordedBuild } from "../../../watchdog/supervisor/state-folder.ts";
+import { isVersionAtLeast } from "#scripts/setup/paths.js";
+import { recordedBuild } from "#watchdog/supervisor/state-folder.ts";
 
 /**
  * Throws `UPGRADE_REFUSED` if the supervisor `pid` is too old. A supervisor survives upgrades, so this covers

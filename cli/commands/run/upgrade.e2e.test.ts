@@ -4,11 +4,8 @@ import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import {
-  readEffectiveConfig,
-  writeEffectiveConfig,
-} from "../../../proxy/process/effective-config.ts";
-import { claimStateFolder } from "../../../watchdog/supervisor/state-folder.ts";
+import { readEffectiveConfig, writeEffectiveConfig } from "#proxy/process/effective-config.ts";
+import { claimStateFolder } from "#watchdog/supervisor/state-folder.ts";
 import { withAdminToken } from "../../config/admin-token.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { requireUpgradePath } from "./upgrade-path.ts";

@@ -11,16 +11,16 @@ import {
   readEffectiveConfig,
   writeEffectiveConfig,
   type EffectiveConfig,
-} from "../../../proxy/process/effective-config.ts";
-import type { Mode } from "../../../proxy/config/host-role.ts";
-import { STARTUP_SCALE_MAX } from "../../../watchdog/core/startup-scale.ts";
-import { readStartup } from "../../../watchdog/supervisor/startup-file.ts";
-import { runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
+} from "#proxy/process/effective-config.ts";
+import type { Mode } from "#proxy/config/host-role.ts";
+import { STARTUP_SCALE_MAX } from "#watchdog/core/startup-scale.ts";
+import { readStartup } from "#watchdog/supervisor/startup-file.ts";
+import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
 import {
   candidateConfigFile,
   readUpgradeReport,
   type UpgradeReport,
-} from "../../../watchdog/supervisor/upgrade-files.ts";
+} from "#watchdog/supervisor/upgrade-files.ts";
 import { resourcesOf } from "../../config/config-changes.ts";
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../../config/config-file.ts";
 import { databaseGroupsOf } from "../../config/database-group.ts";

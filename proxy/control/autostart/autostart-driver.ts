@@ -6,7 +6,7 @@
 import { errorText, PatinaError } from "#base/errors.ts";
 import { restrictedHostOf } from "#model/rows/grants.ts";
 import type { QueryEdge } from "../../table-builder/edge-query.ts";
-import type { ActorId } from "../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import {
   AutostartClient,
   type ClientInput,
@@ -14,12 +14,12 @@ import {
   type WakeRequest,
   type WakeResult,
   type WakeTarget,
-} from "../../../routing/autostart/autostart-client.ts";
-import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
-import { attachCells, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
+} from "#routing/autostart/autostart-client.ts";
+import type { AutostartMessage } from "#routing/autostart/autostart-message.ts";
+import { attachCells, type SharedTablePlan } from "#routing/table/shared-table.ts";
 import type { RestrictedHosts } from "../hosts/uplink/member/restricted-hosts.ts";
 import { AutostartLink } from "./autostart-link.ts";
-import { MachineLoop } from "../../../watchdog/machine-loop.ts";
+import { MachineLoop } from "#watchdog/machine-loop.ts";
 import { HostDriver, type HostDriverOptions } from "./host-driver.ts";
 import { hookOf } from "./machine-hook.ts";
 import { applyWakeResult } from "./wake-results.ts";

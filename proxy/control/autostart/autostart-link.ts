@@ -2,16 +2,12 @@
  * Sends autostart messages as direct messages between replicas. Messages that are queued together
  * for the same replica are batched into datagrams.
  */
-import {
-  type ActorId,
-  DIRECT_PAYLOAD_BYTES_MAX,
-  type DirectMessages,
-} from "../../../replica/types.ts";
+import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "#replica/types.ts";
 import {
   type AutostartMessage,
   decodeMessages,
   encodeMessages,
-} from "../../../routing/autostart/autostart-message.ts";
+} from "#routing/autostart/autostart-message.ts";
 
 interface Endpoint {
   readonly actorId: ActorId;

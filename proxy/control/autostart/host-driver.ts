@@ -12,20 +12,20 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { createPrng } from "#base/prng.ts";
-import { isStoreClosed } from "../../../replica/store/errors.ts";
-import type { Replica, StoredMachine } from "../../../replica/replica.ts";
-import type { ActorId, RowChange } from "../../../replica/types.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
+import type { Replica, StoredMachine } from "#replica/replica.ts";
+import type { ActorId, RowChange } from "#replica/types.ts";
 import {
   AutostartHost,
   type HostInput,
   type HostOutput,
-} from "../../../routing/autostart/autostart-host.ts";
-import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
+} from "#routing/autostart/autostart-host.ts";
+import type { AutostartMessage } from "#routing/autostart/autostart-message.ts";
 import type { AutostartConfig } from "../../config/autostart-section.ts";
 import { blockedNamesOf } from "../../removals/removal.ts";
 import type { RemovalStore } from "../../removals/removal-store.ts";
 import type { AutostartLink } from "./autostart-link.ts";
-import { MachineLoop } from "../../../watchdog/machine-loop.ts";
+import { MachineLoop } from "#watchdog/machine-loop.ts";
 import { hookOf } from "./machine-hook.ts";
 import { runTask } from "./machine-tasks.ts";
 import type { CheckRunner } from "../apps/checks/check-runner.ts";

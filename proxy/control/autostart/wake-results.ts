@@ -1,6 +1,6 @@
 /** Applies a host's response to a wake request to the routing table's shared memory. */
-import type { WakeRequest, WakeResult } from "../../../routing/autostart/autostart-client.ts";
-import type { attachCells } from "../../../routing/table/shared-table.ts";
+import type { WakeRequest, WakeResult } from "#routing/autostart/autostart-client.ts";
+import type { attachCells } from "#routing/table/shared-table.ts";
 import { sharedNowMs } from "../../threads/shared-clock.ts";
 
 /** Makes the requests that wait for this service pick a machine again. */

@@ -1,6 +1,6 @@
 /** Describes the route that reports an app's handover. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 
 const Handover = z.object({
   pending: z.boolean().describe("True until the change is complete."),

@@ -1,6 +1,6 @@
 /** `GET /v1/apps/{id}/handover`, which reports whether this host's sources are still replacing an app's machines. */
 import { PatinaError } from "#base/errors.ts";
-import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
+import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
 import type { Handover } from "./handover.ts";
 

@@ -2,7 +2,7 @@
 import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import {

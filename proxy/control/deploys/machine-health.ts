@@ -1,7 +1,7 @@
 /** Finds out whether a machine can serve, from probes and from its stored state. */
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
-import { PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
-import type { MachineDocument, StoredObject } from "../../../replica/store/write/objects.ts";
+import { PORT_CHECK } from "#replica/store/write/check-definition.ts";
+import type { MachineDocument, StoredObject } from "#replica/store/write/objects.ts";
 import type { CheckRunner } from "../apps/checks/check-runner.ts";
 import { usesDashboard } from "../apps/objects/publisher.ts";
 

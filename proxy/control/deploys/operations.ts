@@ -1,6 +1,6 @@
 /** Defines the request and the response lines of a deploy. */
 import { z } from "zod";
-import type { ApiDescription, JsonOf } from "../../../replica/api/api-description.ts";
+import type { ApiDescription, JsonOf } from "#replica/api/api-description.ts";
 import { timeoutParameter } from "../shared-schemas.ts";
 
 /** Maximum number of new machines in one deploy. */

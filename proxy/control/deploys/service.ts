@@ -5,9 +5,9 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
-import { readTimeout } from "../../../replica/api/routes/wait-route.ts";
-import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
-import { scopeError } from "../../../replica/api/server/route-access.ts";
+import { readTimeout } from "#replica/api/routes/wait-route.ts";
+import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { scopeError } from "#replica/api/server/route-access.ts";
 import type { ControlService, ServiceRequest } from "../service.ts";
 import { HANDOVER_SERVICE } from "./handover-route.ts";
 import { CHECKS_SERVICE } from "../apps/checks/service.ts";

@@ -5,9 +5,9 @@
 import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { assert } from "#base/errors.ts";
-import type { ApiDescription, Operation } from "../../../replica/api/api-description.ts";
-import { REPLICA_ROUTES } from "../../../replica/api/routes/replica-routes.ts";
-import type { ApiRoute } from "../../../replica/api/server/route-table.ts";
+import type { ApiDescription, Operation } from "#replica/api/api-description.ts";
+import { REPLICA_ROUTES } from "#replica/api/routes/replica-routes.ts";
+import type { ApiRoute } from "#replica/api/server/route-table.ts";
 import type { ControlService } from "../service.ts";
 import { loadServices } from "../services.ts";
 import { ApiError } from "../shared-schemas.ts";

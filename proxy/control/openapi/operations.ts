@@ -1,6 +1,6 @@
 /** Describes the route that serves the OpenAPI document. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 
 export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/openapi.json": {

@@ -1,6 +1,6 @@
 /** Describes the replica's own routes, most of which follow Corrosion's API. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import { ApiError, timeoutParameter, version, WRITE_HEADERS } from "../shared-schemas.ts";
 
 const SqlValue = z

@@ -1,7 +1,7 @@
 /** Serves the OpenAPI document that describes the API. */
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
-import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
+import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ControlService } from "../service.ts";
 
 export const OPENAPI_SERVICE: ControlService<{ document: Promise<string> | null }> = {

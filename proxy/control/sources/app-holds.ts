@@ -15,7 +15,7 @@ import type {
   HostnameDocument,
   MachineDocument,
   StoredObject,
-} from "../../../replica/store/write/objects.ts";
+} from "#replica/store/write/objects.ts";
 import type { Declaration, SourceName, UnreadUnit, Wanted } from "./source-update.ts";
 
 type Reader = Pick<ObjectBackend, "get" | "list">;

@@ -5,7 +5,7 @@ import { checkApp, settingWarnings } from "../apps/objects/documents/app-setting
 import { readDocument } from "../apps/objects/documents/documents.ts";
 import { printObject } from "../apps/objects/documents/print-object.ts";
 import { regexCostWarnings } from "../apps/objects/documents/regex-cost.ts";
-import type { AppDocument } from "../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { digestOf } from "./document-digest.ts";
 import type { Declaration, DeclaredKind } from "./source-update.ts";
 

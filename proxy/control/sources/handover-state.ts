@@ -1,5 +1,5 @@
 /** Describes the machines that one source publishes or replaces for an app, for `handover-route.ts`. */
-import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import { type AppHandover, type SourceMachine, STARTING } from "../deploys/handover-route.ts";

@@ -4,7 +4,7 @@
  * its `maintenance` and `pause` settings have no effect.
  */
 import { flag } from "#model/settings/setting-values.ts";
-import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { HostnameDocument, MachineDocument } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";

@@ -2,12 +2,8 @@
  * Orders the removal of a source's obsolete machines relative to changes of their apps. The reconciler calls
  * `begin` before it writes anything in a pass.
  */
-import type {
-  AppDocument,
-  MachineDocument,
-  StoredObject,
-} from "../../../replica/store/write/objects.ts";
-import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
+import type { AppDocument, MachineDocument, StoredObject } from "#replica/store/write/objects.ts";
+import { hostRulesIn } from "#routing/rules/rule-settings.ts";
 import type { ProtectionChange } from "../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey } from "../apps/objects/object-key.ts";

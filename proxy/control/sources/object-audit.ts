@@ -3,7 +3,7 @@
  * changed in another way, and access rules of an app that nothing uses.
  */
 import { rulesOfColumn } from "#model/settings/protected-settings.ts";
-import type { AppDocument, StoredObject } from "../../../replica/store/write/objects.ts";
+import type { AppDocument, StoredObject } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { differingFields } from "../apps/objects/documents/object-diff.ts";
 import { printObject } from "../apps/objects/documents/print-object.ts";

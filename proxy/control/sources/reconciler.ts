@@ -12,8 +12,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorCode, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { HostnameDocument, StoredObject } from "../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../replica/store/write/origins.ts";
+import type { HostnameDocument, StoredObject } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import { namesIn } from "../apps/objects/machine-addresses.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";

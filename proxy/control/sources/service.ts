@@ -1,5 +1,5 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
-import { hasCopiedName } from "../../../replica/database/copied-name.ts";
+import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { DASHBOARD_SERVICE } from "../monitoring/dashboard/service.ts";
 import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { OBJECTS_SERVICE } from "../apps/objects/service.ts";

@@ -1,6 +1,6 @@
 /** Tests which obsolete machines get a handover, with a real store. The machines' checks have reported statuses. */
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { PublishingFixture } from "../apps/objects/publishing-fixture.ts";
 import { digestOf } from "./document-digest.ts";
 import type { SourceName } from "./source-update.ts";

@@ -8,7 +8,7 @@
 import { errorText } from "#base/errors.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
-import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
 import type { HandoverRules } from "../deploys/core/handover-machine.ts";
 import type { SourceMachine } from "../deploys/handover-route.ts";

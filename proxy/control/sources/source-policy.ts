@@ -1,6 +1,6 @@
 /** Defines the rules in which sources differ. The reconciler implements the rules that they share. */
-import type { StoredObject } from "../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../replica/store/write/origins.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import type { MachineProbes } from "../deploys/machine-health.ts";
 import type { ObjectAudit } from "./object-audit.ts";

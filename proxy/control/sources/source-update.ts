@@ -1,5 +1,5 @@
 /** The messages in which a source, such as a directory or Docker, reports what it declares. */
-import type { DocumentByKind } from "../../../replica/store/write/objects.ts";
+import type { DocumentByKind } from "#replica/store/write/objects.ts";
 
 export type SourceName = "files" | "docker" | "consul";
 

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { IdleTimeout } from "#base/idle-timeout.ts";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import type { SourceUpdate } from "./source-update.ts";
 import { SourceWorker } from "./source-worker.ts";
 

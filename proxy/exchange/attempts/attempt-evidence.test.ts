@@ -1,5 +1,5 @@
 import { expect, test, vi } from "vitest";
-import type { AttemptFacts } from "../../../routing/pick/attempt-facts.ts";
+import type { AttemptFacts } from "#routing/pick/attempt-facts.ts";
 import type { Router, Upstream } from "../../upstream/types.ts";
 import { RequestRecord } from "../request/request-record.ts";
 import { AttemptEvidence } from "./attempt-evidence.ts";

@@ -1,11 +1,7 @@
 /** Reports to the router what each attempt reveals about its machine's speed and health. */
-import {
-  createAttemptFacts,
-  type Evidence,
-  setResponseKind,
-} from "../../../routing/pick/attempt-facts.ts";
-import { isPinned, NO_STEERING } from "../../../routing/pick/steering.ts";
-import { variantOf } from "../../../routing/table/cells/endpoint-cells.ts";
+import { createAttemptFacts, type Evidence, setResponseKind } from "#routing/pick/attempt-facts.ts";
+import { isPinned, NO_STEERING } from "#routing/pick/steering.ts";
+import { variantOf } from "#routing/table/cells/endpoint-cells.ts";
 import type { AttemptOutcome, Router, Upstream } from "../../upstream/types.ts";
 import type { RequestRecord } from "../request/request-record.ts";
 import type { AttemptResult } from "../types.ts";

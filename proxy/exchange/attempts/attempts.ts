@@ -10,7 +10,7 @@ import { grpcStatusIn } from "../../http/core/grpc-status.ts";
 import { commitRequest } from "../request/compose-request.ts";
 import { wasLostBeforeGateway } from "../request/lost-request.ts";
 import { ConnectBudget } from "../../upstream/core/connect-budget.ts";
-import { NO_STEERING } from "../../../routing/pick/steering.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
 import { isIdempotent, isSafe } from "../../http/core/methods.ts";
 import { decideRetry, type FailedAttempt, type RetryDecision } from "../../upstream/core/retry.ts";
 import { isSameHost } from "../../upstream/core/suspect-hosts.ts";

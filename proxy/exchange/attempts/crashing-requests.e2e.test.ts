@@ -1,6 +1,6 @@
 /** Tests that the retries of a request which crashes its machines reach at most two of them. */
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { startRegions } from "../../testing/test-regions.ts";
 import { TestStack } from "../../testing/test-stack.ts";

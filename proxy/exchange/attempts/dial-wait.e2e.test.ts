@@ -1,6 +1,6 @@
 /** Tests the connect timeout of a request whose relay connection is late. */
 import { afterEach, expect, test } from "vitest";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { ConnectBudget } from "../../upstream/core/connect-budget.ts";
 import { dial } from "../../upstream/dial.ts";

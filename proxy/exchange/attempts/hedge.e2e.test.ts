@@ -5,8 +5,8 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
-import { type MachineFacts, settingsRow } from "../../../routing/rows-fixture.ts";
-import { AVERAGE, HEALTH, TIME } from "../../../routing/table/cells/health-cells.ts";
+import { type MachineFacts, settingsRow } from "#routing/rows-fixture.ts";
+import { AVERAGE, HEALTH, TIME } from "#routing/table/cells/health-cells.ts";
 import { answererOf, TestEdge, type TestRequest } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 

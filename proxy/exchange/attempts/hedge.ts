@@ -7,7 +7,7 @@
  * The exchange forwards one of the two attempts, and the other is a `DetachedAttempt`. They change places if
  * the detached attempt responds first, or if the exchange's attempt fails.
  */
-import { isEquallyNear } from "../../../routing/pick/pick.ts";
+import { isEquallyNear } from "#routing/pick/pick.ts";
 import { queueKeyOf } from "../../upstream/attempt-request.ts";
 import type { Pick, Upstream } from "../../upstream/types.ts";
 import type { UpstreamLink, UpstreamOwner } from "../../upstream/upstream-link.ts";

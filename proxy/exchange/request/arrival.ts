@@ -1,5 +1,5 @@
 /** Finds the scheme, address and port at which a request has arrived, for a rule's `listeners`. */
-import type { Arrival } from "../../../routing/rules/rule-request.ts";
+import type { Arrival } from "#routing/rules/rule-request.ts";
 import type { PeerBlock } from "../../http/core/forwarding-lines.ts";
 import { clientAddress } from "../../sockets/core/client-address.ts";
 

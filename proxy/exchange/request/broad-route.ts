@@ -4,7 +4,7 @@
  * A gateway may lack a hostname that the first edge has, and regions may have different catch-alls. If the
  * gateway used its own, one app's machines would receive the requests and cookies of another app's users.
  */
-import { appRouteOf } from "../../../routing/table/app-routes.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 import { withLine } from "../../http/core/header-edits.ts";
 import { ROUTE_HEADER } from "../../http/edge-headers.ts";
 import type { Router } from "../../upstream/types.ts";

@@ -4,7 +4,7 @@ import type { IncomingHttpHeaders, RequestListener } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { proxySection } from "../../config/config.ts";
 import { answererOf } from "../../testing/test-edge.ts";
 import { startRegions } from "../../testing/test-regions.ts";

@@ -2,7 +2,7 @@
 import { get, type IncomingMessage, type RequestListener } from "node:http";
 import { afterEach, expect, test, vi } from "vitest";
 
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { PendingResponse } from "../../filters/cache/pending-response.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";

@@ -6,8 +6,8 @@
  */
 import { performance } from "node:perf_hooks";
 import { LoggedHeaders } from "../../http/core/logged-headers.ts";
-import { isSteered, NO_STEERING } from "../../../routing/pick/steering.ts";
-import { endpointOf } from "../../../routing/table/cells/endpoint-cells.ts";
+import { isSteered, NO_STEERING } from "#routing/pick/steering.ts";
+import { endpointOf } from "#routing/table/cells/endpoint-cells.ts";
 import type { AppPolicy } from "../app-policy.ts";
 import type { AuthSession } from "../../upstream/auth-sessions.ts";
 import type { PickRequest, Upstream } from "../../upstream/types.ts";

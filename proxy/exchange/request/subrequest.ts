@@ -3,7 +3,7 @@
  * so it gets the app's filters, the usual choice of a machine or region, queueing and retries.
  */
 import { assert } from "#base/errors.ts";
-import { appRouteOf } from "../../../routing/table/app-routes.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 import { createListenerBlock, type PeerBlock } from "../../http/core/forwarding-lines.ts";
 import { DONE } from "../../http/core/header-lines.ts";
 import type { RequestHead } from "../../http/core/request-head.ts";

@@ -5,7 +5,7 @@
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import { SMALL_READ_BYTES, socketMemory } from "../../sockets/socket-memory.ts";
 import { TEST_SOCKETS } from "../../testing/test-sockets.ts";

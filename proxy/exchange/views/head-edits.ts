@@ -1,6 +1,6 @@
 /** Collects the changes that filters make to a head before it is written. */
 import { assert } from "#base/errors.ts";
-import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
+import { headerKeyOf } from "#routing/rules/rule-request.ts";
 import { textOf } from "../../http/core/bytes.ts";
 import { dropHeader, type HeadBytes } from "../../http/core/header-edits.ts";
 import type { HeaderLines } from "../../http/core/header-lines.ts";

@@ -1,7 +1,7 @@
 /** Presents an exchange's request to the filters, and records what they decide. */
-import { isPinned, type Steering } from "../../../routing/pick/steering.ts";
-import type { UpstreamOverrides } from "../../../routing/rules/rule-effects.ts";
-import type { Arrival } from "../../../routing/rules/rule-request.ts";
+import { isPinned, type Steering } from "#routing/pick/steering.ts";
+import type { UpstreamOverrides } from "#routing/rules/rule-effects.ts";
+import type { Arrival } from "#routing/rules/rule-request.ts";
 import {
   forwardedAddresses,
   forwardedScheme,
@@ -42,7 +42,7 @@ import type { ReceivedHead } from "../request/received-head.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
 import { Subrequest } from "../request/subrequest.ts";
 import { assert } from "#base/errors.ts";
-import { appRouteOf } from "../../../routing/table/app-routes.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 
 /** There is one instance per exchange. */
 export class FilteredRequest extends HeadEdits implements RequestView {

@@ -1,6 +1,6 @@
 /** Tests how forward auth reports a check that the auth app's own filters have rejected. */
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";

@@ -7,11 +7,7 @@
  */
 import type { NetworkSet } from "#base/net/network-set.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import {
-  type RequestFacts,
-  RuleRequest,
-  ruleRequestOf,
-} from "../../../routing/rules/rule-request.ts";
+import { type RequestFacts, RuleRequest, ruleRequestOf } from "#routing/rules/rule-request.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,

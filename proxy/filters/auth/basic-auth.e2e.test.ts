@@ -2,7 +2,7 @@
 import type { RequestListener } from "node:http";
 import { hashSync } from "bcryptjs";
 import { afterEach, expect, test, vi } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { withSettings } from "../../table-builder/settings-view.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";

@@ -5,7 +5,7 @@ import { defineSetting } from "#model/settings/setting-definition.ts";
 import { sentText } from "#model/settings/foreign-syntax.ts";
 import { costOf, splitPasswordLine } from "#model/settings/password-lines.ts";
 import { textLike } from "#model/settings/setting-shapes.ts";
-import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
+import { CHANGED_REQUEST } from "#routing/rules/rule-effects.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
 import { authGate, type Decision, explainOpenPath } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";

@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import type { IncomingHttpHeaders, IncomingMessage, RequestListener } from "node:http";
 import { afterEach, expect, test } from "vitest";
-import { ROOM, tableRowsOf } from "../../../routing/regions/global-rows.ts";
-import { rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { ROOM, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";

@@ -4,7 +4,7 @@
  */
 import { SIGN_IN_PLACEHOLDER } from "#model/settings/placeholders.ts";
 import { isProxyHeader } from "#model/settings/setting-values.ts";
-import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
+import { CHANGED_REQUEST } from "#routing/rules/rule-effects.ts";
 import type {
   Header,
   RequestView,

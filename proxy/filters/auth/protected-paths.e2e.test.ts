@@ -1,6 +1,6 @@
 /** Tests `auth_paths` with both kinds of authentication. */
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";

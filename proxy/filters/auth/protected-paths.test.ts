@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { isWithin, normalizePath } from "../../../routing/rules/request-path.ts";
-import { awkwardPaths, readingsOf } from "../../../routing/rules/server-models-fixture.ts";
+import { isWithin, normalizePath } from "#routing/rules/request-path.ts";
+import { awkwardPaths, readingsOf } from "#routing/rules/server-models-fixture.ts";
 import { ProtectedPaths, protectedPaths } from "./protected-paths.ts";
 
 test.each(["/a", "/a/b"])(

@@ -10,10 +10,10 @@
 import { listOf } from "#model/settings/setting-shapes.ts";
 import type { ValueReader } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { AppRules } from "../../../routing/rules/app-rules.ts";
-import { foldCase } from "../../../routing/rules/path-case.ts";
-import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
-import type { Rule } from "../../../routing/rules/rule-settings.ts";
+import type { AppRules } from "#routing/rules/app-rules.ts";
+import { foldCase } from "#routing/rules/path-case.ts";
+import { pathOf, type RuleRequest } from "#routing/rules/rule-request.ts";
+import type { Rule } from "#routing/rules/rule-settings.ts";
 import { compileRules } from "../../http/rule-preparation.ts";
 import { pathPrefix, prefixList } from "./public-paths.ts";
 

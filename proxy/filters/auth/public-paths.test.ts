@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { test } from "vitest";
-import { isWithin } from "../../../routing/rules/request-path.ts";
-import { awkwardPaths, readingsOf } from "../../../routing/rules/server-models-fixture.ts";
+import { isWithin } from "#routing/rules/request-path.ts";
+import { awkwardPaths, readingsOf } from "#routing/rules/server-models-fixture.ts";
 import { isPublic, isPublicAsWritten, normalizeTarget } from "./public-paths.ts";
 
 test("every server reads a forwarded public path as below its prefix", async () => {

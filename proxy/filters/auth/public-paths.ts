@@ -1,8 +1,8 @@
 /** Exempts path prefixes from authentication. */
 import { listOf } from "#model/settings/setting-shapes.ts";
 import type { ValueReader } from "#model/settings/setting-values.ts";
-import { isWithin, normalizePath, normalizeRulePath } from "../../../routing/rules/request-path.ts";
-import { pathOf } from "../../../routing/rules/rule-request.ts";
+import { isWithin, normalizePath, normalizeRulePath } from "#routing/rules/request-path.ts";
+import { pathOf } from "#routing/rules/rule-request.ts";
 
 export const pathPrefix: ValueReader<string> = {
   jsonSchema: { type: "string" },

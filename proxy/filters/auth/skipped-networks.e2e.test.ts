@@ -1,7 +1,7 @@
 /** Tests `auth_skip_networks`. Clients connect through the trusted proxy 127.0.0.1 unless noted. */
 import type { IncomingHttpHeaders } from "node:http";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";

@@ -4,8 +4,8 @@
  * A rule's response headers are added after the cache, to each hit. They restrict the cache exactly like the
  * app's own `response_headers`, but never extend what it may do, because the rule can belong to another app.
  */
-import { changeValues } from "../../../routing/rules/header-changes.ts";
-import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
+import { changeValues } from "#routing/rules/header-changes.ts";
+import { RULE_EFFECTS } from "#routing/rules/rule-effects.ts";
 import type { RequestView, ResponseView } from "../../exchange/filter.ts";
 import type { ValuesOf } from "../../http/cache-restrictions.ts";
 import { type CacheRequest, isBoundToMachine, KEY_LENGTH_MAX } from "./cache-request.ts";

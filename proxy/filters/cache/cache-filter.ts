@@ -1,5 +1,5 @@
 /** Looks up one app's requests, and decides whether each is served, waits for a fetch or is forwarded. */
-import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
+import { RULE_EFFECTS } from "#routing/rules/rule-effects.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,

@@ -1,7 +1,7 @@
 /** Starts an app with the cache, whose machine counts its requests. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { vi } from "vitest";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { Engine } from "../../data-plane/engine.ts";
 import type { TestResponse } from "../../testing/test-client.ts";
 import type { TestStack } from "../../testing/test-stack.ts";

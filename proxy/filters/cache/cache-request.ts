@@ -1,6 +1,6 @@
 /** Reads the cache key of a GET or HEAD request, and the headers that affect its lookup. */
-import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
-import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
+import { RULE_EFFECTS } from "#routing/rules/rule-effects.ts";
+import { ruleRequestOf } from "#routing/rules/rule-request.ts";
 import type { RequestView } from "../../exchange/filter.ts";
 import { restrictionsOnCache } from "../../http/response-parties.ts";
 import { type CodingName, forbidsTransform } from "../../http/content-codings.ts";

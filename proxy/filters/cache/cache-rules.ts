@@ -5,8 +5,8 @@ import {
   normalizePath,
   pathAfterAuthority,
   withoutTrailingSlash,
-} from "../../../routing/rules/request-path.ts";
-import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
+} from "#routing/rules/request-path.ts";
+import { pathOf, type RuleRequest } from "#routing/rules/rule-request.ts";
 import type { CacheOptions } from "./cache-setting.ts";
 import { isAssetDirectory, isFallback, isTypeOfExtension } from "./file-types.ts";
 import { namePatternOf, withoutParameters } from "./purges.ts";

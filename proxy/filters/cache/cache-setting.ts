@@ -6,7 +6,7 @@
  */
 import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
 import { duration, flag, type ValueReader } from "#model/settings/setting-values.ts";
-import { RULE_PATH } from "../../../routing/rules/rule-settings.ts";
+import { RULE_PATH } from "#routing/rules/rule-settings.ts";
 
 const prefix: ValueReader<string> = {
   jsonSchema: { type: "string" },

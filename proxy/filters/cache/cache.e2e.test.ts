@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { gunzipSync } from "node:zlib";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { hostnameRow, machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
+import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
 import { proxySection } from "../../config/config.ts";
 import { STORED_WRITE_BYTES_MAX } from "../../exchange/filter.ts";
 import { TestEdge } from "../../testing/test-edge.ts";

@@ -11,7 +11,7 @@ import { defineSetting } from "#model/settings/setting-definition.ts";
 import { namePrefix } from "#model/settings/setting-syntax.ts";
 import { matchedPath, plainName } from "#model/settings/foreign-syntax.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { RuleRequest } from "../../../routing/rules/rule-request.ts";
+import { RuleRequest } from "#routing/rules/rule-request.ts";
 import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
 import { type CompressionSetting, offeredBy } from "../../http/content-codings.ts";
 import { CacheFilter } from "./cache-filter.ts";

@@ -1,7 +1,7 @@
 /** Tests concurrent misses, slow clients, and purges that overlap a fetch. */
 import { randomBytes } from "node:crypto";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { socketsAddonPath } from "../../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 import { LoadShedder } from "../../exchange/core/load-shedder.ts";
 import { StoredSender } from "../../exchange/response/stored-sender.ts";
 import { ClientConnection } from "../../http1/client-connection.ts";

@@ -2,7 +2,7 @@
 import { hashSync } from "bcryptjs";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
-import { hostnameRow, rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { hostnameRow, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { AppPolicies } from "../../exchange/app-policy.ts";
 import { FilteredResponse } from "../../exchange/views/response-view.ts";
 import { TestStack } from "../../testing/test-stack.ts";

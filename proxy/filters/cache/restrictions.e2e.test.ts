@@ -1,6 +1,6 @@
 /** Tests that the strictest party on a response's path decides what the edge's cache and a CDN may share. */
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import type { TestResponse } from "../../testing/test-client.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { type Handler, outcomeOf, PUBLIC, sending, startCachedApp } from "./cache-fixture.ts";

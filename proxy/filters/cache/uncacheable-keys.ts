@@ -5,7 +5,7 @@
  * A record is only a hint. Records can collide, overwrite each other or be read during a write, and the
  * worst result is a wait or a fetch that was not needed.
  */
-import { tagOf } from "../../../routing/pick/steering.ts";
+import { tagOf } from "#routing/pick/steering.ts";
 
 export class UncacheableKeys {
   /** Each record is `[hash | time in seconds]`. */

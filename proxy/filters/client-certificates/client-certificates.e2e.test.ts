@@ -7,7 +7,7 @@ import { text } from "node:stream/consumers";
 import { connect, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { afterAll, afterEach, expect, test, vi } from "vitest";
 import { allowHandshakeBytes } from "#base/net/outbound.ts";
-import { rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import {
   type CustomCertificate,
   type CustomCertificateOptions,

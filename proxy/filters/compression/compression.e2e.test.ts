@@ -11,8 +11,8 @@ import {
 import { promisify } from "node:util";
 import zlib from "node:zlib";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
-import { isInstalled } from "../../../tests/peers/http2/real-clients.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
+import { isInstalled } from "#tests/peers/http2/real-clients.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";

@@ -1,9 +1,9 @@
 /** Tests that a real browser accepts the edge's CORS responses, and enforces their limits. */
 import { hashSync } from "bcryptjs";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
-import { textOfPage } from "../../../tests/peers/http2/chromium.ts";
-import { needs } from "../../../tests/support/peer-tests.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
+import { textOfPage } from "#tests/peers/http2/chromium.ts";
+import { needs } from "#tests/support/peer-tests.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 

@@ -1,7 +1,7 @@
 /** Writes the response headers of the CORS protocol (Fetch standard, "CORS protocol") for one app. */
 import type { OutgoingHead } from "../../exchange/filter.ts";
 import { addVary } from "../../http/vary.ts";
-import type { RequestFacts } from "../../../routing/rules/rule-request.ts";
+import type { RequestFacts } from "#routing/rules/rule-request.ts";
 import type { CorsSetting } from "./cors-setting.ts";
 import { OriginSet } from "./origins.ts";
 

@@ -1,7 +1,7 @@
 /** Validates the app setting `cors`. See docs/guides/cors.md. */
 import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
 import { duration, flag, type ValueReader } from "#model/settings/setting-values.ts";
-import { RULE_METHODS } from "../../../routing/rules/rule-settings.ts";
+import { RULE_METHODS } from "#routing/rules/rule-settings.ts";
 import { originPattern } from "./origins.ts";
 
 const headerNames = listOf(

@@ -1,7 +1,7 @@
 /** Tests CORS through a real data plane. The machines send CORS headers that allow every origin. */
 import type { RequestListener } from "node:http";
 import { afterEach, describe, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import type { TestResponse } from "../../testing/test-client.ts";
 import { answererOf } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";

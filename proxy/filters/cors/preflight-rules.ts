@@ -3,8 +3,8 @@
  * credentials. Only a `respond` rule for no other method than OPTIONS does, so a preflight never reaches a
  * protected machine or reveals a response that is meant for other methods. It runs at the first edge.
  */
-import { pathOf, RuleRequest } from "../../../routing/rules/rule-request.ts";
-import { type Rule, RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
+import { pathOf, RuleRequest } from "#routing/rules/rule-request.ts";
+import { type Rule, RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,

@@ -1,6 +1,6 @@
 /** Tests error pages through real data planes. */
 import { afterEach, expect, test } from "vitest";
-import { hostnameRow, settingsRow } from "../../../routing/rows-fixture.ts";
+import { hostnameRow, settingsRow } from "#routing/rows-fixture.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";

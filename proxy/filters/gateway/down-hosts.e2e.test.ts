@@ -5,7 +5,7 @@
 import type { RequestListener } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { afterEach, expect, test } from "vitest";
-import { rowOf } from "../../../routing/rows-fixture.ts";
+import { rowOf } from "#routing/rows-fixture.ts";
 import { answererOf, type TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { FAILOVER, startRoute } from "../../testing/test-transports.ts";

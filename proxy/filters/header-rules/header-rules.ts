@@ -6,11 +6,7 @@
 import { defineSetting } from "#model/settings/setting-definition.ts";
 import { headerMap } from "#model/settings/setting-syntax.ts";
 import { headers } from "#model/settings/setting-values.ts";
-import {
-  applyChanges,
-  changesOf,
-  type HeaderChanges,
-} from "../../../routing/rules/header-changes.ts";
+import { applyChanges, changesOf, type HeaderChanges } from "#routing/rules/header-changes.ts";
 import {
   CONTINUE,
   defineFilter,

@@ -1,6 +1,6 @@
 /** Tests IP rules through a real data plane. Every client connects from 127.0.0.1. */
 import { afterEach, expect, test } from "vitest";
-import { rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";

@@ -1,6 +1,6 @@
 /** Tests maintenance mode and pauses through real data planes. */
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";

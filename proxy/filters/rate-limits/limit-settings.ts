@@ -4,9 +4,9 @@ import { clientKey } from "#model/settings/setting-syntax.ts";
 import { matchedPath, method, unchecked } from "#model/settings/foreign-syntax.ts";
 import { fields, listOf, textLike } from "#model/settings/setting-shapes.ts";
 import { duration, oneOf, type ValueReader } from "#model/settings/setting-values.ts";
-import { CAPACITY_MS_MAX } from "../../../routing/rates/rate-message.ts";
-import { ROUND_MS } from "../../../routing/rates/rate-sharing.ts";
-import { RULE_METHODS, RULE_PATH } from "../../../routing/rules/rule-settings.ts";
+import { CAPACITY_MS_MAX } from "#routing/rates/rate-message.ts";
+import { ROUND_MS } from "#routing/rates/rate-sharing.ts";
+import { RULE_METHODS, RULE_PATH } from "#routing/rules/rule-settings.ts";
 
 const digits = textLike(/^[1-9]\d{0,8}$/, "a whole number from 1 to 999999999");
 const count: ValueReader<number> = {

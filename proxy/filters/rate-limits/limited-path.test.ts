@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { isWithin } from "../../../routing/rules/request-path.ts";
-import { awkwardPaths, readingsOf } from "../../../routing/rules/server-models-fixture.ts";
+import { isWithin } from "#routing/rules/request-path.ts";
+import { awkwardPaths, readingsOf } from "#routing/rules/server-models-fixture.ts";
 import { LimitedPath, type LimitPrefix, limitPrefixOf } from "./limited-path.ts";
 
 test("a path counts against a limit if any server reads it as below the limit's prefix", async () => {

@@ -2,7 +2,7 @@
  * Compares a request's path with the prefixes of rate limits. Limits do not change the forwarded path, so a
  * path counts against every prefix below which some server could find it, in any case.
  */
-import { foldCase } from "../../../routing/rules/path-case.ts";
+import { foldCase } from "#routing/rules/path-case.ts";
 import {
   isWithin,
   normalizePath,
@@ -10,7 +10,7 @@ import {
   pathAfterAuthority,
   possibleSegmentsOf,
   withoutTrailingSlash,
-} from "../../../routing/rules/request-path.ts";
+} from "#routing/rules/request-path.ts";
 
 export interface LimitPrefix {
   /** The decoded prefix with its case folded, without a trailing slash. */

@@ -1,6 +1,6 @@
 /** Derives the paths and header keys of a request once, for all of an app's rate limits. */
 import { hash } from "node:crypto";
-import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
+import { pathOf, type RuleRequest } from "#routing/rules/rule-request.ts";
 import { LimitedPath, type LimitPrefix } from "./limited-path.ts";
 
 export class LimitedRequest {

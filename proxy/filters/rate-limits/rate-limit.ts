@@ -1,8 +1,8 @@
 /** One entry of `rate_limits`: the requests that it applies to, and the key that each one counts against. */
 import { clientOf } from "#base/net/ip-address.ts";
 import { SaltedHash } from "#base/bytes/salted-hash.ts";
-import type { RateCharge } from "../../../routing/rates/rate-table.ts";
-import { headerKeyOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
+import type { RateCharge } from "#routing/rates/rate-table.ts";
+import { headerKeyOf, type RuleRequest } from "#routing/rules/rule-request.ts";
 import { type LimitPrefix, limitPrefixOf } from "./limited-path.ts";
 import type { LimitedRequest } from "./limited-request.ts";
 import type { LimitSetting } from "./limit-settings.ts";

@@ -1,6 +1,6 @@
 /** Tests rate limits through real data planes. Windows are a day long, so no allowance refills in a test. */
 import { afterEach, expect, test } from "vitest";
-import { rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";

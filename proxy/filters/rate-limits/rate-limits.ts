@@ -2,8 +2,8 @@
  * Rejects requests that exceed one of the app's rate limits. A request counts once for each app that it
  * reaches, at the edge that the client is connected to.
  */
-import type { RateTable } from "../../../routing/rates/rate-table.ts";
-import { RuleRequest, ruleRequestOf } from "../../../routing/rules/rule-request.ts";
+import type { RateTable } from "#routing/rates/rate-table.ts";
+import { RuleRequest, ruleRequestOf } from "#routing/rules/rule-request.ts";
 import {
   CONTINUE,
   defineFilter,

@@ -1,6 +1,6 @@
 import { afterEach, expect, test, vi } from "vitest";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
-import { TableReader } from "../../../routing/table/table-reader.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
+import { TableReader } from "#routing/table/table-reader.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 

@@ -3,8 +3,8 @@ import { defineSetting } from "#model/settings/setting-definition.ts";
 import { plainName } from "#model/settings/foreign-syntax.ts";
 import { list } from "#model/settings/setting-values.ts";
 import { isMarker } from "#model/settings/protected-settings.ts";
-import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
-import { NO_STEERING } from "../../../routing/pick/steering.ts";
+import { steeringOfSettings } from "#routing/pick/region-lists.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
 import { CONTINUE, defineFilter } from "../../exchange/filter.ts";
 
 const regions = list("regions", (name) => name.toLowerCase());

@@ -5,7 +5,7 @@
 import type { OutgoingHttpHeaders, RequestListener } from "node:http";
 import { text } from "node:stream/consumers";
 import { afterEach, expect, test } from "vitest";
-import { machineRows, rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client, http2Machine } from "../../testing/test-http2.ts";
 import { TestStack } from "../../testing/test-stack.ts";

@@ -7,7 +7,7 @@
 import { defineSetting } from "#model/settings/setting-definition.ts";
 import { appPattern } from "#model/settings/setting-syntax.ts";
 import { bytes, flag, list } from "#model/settings/setting-values.ts";
-import { RegionLists } from "../../../routing/pick/region-lists.ts";
+import { RegionLists } from "#routing/pick/region-lists.ts";
 import { CONTINUE, defineFilter, type Filter, type FilterThread } from "../../exchange/filter.ts";
 import { addReplayParty } from "../../http/response-parties.ts";
 import { NAME } from "../../http/core/header-names.ts";

@@ -1,5 +1,5 @@
 /** Decides whether a request may be replayed, caches the decision, and falls back if the target fails. */
-import type { RegionLists } from "../../../routing/pick/region-lists.ts";
+import type { RegionLists } from "#routing/pick/region-lists.ts";
 import {
   CONTINUE,
   type FilterThread,
@@ -20,7 +20,7 @@ import {
 } from "./core/replay-header.ts";
 import { REPLAY_ERRORS } from "./errors.ts";
 import { replayHeader, type ReplayResponse } from "./replay-response.ts";
-import { listsApp } from "../../../routing/rules/app-consent.ts";
+import { listsApp } from "#routing/rules/app-consent.ts";
 
 /** Describes where a replay is sending a request. */
 interface Leg {

@@ -9,23 +9,11 @@
  * it cannot change an identity that the edge has established, and the next app's authentication, limits and
  * blocking rules check the changed request.
  */
-import type { PrefixRewrite } from "../../../routing/rules/app-rules.ts";
-import {
-  createChanges,
-  type Header,
-  type HeaderChanges,
-} from "../../../routing/rules/header-changes.ts";
-import { normalizePath } from "../../../routing/rules/request-path.ts";
-import {
-  CHANGED_REQUEST,
-  changeRequest,
-  type RuleEffects,
-} from "../../../routing/rules/rule-effects.ts";
-import {
-  headerKeyOf,
-  replaceRuleRequest,
-  ruleRequestOf,
-} from "../../../routing/rules/rule-request.ts";
+import type { PrefixRewrite } from "#routing/rules/app-rules.ts";
+import { createChanges, type Header, type HeaderChanges } from "#routing/rules/header-changes.ts";
+import { normalizePath } from "#routing/rules/request-path.ts";
+import { CHANGED_REQUEST, changeRequest, type RuleEffects } from "#routing/rules/rule-effects.ts";
+import { headerKeyOf, replaceRuleRequest, ruleRequestOf } from "#routing/rules/rule-request.ts";
 import type { RequestView } from "../../exchange/filter.ts";
 import { addRuleParty } from "../../http/response-parties.ts";
 import { CHOSEN } from "./chosen-route.ts";

@@ -1,7 +1,7 @@
 /** Tests that every way into the app `b` applies its blocking rules and its consent. */
 import type { RequestListener } from "node:http";
 import { afterEach, describe, expect, test } from "vitest";
-import { rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import type { TestRequest } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";

@@ -1,7 +1,7 @@
 /** Tests deep wildcards and the catch-all, on one edge and between regions. */
 import type { RequestListener } from "node:http";
 import { afterEach, describe, expect, test } from "vitest";
-import { rowOf } from "../../../routing/rows-fixture.ts";
+import { rowOf } from "#routing/rows-fixture.ts";
 import { answererOf, type TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";

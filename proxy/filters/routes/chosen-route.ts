@@ -1,6 +1,6 @@
 /** Remembers the destination that rules have chosen for a request, and leads the request there. */
-import { RULE_EFFECTS, type UpstreamOverrides } from "../../../routing/rules/rule-effects.ts";
-import type { Destination } from "../../../routing/rules/split.ts";
+import { RULE_EFFECTS, type UpstreamOverrides } from "#routing/rules/rule-effects.ts";
+import type { Destination } from "#routing/rules/split.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,

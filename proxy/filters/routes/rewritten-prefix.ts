@@ -1,6 +1,6 @@
 /** Records the prefix that a rule has replaced, for the machine and for the URLs in its responses. */
-import type { PrefixRewrite } from "../../../routing/rules/app-rules.ts";
-import { withoutTrailingSlash } from "../../../routing/rules/request-path.ts";
+import type { PrefixRewrite } from "#routing/rules/app-rules.ts";
+import { withoutTrailingSlash } from "#routing/rules/request-path.ts";
 import type { RequestSlot, RequestView } from "../../exchange/filter.ts";
 
 /** Sends `X-Forwarded-Prefix` if the prefix was stripped, because a machine can only prepend a prefix. */

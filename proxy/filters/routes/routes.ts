@@ -7,12 +7,12 @@ import { defineSetting } from "#model/settings/setting-definition.ts";
 import { appPattern } from "#model/settings/setting-syntax.ts";
 import { list } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { type AppRules, type RuleOutcome, UNCHANGED } from "../../../routing/rules/app-rules.ts";
-import { CHANGED_REQUEST, RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
-import { headerKeyOf, pathOf, ruleRequestOf } from "../../../routing/rules/rule-request.ts";
-import { RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
-import { type Destination, type SessionSettings, Split } from "../../../routing/rules/split.ts";
-import { mayRoute } from "../../../routing/rules/app-consent.ts";
+import { type AppRules, type RuleOutcome, UNCHANGED } from "#routing/rules/app-rules.ts";
+import { CHANGED_REQUEST, RULE_EFFECTS } from "#routing/rules/rule-effects.ts";
+import { headerKeyOf, pathOf, ruleRequestOf } from "#routing/rules/rule-request.ts";
+import { RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
+import { type Destination, type SessionSettings, Split } from "#routing/rules/split.ts";
+import { mayRoute } from "#routing/rules/app-consent.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,

@@ -2,7 +2,7 @@
 import type { RequestListener } from "node:http";
 import { hashSync } from "bcryptjs";
 import { afterEach, describe, expect, test } from "vitest";
-import { rowOf } from "../../../routing/rows-fixture.ts";
+import { rowOf } from "#routing/rows-fixture.ts";
 import { answererOf, type TestEdge, type TestRequest } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {

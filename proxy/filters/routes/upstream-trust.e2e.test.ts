@@ -5,7 +5,7 @@ import { createSecureServer } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { rootCertificates, type TLSSocket } from "node:tls";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { hostnameRow, machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
+import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
 import { TestCertificates } from "../../testing/test-certificates.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";

@@ -4,7 +4,7 @@ import { createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { once } from "node:events";
 import { afterEach, describe, expect, test } from "vitest";
-import { rowOf } from "../../../routing/rows-fixture.ts";
+import { rowOf } from "#routing/rows-fixture.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
   startRoute,

@@ -1,5 +1,5 @@
 /** Lets trusted clients choose a region or a machine with request headers. It runs on every edge. */
-import { RegionLists } from "../../../routing/pick/region-lists.ts";
+import { RegionLists } from "#routing/pick/region-lists.ts";
 import { CONTINUE, defineFilter, type Filter, type FilterThread } from "../../exchange/filter.ts";
 import { NAME, namesOf } from "../../http/core/header-names.ts";
 

@@ -3,8 +3,8 @@
  * or cookie itself, but cannot if another filter of the first edge removes or replaces it.
  */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
-import type { Rule } from "../../../routing/rules/rule-settings.ts";
+import { headerKeyOf } from "#routing/rules/rule-request.ts";
+import type { Rule } from "#routing/rules/rule-settings.ts";
 import type { RequestView } from "../../exchange/filter.ts";
 
 /** Returns whether an app's settings or rules edit one of these request headers. */

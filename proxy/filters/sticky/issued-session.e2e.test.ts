@@ -1,6 +1,6 @@
 import type { ServerResponse } from "node:http";
 import { afterEach, describe, expect, test } from "vitest";
-import { type MachineFacts, machineRows } from "../../../routing/rows-fixture.ts";
+import { type MachineFacts, machineRows } from "#routing/rows-fixture.ts";
 import { ProcessLimits } from "../../exchange/core/process-limits.ts";
 import { exampleWith } from "../../testing/docs-fixture.ts";
 import { answererOf } from "../../testing/test-edge.ts";

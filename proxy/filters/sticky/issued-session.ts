@@ -3,7 +3,7 @@
  * receives `patina~LABEL~ID`, and the machine receives its own ID back, so edges need no shared state.
  */
 import { isProxyHeader, token, type ValueReader } from "#model/settings/setting-values.ts";
-import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
+import { headerKeyOf } from "#routing/rules/rule-request.ts";
 import type { RequestView, ResponseView } from "../../exchange/filter.ts";
 import { bytesOf } from "../../http/core/bytes.ts";
 import { NAME, nameOf } from "../../http/core/header-names.ts";

@@ -1,5 +1,5 @@
 /** Encodes the machine of a session for a client to send back, as `TAG.REGION`. */
-import { tagOf } from "../../../routing/pick/steering.ts";
+import { tagOf } from "#routing/pick/steering.ts";
 
 export interface SessionMachine {
   readonly machineId: string;

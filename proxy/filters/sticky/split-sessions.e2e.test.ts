@@ -1,7 +1,7 @@
 /** Tests sticky sessions in an app that also has a traffic split. */
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
-import { rowOf } from "../../../routing/rows-fixture.ts";
+import { rowOf } from "#routing/rows-fixture.ts";
 import { answererOf } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport } from "../../testing/test-transports.ts";

@@ -1,5 +1,5 @@
 /** Reads and writes the cookie that binds a client to a machine. */
-import type { RuleRequest } from "../../../routing/rules/rule-request.ts";
+import type { RuleRequest } from "#routing/rules/rule-request.ts";
 import { type MachineLabel, readLabel, type SessionMachine, writeLabel } from "./machine-label.ts";
 
 export class StickyCookie {

@@ -7,9 +7,9 @@
 import { defineSetting } from "#model/settings/setting-definition.ts";
 import { headerName, plainName, sentText } from "#model/settings/foreign-syntax.ts";
 import { token, type ValueReader } from "#model/settings/setting-values.ts";
-import { tagOf } from "../../../routing/pick/steering.ts";
-import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
-import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
+import { tagOf } from "#routing/pick/steering.ts";
+import { CHANGED_REQUEST } from "#routing/rules/rule-effects.ts";
+import { ruleRequestOf } from "#routing/rules/rule-request.ts";
 import { CONTINUE, defineFilter, type Filter, type RequestView } from "../../exchange/filter.ts";
 import { addLabel, issuedHeaderName, removeLabel } from "./issued-session.ts";
 import type { MachineLabel } from "./machine-label.ts";

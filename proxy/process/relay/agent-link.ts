@@ -6,8 +6,8 @@ import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { LogLevelCell } from "#base/logger.ts";
 import type { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
-import { processConditions } from "../../../watchdog/process-conditions.ts";
+import { BoundListeners } from "#watchdog/bound-listeners.ts";
+import { processConditions } from "#watchdog/process-conditions.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import {
   EDGES_LISTED,

@@ -6,7 +6,7 @@
 import type { RaisedCondition } from "#model/conditions/condition-table.ts";
 import type { LogLevel } from "#base/logger.ts";
 import type { MetricLabels } from "#base/shared-memory/metric-slots.ts";
-import type { Place } from "../../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { NamedService } from "../../relay/protocol.ts";
 import type { EdgeList } from "../../relay/topics.ts";
 

@@ -7,8 +7,8 @@ import { type ConditionCode, CONDITIONS } from "#model/conditions/declarations.t
 import { errorText, PatinaError } from "#base/errors.ts";
 import { LEVELS, type Logger, type LogLevel, type LogLevelCell } from "#base/logger.ts";
 import type { MetricLabels, MetricSlots, MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
-import type { RelayNotice } from "../../../watchdog/relay-messages.ts";
+import { BoundListeners } from "#watchdog/bound-listeners.ts";
+import type { RelayNotice } from "#watchdog/relay-messages.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { RELAY_METRICS } from "../../relay/host/metrics.ts";
 import {

@@ -1,9 +1,9 @@
 /** Sends a relay process's beats, log lines and other messages to its supervisor, without ever blocking. */
 import { CONDITIONS } from "#model/conditions/declarations.ts";
 import { createLogger, type Logger, type LogLevel, type LogLevelCell } from "#base/logger.ts";
-import { RELAY_BEAT_MS, type RelayEvent } from "../../../watchdog/relay-messages.ts";
-import { conditionWriter } from "../../../watchdog/process-conditions.ts";
-import { writeLogLine } from "../../../watchdog/write-line.ts";
+import { RELAY_BEAT_MS, type RelayEvent } from "#watchdog/relay-messages.ts";
+import { conditionWriter } from "#watchdog/process-conditions.ts";
+import { writeLogLine } from "#watchdog/write-line.ts";
 
 export class SupervisorLink {
   #unsent = 0;

@@ -5,7 +5,7 @@
  */
 import { dirname, join } from "node:path";
 import type { Logger } from "#base/logger.ts";
-import { cancelCollection } from "../../../replica/database/tombstone-collection.ts";
+import { cancelCollection } from "#replica/database/tombstone-collection.ts";
 import {
   databaseFileId,
   dropSubscriptions,
@@ -13,7 +13,7 @@ import {
   restorePrevious,
   replacedPath,
   activateStaged,
-} from "../../../replica/database/staged-database.ts";
+} from "#replica/database/staged-database.ts";
 import type { EffectiveConfig } from "../effective-config.ts";
 
 export class DatabaseChange {

@@ -8,7 +8,7 @@ import {
   MetricSlots,
   type MetricSlotsPlan,
 } from "#base/shared-memory/metric-slots.ts";
-import { REPLICA_METRICS } from "../../../replica/metrics.ts";
+import { REPLICA_METRICS } from "#replica/metrics.ts";
 import { SERVICE_METRICS } from "../../control/services.ts";
 
 /**

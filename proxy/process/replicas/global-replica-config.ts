@@ -5,7 +5,7 @@
  */
 import { dirname, join } from "node:path";
 import { assert } from "#base/errors.ts";
-import { globalApiOf } from "../../../replica/api/api-access.ts";
+import { globalApiOf } from "#replica/api/api-access.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { GLOBAL_SCHEMA } from "./schema-sources.ts";
 

@@ -11,9 +11,9 @@ import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts"
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots, MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { isStoreClosed } from "../../../replica/store/errors.ts";
-import type { BlamedChangeset } from "../../../routing/quarantine/quarantine.ts";
-import type { Watchdog } from "../../../watchdog/watchdog.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
+import type { BlamedChangeset } from "#routing/quarantine/quarantine.ts";
+import type { Watchdog } from "#watchdog/watchdog.ts";
 import type { GlobalConfig } from "../../config/global-section.ts";
 import type { RestartPlan, RestartPolicy } from "../../threads/core/restart-state.ts";
 import { SupervisedThread, type FailureCause } from "../../threads/supervised-thread.ts";

@@ -8,8 +8,8 @@
  * edges that stay down.
  */
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import type { ReplicaIdentityConfig } from "../../../replica/config.ts";
-import type { ActorId, Statement } from "../../../replica/types.ts";
+import type { ReplicaIdentityConfig } from "#replica/config.ts";
+import type { ActorId, Statement } from "#replica/types.ts";
 import type { GlobalConfig } from "../../config/global-section.ts";
 import type { ReplicaThreadEvent } from "../threads/messages.ts";
 

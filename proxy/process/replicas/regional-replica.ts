@@ -11,7 +11,7 @@
  */
 import { PatinaError, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { Watchdog } from "../../../watchdog/watchdog.ts";
+import type { Watchdog } from "#watchdog/watchdog.ts";
 import type { RestartPolicy } from "../../threads/core/restart-state.ts";
 import {
   SupervisedThread,

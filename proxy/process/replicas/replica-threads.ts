@@ -10,16 +10,16 @@ import type { MessagePort, Worker } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { detachLoop } from "../../../watchdog/attach-loop.ts";
-import { smallHeap } from "../../../watchdog/thread-heap.ts";
-import { CheckpointScheduler } from "../../../replica/checkpoints/checkpoint-scheduler.ts";
-import { StoreFaultWatch } from "../../../replica/store/store-fault.ts";
+import { detachLoop } from "#watchdog/attach-loop.ts";
+import { smallHeap } from "#watchdog/thread-heap.ts";
+import { CheckpointScheduler } from "#replica/checkpoints/checkpoint-scheduler.ts";
+import { StoreFaultWatch } from "#replica/store/store-fault.ts";
 import {
   startStore,
   STORE_WORKER_OPTIONS,
   type StoreThread,
-} from "../../../replica/store/thread/store-thread.ts";
-import type { VersionName } from "../../../replica/replica.ts";
+} from "#replica/store/thread/store-thread.ts";
+import type { VersionName } from "#replica/replica.ts";
 import type { DatabaseChange } from "./database-change.ts";
 import { readSchemaFiles } from "./schema-sources.ts";
 import { transactionMsOf } from "../watched-loops.ts";

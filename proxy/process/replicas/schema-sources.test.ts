@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { readSchema } from "../../../replica/store/schema/schema-files.ts";
+import { readSchema } from "#replica/store/schema/schema-files.ts";
 import { GLOBAL_SCHEMA, readSchemaFiles } from "./schema-sources.ts";
 
 test("the hostnames table has the same columns and index in the global cluster", () => {

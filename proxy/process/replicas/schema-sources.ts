@@ -2,7 +2,7 @@
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { readSchemaFolder } from "../../../replica/database/schema-folder.ts";
+import { readSchemaFolder } from "#replica/database/schema-folder.ts";
 import { SERVICE_TABLES } from "../../control/services.ts";
 
 /** A schema file's name, as shown in messages, and its SQL. */

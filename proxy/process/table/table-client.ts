@@ -5,11 +5,11 @@
 import { Worker, type MessagePort } from "node:worker_threads";
 import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
-import { smallHeap } from "../../../watchdog/thread-heap.ts";
-import type { Statement } from "../../../replica/types.ts";
+import { smallHeap } from "#watchdog/thread-heap.ts";
+import type { Statement } from "#replica/types.ts";
 import type { TableQuery } from "../../table-builder/edge-query.ts";
-import type { WakeRequest } from "../../../routing/autostart/autostart-client.ts";
-import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
+import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
+import type { QuarantineState } from "#routing/quarantine/quarantine.ts";
 import type { FirstTable } from "../../table-builder/saved-table/first-table.ts";
 import type { TableInit } from "../../table-builder/table-worker.ts";
 import type { TableUpdate } from "../../data-plane/updates.ts";

@@ -1,8 +1,8 @@
 import { MessageChannel } from "node:worker_threads";
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { storeError } from "../../../replica/store/errors.ts";
-import { NO_QUARANTINE } from "../../../routing/quarantine/quarantine.ts";
+import { storeError } from "#replica/store/errors.ts";
+import { NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
 import { TableEndedError } from "./table-client.ts";
 import { TableReplacement, type TableThread } from "./table-replacement.ts";
 

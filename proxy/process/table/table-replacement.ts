@@ -11,11 +11,11 @@ import type { MessagePort } from "node:worker_threads";
 import { evictOldest } from "#base/bounded-map.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isStoreClosed } from "../../../replica/store/errors.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
 import type { TableQuery } from "../../table-builder/edge-query.ts";
-import type { WakeRequest } from "../../../routing/autostart/autostart-client.ts";
-import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
-import type { Watchdog } from "../../../watchdog/watchdog.ts";
+import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
+import type { QuarantineState } from "#routing/quarantine/quarantine.ts";
+import type { Watchdog } from "#watchdog/watchdog.ts";
 import type { SavedTable } from "../../table-builder/saved-table/table-file.ts";
 import {
   ignoreThreadExit,

@@ -4,8 +4,8 @@
  */
 import type { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { NO_QUARANTINE } from "../../../routing/quarantine/quarantine.ts";
-import type { Watchdog } from "../../../watchdog/watchdog.ts";
+import { NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
+import type { Watchdog } from "#watchdog/watchdog.ts";
 import { loadFirstImage } from "../../table-builder/saved-table/first-image.ts";
 import type { QuarantineStore } from "../../table-builder/quarantine/quarantine-store.ts";
 import type { SharedState } from "../shared-state.ts";

@@ -6,7 +6,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { attachLoop } from "../../../watchdog/attach-loop.ts";
+import { attachLoop } from "#watchdog/attach-loop.ts";
 import { DataPlane } from "../../data-plane/data-plane.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { runWarmUp } from "../warm-up/run-warm-up.ts";

@@ -7,7 +7,7 @@ import { closeSync, fstatSync, openSync } from "node:fs";
 import type { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { socketsAddonPath } from "../../../scripts/setup/paths.js";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
 import { ApiSockets } from "../inherited-fds.ts";
 import { shareAddonPath } from "../shared-addon.ts";
 import { DataPlaneThreads, type DataPlaneThreadPlan } from "./data-plane-threads.ts";

@@ -2,7 +2,7 @@
 import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { EdgeQuery, ResultOf } from "../../table-builder/edge-query.ts";
-import type { TableOmissions } from "../../../replica/types.ts";
+import type { TableOmissions } from "#replica/types.ts";
 import type { ReplicaThreadEvent } from "./messages.ts";
 
 /**

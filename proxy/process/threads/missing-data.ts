@@ -1,5 +1,5 @@
 /** Keeps a new agent unready until it has the cluster's data, so that an autoscaler keeps the last copy. */
-import type { Replica } from "../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 
 interface MissingDataOptions {
   /**

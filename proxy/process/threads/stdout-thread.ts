@@ -4,7 +4,7 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
-import { writeLines } from "../../../watchdog/log/write-lines.ts";
+import { writeLines } from "#watchdog/log/write-lines.ts";
 import type { CounterIncrement } from "../output-thread.ts";
 import type { StdoutThreadData } from "../request-outputs.ts";
 

@@ -3,15 +3,15 @@
  * changeset (replicated transaction) that it merges, so that a stall report can name it.
  */
 import { workerData } from "node:worker_threads";
-import { attachLoop } from "../../../watchdog/attach-loop.ts";
-import { RequestLoadReader } from "../../../watchdog/request-load.ts";
+import { attachLoop } from "#watchdog/attach-loop.ts";
+import { RequestLoadReader } from "#watchdog/request-load.ts";
 import { noteChangeset } from "../../threads/breadcrumbs.ts";
 import { changesetFault } from "../../data-plane/fault.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { StoreThreadData } from "./messages.ts";
 import { receiveWorkerData } from "./preloaded-thread.ts";
 
-const loadStore = () => import("../../../replica/store/thread/store-worker.ts");
+const loadStore = () => import("#replica/store/thread/store-worker.ts");
 await receiveWorkerData(loadStore);
 const { beat: plan, fault } = workerData as StoreThreadData;
 const loop = attachLoop(plan);

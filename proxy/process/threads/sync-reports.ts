@@ -1,5 +1,5 @@
 /** Reports whether a replica's first sync can advance, so that readiness waits only while it does. */
-import type { Replica } from "../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 
 /** Reports immediately, and then each change until `synced` resolves. */
 export function reportSyncable(

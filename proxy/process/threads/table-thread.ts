@@ -8,11 +8,11 @@ import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { isStoreClosed } from "../../../replica/store/errors.ts";
-import { StoreClient } from "../../../replica/store/thread/store-client.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
+import { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { ResultOf, TableQuery } from "../../table-builder/edge-query.ts";
-import { attachCells, NextTable } from "../../../routing/table/shared-table.ts";
-import { attachLoop } from "../../../watchdog/attach-loop.ts";
+import { attachCells, NextTable } from "#routing/table/shared-table.ts";
+import { attachLoop } from "#watchdog/attach-loop.ts";
 import { lacksSettings } from "../../table-builder/settings-view.ts";
 import { explainRoute, listRoutes, lookUp } from "../../table-builder/admin-answers.ts";
 import { withLiveFilters } from "../../table-builder/request-explanation.ts";
@@ -30,7 +30,7 @@ import type {
   TableCommand,
   TableThreadEvent,
 } from "../../table-builder/table-messages.ts";
-import { GLOBAL_TABLES, tableRowsOf } from "../../../routing/regions/global-rows.ts";
+import { GLOBAL_TABLES, tableRowsOf } from "#routing/regions/global-rows.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { TableSource } from "../../table-builder/route-builder.ts";
 import type { TableThreadData } from "./messages.ts";

@@ -4,7 +4,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { LEVELS, type Logger, type LogLevel, type LogLevelCell } from "#base/logger.ts";
-import { createAlertingLog } from "../../../watchdog/alerting-log.ts";
+import { createAlertingLog } from "#watchdog/alerting-log.ts";
 
 /** Returns a logger for the named thread. Alerts are also sent to the supervisor. */
 export function createThreadLog(level: LogLevelCell, thread: string): Logger {

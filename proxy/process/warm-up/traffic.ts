@@ -8,7 +8,7 @@
 import { once } from "node:events";
 import { connect as connectTcp, createServer, type AddressInfo, type Socket } from "node:net";
 import { connect as connectTls, createSecureContext, type SecureContext } from "node:tls";
-import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
+import { BoundListeners } from "#watchdog/bound-listeners.ts";
 import { FLAG, FRAME, PREFACE } from "../../http2/core/frames.ts";
 
 export const LOOPBACK = "127.0.0.1";

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
+import { BoundListeners } from "#watchdog/bound-listeners.ts";
 import { configFile } from "../../config/config.ts";
 import { runWarmUp } from "./run-warm-up.ts";
 

@@ -2,7 +2,7 @@
  * An edge's connection to a host's relay, from the TCP connect until it carries a session. A probe
  * uses the one-request mode instead, which `protocol.ts` describes.
  */
-import type { Place } from "../../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import { KEEPALIVE_SECONDS } from "../../sockets/keepalive.ts";
 import type { Sockets } from "../../sockets/types.ts";

@@ -3,7 +3,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { errorCode } from "#base/errors.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
-import type { OwnBridge } from "../../../routing/types.ts";
+import type { OwnBridge } from "#routing/types.ts";
 import { isBridge, type Link, readHostNetwork, readRoutedNetworks } from "./host-network.ts";
 
 interface Port {

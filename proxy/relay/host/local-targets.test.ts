@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { parseServicePlace } from "../../../routing/table/service-place.ts";
-import { parseAddress } from "../../../routing/table/table-rows.ts";
+import { parseServicePlace } from "#routing/table/service-place.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
 import { configFile } from "../../config/config.ts";
 import { parseRoutes } from "./host-network.ts";
 import { LocalTargets } from "./local-targets.ts";

@@ -5,7 +5,7 @@ import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
-import type { Place } from "../../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { acceptsRestrictedHosts, type Mode } from "../../config/host-role.ts";
 import { openFilesMax } from "../../listeners/host-limits.ts";

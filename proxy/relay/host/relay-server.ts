@@ -4,7 +4,7 @@ import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { Place } from "../../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { WINDOW_UNIT_BYTES } from "../../http2/window-lease.ts";
 import { clientAddress } from "../../sockets/core/client-address.ts";
 import { ConnectionGate } from "../../sockets/core/connection-gate.ts";

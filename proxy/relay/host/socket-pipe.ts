@@ -1,5 +1,5 @@
 /** Copies bytes between an accepted connection and a local service, with backpressure and half-close. */
-import type { Place } from "../../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import { HandleSocket } from "../../sockets/handle-socket.ts";
 import { SocketBridge } from "../../sockets/socket-bridge.ts";
 import type { Sockets } from "../../sockets/types.ts";

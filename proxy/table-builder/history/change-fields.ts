@@ -5,7 +5,7 @@ import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { HistoryEntry } from "../views/view-schemas.ts";
-import type { ImageRow } from "../../../routing/types.ts";
+import type { ImageRow } from "#routing/types.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { settingText, truncate } from "../views/setting-text.ts";
 

@@ -9,10 +9,10 @@ import type { RuleLoss } from "#model/rows/lost-rules.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#model/settings/long-settings.ts";
 import { appOfRow, parseAppRowId } from "#model/rows/app-rows.ts";
 import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
-import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
-import type { RoutingTable } from "../../../routing/routing-table.ts";
-import { imageOf } from "../../../routing/table/table-rows.ts";
-import type { ImageRow, RowChange } from "../../../routing/types.ts";
+import { isGatewayApp, REGION_APPS } from "#routing/regions/global-rows.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import { imageOf } from "#routing/table/table-rows.ts";
+import type { ImageRow, RowChange } from "#routing/types.ts";
 import { compareProtection, type ProtectionContext } from "../../filters/protection-changes.ts";
 import { truncate } from "../views/setting-text.ts";
 import {

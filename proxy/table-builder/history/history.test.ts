@@ -6,15 +6,9 @@ import { BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { createLogger } from "#base/logger.ts";
 import type { HistoryQuery } from "../views/view-queries.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import {
-  hostnameRow,
-  machineRows,
-  rowOf,
-  rowsEvent,
-  settingsRow,
-} from "../../../routing/rows-fixture.ts";
-import type { RowChange } from "../../../routing/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import type { RowChange } from "#routing/types.ts";
 import { ChangeRecorder } from "./change-recorder.ts";
 import { HistoryFile } from "./history-file.ts";
 

@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { NO_QUARANTINE } from "../../../routing/quarantine/quarantine.ts";
+import { NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
 import { readQuarantine, writeQuarantine } from "./quarantine-file.ts";
 
 test("the quarantine file stores the processed stall reports under the key that released versions use", async () => {

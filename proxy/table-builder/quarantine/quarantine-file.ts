@@ -10,9 +10,9 @@ import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { readStateFileSync } from "#base/state-file.ts";
-import { NO_QUARANTINE, type QuarantineState } from "../../../routing/quarantine/quarantine.ts";
-import { areChangesets, readState } from "../../../routing/quarantine/quarantine-state.ts";
-import { listStalls } from "../../../watchdog/stall-files.ts";
+import { NO_QUARANTINE, type QuarantineState } from "#routing/quarantine/quarantine.ts";
+import { areChangesets, readState } from "#routing/quarantine/quarantine-state.ts";
+import { listStalls } from "#watchdog/stall-files.ts";
 import { REPLICA_LOOPS } from "../../threads/replica-loops.ts";
 
 /**

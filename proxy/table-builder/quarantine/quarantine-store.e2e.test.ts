@@ -13,8 +13,8 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { newStallId, stallFile, writeStall } from "../../../watchdog/stall-files.ts";
-import type { StallReport } from "../../../watchdog/types.ts";
+import { newStallId, stallFile, writeStall } from "#watchdog/stall-files.ts";
+import type { StallReport } from "#watchdog/types.ts";
 import { PROXY_METRICS } from "../../data-plane/metrics.ts";
 import { QuarantineStore } from "./quarantine-store.ts";
 

@@ -17,11 +17,11 @@ import {
   type QuarantineEvent,
   type QuarantineState,
   type Suspect,
-} from "../../../routing/quarantine/quarantine.ts";
-import { readImages, readSuspect } from "../../../routing/quarantine/quarantine-state.ts";
-import { DiskState } from "../../../watchdog/disk-state.ts";
-import { listStallsAsync, readStallAsync, stallFile } from "../../../watchdog/stall-files.ts";
-import type { StallReport } from "../../../watchdog/types.ts";
+} from "#routing/quarantine/quarantine.ts";
+import { readImages, readSuspect } from "#routing/quarantine/quarantine-state.ts";
+import { DiskState } from "#watchdog/disk-state.ts";
+import { listStallsAsync, readStallAsync, stallFile } from "#watchdog/stall-files.ts";
+import type { StallReport } from "#watchdog/types.ts";
 import { readQuarantine, writeQuarantine } from "./quarantine-file.ts";
 
 interface QuarantineStoreOptions {

@@ -1,8 +1,8 @@
 /** Reads the pages of the global database that a region's publisher compares with its own rows. */
-import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import { ownerOf, REGION_APPS } from "../../../routing/regions/global-rows.ts";
-import type { GlobalPage, GlobalQuery } from "../../../routing/regions/region-comparison.ts";
-import type { TableRow } from "../../../routing/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { ownerOf, REGION_APPS } from "#routing/regions/global-rows.ts";
+import type { GlobalPage, GlobalQuery } from "#routing/regions/region-comparison.ts";
+import type { TableRow } from "#routing/types.ts";
 
 export type GlobalStore = Pick<StoreClient, "select">;
 

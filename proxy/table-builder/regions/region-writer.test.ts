@@ -8,18 +8,12 @@ import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { type Guard, guardColumn, guardToId } from "#model/rows/route-guards.ts";
-import { withNamesInFile } from "../../../replica/store/schema/own-tables.ts";
-import type { SqlValue, Statement } from "../../../replica/types.ts";
-import { GLOBAL_TABLES, tableRowsOf } from "../../../routing/regions/global-rows.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import {
-  hostnameRow,
-  machineRows,
-  rowOf,
-  rowsEvent,
-  settingsRow,
-} from "../../../routing/rows-fixture.ts";
-import type { Candidate, RowChange } from "../../../routing/types.ts";
+import { withNamesInFile } from "#replica/store/schema/own-tables.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
+import { GLOBAL_TABLES, tableRowsOf } from "#routing/regions/global-rows.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import type { Candidate, RowChange } from "#routing/types.ts";
 import { RegionWriter } from "./region-writer.ts";
 
 test("RegionWriter logs both region names and the config key when edges of one cluster disagree on the region", async () => {

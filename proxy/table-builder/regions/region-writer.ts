@@ -7,22 +7,17 @@ import { raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import { isStoreClosed } from "../../../replica/store/errors.ts";
-import type { RowChange, Statement } from "../../../replica/types.ts";
-import { ownerOf, REGION_APPS, ROOM } from "../../../routing/regions/global-rows.ts";
-import type { GlobalPage, GlobalQuery } from "../../../routing/regions/region-comparison.ts";
-import {
-  idOfKey,
-  type NameKey,
-  type NameRow,
-  subjectOf,
-} from "../../../routing/regions/region-names.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
+import type { RowChange, Statement } from "#replica/types.ts";
+import { ownerOf, REGION_APPS, ROOM } from "#routing/regions/global-rows.ts";
+import type { GlobalPage, GlobalQuery } from "#routing/regions/region-comparison.ts";
+import { idOfKey, type NameKey, type NameRow, subjectOf } from "#routing/regions/region-names.ts";
 import {
   RegionSummary,
   type SummaryOutput,
   type SummarisedTable,
-} from "../../../routing/regions/region-summary.ts";
-import type { StreamNumber } from "../../../routing/types.ts";
+} from "#routing/regions/region-summary.ts";
+import type { StreamNumber } from "#routing/types.ts";
 import { type GlobalStore, readGlobalPage } from "./global-pages.ts";
 
 interface RegionWriterOptions {

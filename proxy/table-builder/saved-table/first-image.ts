@@ -5,8 +5,8 @@
 import { existsSync } from "node:fs";
 import { renameDamaged } from "#base/atomic-file.ts";
 import type { Logger } from "#base/logger.ts";
-import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
-import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
+import { isAwaitingSnapshot } from "#replica/database/join-files.ts";
+import type { SharedTablePlan } from "#routing/table/shared-table.ts";
 import type { RoutingConfig } from "../../config/routing-section.ts";
 import { guardsKey } from "../routing-guards.ts";
 import { loadTableImage, tableFileOf, type SavedTable } from "./table-file.ts";

@@ -1,5 +1,5 @@
 /** Loads the initial routing table from the database, if there is no usable memory image. */
-import { isJoining } from "../../../replica/database/join-files.ts";
+import { isJoining } from "#replica/database/join-files.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { readSourceBatches } from "../stream/source-batches.ts";
 import { mayLoad, type FirstTableOptions } from "./first-image.ts";

@@ -6,20 +6,14 @@ import { afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { guardColumn, guardToId } from "#model/rows/route-guards.ts";
-import { NO_QUARANTINE } from "../../../routing/quarantine/quarantine.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import {
-  hostnameRow,
-  machineRows,
-  rowOf,
-  rowsEvent,
-  settingsRow,
-} from "../../../routing/rows-fixture.ts";
-import { allocateSharedTable, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
-import type { RowChange, StreamNumber } from "../../../routing/types.ts";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
-import { allocateLoops } from "../../../watchdog/core/shared-layout.ts";
-import { attachLoop } from "../../../watchdog/watchdog.ts";
+import { NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import { allocateSharedTable, type SharedTablePlan } from "#routing/table/shared-table.ts";
+import type { RowChange, StreamNumber } from "#routing/types.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
+import { allocateLoops } from "#watchdog/core/shared-layout.ts";
+import { attachLoop } from "#watchdog/watchdog.ts";
 import { configFile } from "../../config/config.ts";
 import { PROXY_METRICS } from "../../data-plane/metrics.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";

@@ -6,9 +6,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import { afterAll, expect, test } from "vitest";
-import type { RowChange, SqlValue } from "../../../replica/types.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import { allocateSharedTable, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
+import type { RowChange, SqlValue } from "#replica/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { allocateSharedTable, type SharedTablePlan } from "#routing/table/shared-table.ts";
 import { loadTableImage, saveTableImage, type SavedTable } from "./table-file.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-table-file-"));

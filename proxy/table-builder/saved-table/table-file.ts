@@ -26,13 +26,13 @@ import { crc32 } from "node:zlib";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText, fallbackOn } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/result.ts";
-import type { Watermark } from "../../../replica/types.ts";
-import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
+import type { Watermark } from "#replica/types.ts";
+import type { SharedTablePlan } from "#routing/table/shared-table.ts";
 import {
   ImageLoad,
   type ImageMetadata,
   type TableImage,
-} from "../../../routing/table/memory/table-image.ts";
+} from "#routing/table/memory/table-image.ts";
 import { applyDifferences, decodeDelta, encodeDelta, findDifferences } from "./table-delta.ts";
 import type { Tightened } from "./tightened-rows.ts";
 

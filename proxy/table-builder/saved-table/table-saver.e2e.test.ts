@@ -11,10 +11,10 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import { hostnameRow, machineRows, rowsEvent, settingsRow } from "../../../routing/rows-fixture.ts";
-import { allocateSharedTable } from "../../../routing/table/shared-table.ts";
-import type { RowChange } from "../../../routing/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import { allocateSharedTable } from "#routing/table/shared-table.ts";
+import type { RowChange } from "#routing/types.ts";
 import { loadTableImage } from "./table-file.ts";
 import { TableSaver } from "./table-saver.ts";
 

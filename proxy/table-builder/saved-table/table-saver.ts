@@ -13,7 +13,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { withinLimit } from "#base/time-limit.ts";
-import { isAwaitingSnapshot, isJoining } from "../../../replica/database/join-files.ts";
+import { isAwaitingSnapshot, isJoining } from "#replica/database/join-files.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableDelta, saveTableImage, tableFileOf } from "./table-file.ts";
 import type { TightenedRows } from "./tightened-rows.ts";

@@ -8,9 +8,9 @@ import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
 import { SHORT_LENGTH_MAX } from "#model/settings/long-settings.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { RoutingTable } from "../../../routing/routing-table.ts";
-import { imageOf } from "../../../routing/table/table-rows.ts";
-import type { ImageRow, RowChange } from "../../../routing/types.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import { imageOf } from "#routing/table/table-rows.ts";
+import type { ImageRow, RowChange } from "#routing/types.ts";
 import { compareProtection } from "../../filters/protection-changes.ts";
 import { settingsColumnOf } from "../settings-view.ts";
 

@@ -4,8 +4,8 @@
  * reset, which looks up the writer of each row and copies the row between threads.
  */
 import { setImmediate as nextIteration } from "node:timers/promises";
-import type { TableSnapshot } from "../../../replica/database/table-snapshot.ts";
-import type { ChangeStreamEvent, Watermark } from "../../../replica/types.ts";
+import type { TableSnapshot } from "#replica/database/table-snapshot.ts";
+import type { ChangeStreamEvent, Watermark } from "#replica/types.ts";
 
 /**
  * Returns the events of a change stream reset. The rows come from `batches`, and everything after them

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import type { ChangeStreamEvent, RowChange } from "../../../replica/types.ts";
+import type { ChangeStreamEvent, RowChange } from "#replica/types.ts";
 import { RebuildHold, rebuildMarkerOf } from "./rebuild-hold.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-hold-"));

@@ -7,8 +7,8 @@
  */
 import { existsSync, rmSync } from "node:fs";
 import type { Logger } from "#base/logger.ts";
-import type { ChangeStreamEvent } from "../../../replica/types.ts";
-import { GenerationHold, type TableInUse } from "../../../routing/table/generation-hold.ts";
+import type { ChangeStreamEvent } from "#replica/types.ts";
+import { GenerationHold, type TableInUse } from "#routing/table/generation-hold.ts";
 
 /** Returns the path of the marker file that exists during a replica rebuild. */
 export function rebuildMarkerOf(databasePath: string): string {

@@ -1,5 +1,5 @@
 /** Reads all rows of one of the routing table's sources directly from its database file. */
-import { readTableBatches } from "../../../replica/database/table-snapshot.ts";
+import { readTableBatches } from "#replica/database/table-snapshot.ts";
 import { LOAD_ORDER, LOADED_COLUMNS } from "./routing-tables.ts";
 
 /** Without `tables`, the source is a region's replica. See `readTableBatches`. */

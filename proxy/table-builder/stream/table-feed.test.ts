@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import type { RowChange } from "../../../replica/types.ts";
-import { NO_QUARANTINE, type QuarantineState } from "../../../routing/quarantine/quarantine.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
-import { allocateLoops } from "../../../watchdog/core/shared-layout.ts";
+import type { RowChange } from "#replica/types.ts";
+import { NO_QUARANTINE, type QuarantineState } from "#routing/quarantine/quarantine.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { LoopBeat } from "#watchdog/core/loop-beat.ts";
+import { allocateLoops } from "#watchdog/core/shared-layout.ts";
 import { PROXY_METRICS } from "../../data-plane/metrics.ts";
 import { TableFeed } from "./table-feed.ts";
 

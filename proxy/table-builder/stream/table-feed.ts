@@ -5,12 +5,12 @@
 import { assert } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import type { ChangeStreamEvent, Watermark } from "../../../replica/types.ts";
-import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
-import { QuarantineGate } from "../../../routing/quarantine/quarantine-gate.ts";
-import type { RoutingTable } from "../../../routing/routing-table.ts";
-import type { RowChange, StreamNumber } from "../../../routing/types.ts";
-import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
+import type { ChangeStreamEvent, Watermark } from "#replica/types.ts";
+import type { QuarantineState } from "#routing/quarantine/quarantine.ts";
+import { QuarantineGate } from "#routing/quarantine/quarantine-gate.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import type { RowChange, StreamNumber } from "#routing/types.ts";
+import type { LoopBeat } from "#watchdog/core/loop-beat.ts";
 
 interface TableFeedOptions {
   readonly table: RoutingTable;

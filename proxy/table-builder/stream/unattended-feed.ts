@@ -6,11 +6,11 @@
  * position and disables machines, services and hostnames that go down, until the new table thread
  * takes over.
  */
-import type { ChangeStreamEvent } from "../../../replica/types.ts";
-import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
-import type { StreamNumber } from "../../../routing/types.ts";
-import { UnattendedTable } from "../../../routing/table/unattended-table.ts";
+import type { ChangeStreamEvent } from "#replica/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { SharedTablePlan } from "#routing/table/shared-table.ts";
+import type { StreamNumber } from "#routing/types.ts";
+import { UnattendedTable } from "#routing/table/unattended-table.ts";
 import { DOWN_TABLES } from "./routing-tables.ts";
 
 export class UnattendedFeed {

@@ -2,10 +2,10 @@
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { placeText } from "#model/rows/service-via.ts";
 import type { AppMachine, AppMachines } from "./view-schemas.ts";
-import { admitsVersion, type Steering } from "../../../routing/pick/steering.ts";
-import type { RoutingTable } from "../../../routing/routing-table.ts";
-import type { Destination } from "../../../routing/rules/split.ts";
-import type { CandidateView } from "../../../routing/types.ts";
+import { admitsVersion, type Steering } from "#routing/pick/steering.ts";
+import type { RoutingTable } from "#routing/routing-table.ts";
+import type { Destination } from "#routing/rules/split.ts";
+import type { CandidateView } from "#routing/types.ts";
 import { shownRttMs, steerByRegion } from "../settings-view.ts";
 import { explainShares, type TrafficShare } from "./traffic-shares.ts";
 

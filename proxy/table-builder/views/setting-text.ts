@@ -1,7 +1,7 @@
 /** Formats app settings and routing rules for display, without the secrets that they can contain. */
 import type { AppRule } from "./view-schemas.ts";
-import { describeEffects, effectsOf } from "../../../routing/rules/rule-effects.ts";
-import type { Rule, RuleMatch } from "../../../routing/rules/rule-settings.ts";
+import { describeEffects, effectsOf } from "#routing/rules/rule-effects.ts";
+import type { Rule, RuleMatch } from "#routing/rules/rule-settings.ts";
 import { redactSetting } from "../../filters/redacted-settings.ts";
 
 /**

@@ -1,14 +1,8 @@
 import { expect, test } from "vitest";
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import {
-  hostnameRow,
-  machineRows,
-  rowOf,
-  rowsEvent,
-  settingsRow,
-} from "../../../routing/rows-fixture.ts";
-import type { RowChange } from "../../../routing/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import type { RowChange } from "#routing/types.ts";
 import { viewMachines, viewOf, viewRoute, viewSettings, type ViewContext } from "./table-views.ts";
 import { settingText } from "./setting-text.ts";
 import { readRequest } from "./typed-request.ts";

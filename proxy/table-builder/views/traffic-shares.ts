@@ -1,6 +1,6 @@
 /** Explains each candidate's share of this edge's recent requests, for `patina explain` and the dashboard. */
-import { isUsable } from "../../../routing/pick/explanation.ts";
-import { isEquallyNear } from "../../../routing/pick/pick.ts";
+import { isUsable } from "#routing/pick/explanation.ts";
+import { isEquallyNear } from "#routing/pick/pick.ts";
 import type { SteeredExplanation } from "../settings-view.ts";
 import type { AppMachine } from "./view-schemas.ts";
 

@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import { domainToASCII } from "node:url";
 import { PatinaError } from "#base/errors.ts";
 import type { TypedRequest } from "./view-queries.ts";
-import type { ExplainedRequest } from "../../../replica/types.ts";
+import type { ExplainedRequest } from "#replica/types.ts";
 
 /** `typed` is a hostname or a URL. Its path is not normalized, because the edge's handling is of interest. */
 export function readRequest(

@@ -3,7 +3,7 @@
  * in Unix milliseconds. Only the OpenAPI document loads the schemas. Other code must import only their types.
  */
 import { z } from "zod";
-import type { JsonOf } from "../../../replica/api/api-description.ts";
+import type { JsonOf } from "#replica/api/api-description.ts";
 
 export const AppRule = z.object({
   name: z.string().nullable(),

@@ -2,7 +2,7 @@
  * Tests the subscription and update streams over HTTP, and the health and table statistics routes.
  */
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import { ApiFixture, type ApiFixtureOptions, type LineReader } from "../api-fixture.ts";
 
 const HEALTH = { gaps: 2, members: 4, p99LagSeconds: 1.5, queueSize: 10 };

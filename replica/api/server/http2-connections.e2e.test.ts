@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { untilTrue } from "../../../tests/support/request-fixture.ts";
+import { untilTrue } from "#tests/support/request-fixture.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import * as fc from "fast-check";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A } from "#tests/support/wire-fixtures.ts";
 import type { ColumnChange, FullChangeset } from "../../types.ts";
 import { Brake, BRAKE_DEFAULTS, type BrakeConfig, type Released } from "./brake.ts";
 import { Brakes } from "./brakes.ts";

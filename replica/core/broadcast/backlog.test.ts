@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A } from "#tests/support/wire-fixtures.ts";
 import { Backlog } from "./backlog.ts";
 import type { BroadcastEntry } from "./backlog.ts";
 

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A } from "#tests/support/wire-fixtures.ts";
 import type { ColumnChange, FullChangeset } from "../../types.ts";
 import { decodeUniPayload, encodeBroadcast } from "../wire/uni-payload.ts";
 import { Broadcast } from "./broadcast.ts";

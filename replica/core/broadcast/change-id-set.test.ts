@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ACTOR_A, ACTOR_B } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import type { ChangeId } from "../wire/types.ts";
 import { ChangeIdSet } from "./change-id-set.ts";
 

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { hexToBytes, readVectors } from "../../../tests/support/wire-fixtures.ts";
+import { hexToBytes, readVectors } from "#tests/support/wire-fixtures.ts";
 import { decodeUniFrame } from "../wire/uni-payload.ts";
 import { Plumtree } from "./plumtree.ts";
 import { PLUMTREE_CORROSION, type PlumtreeConfig } from "./plumtree-types.ts";

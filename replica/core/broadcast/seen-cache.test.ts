@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ACTOR_A, ACTOR_B } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import type { Changeset } from "../../types.ts";
 import { SeenCache } from "./seen-cache.ts";
 

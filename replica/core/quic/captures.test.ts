@@ -1,7 +1,7 @@
 /** Decodes packets captured from a real Corrosion connection. */
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { bytesToHex, hexToBytes, readVectors } from "../../../tests/support/wire-fixtures.ts";
+import { bytesToHex, hexToBytes, readVectors } from "#tests/support/wire-fixtures.ts";
 import { decodePacket } from "../swim/codec.ts";
 import { FRAME, FrameCursor } from "./frames.ts";
 import {

@@ -1,7 +1,7 @@
 /** Tests the public interface of `Connection` on a simulated network with a virtual clock. */
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
+import { hexToBytes } from "#tests/support/wire-fixtures.ts";
 import type { Connection } from "./connection.ts";
 import { CLEAR_NETWORK, TestNetwork } from "./quic-network-fixture.ts";
 import { STREAM_BROKEN } from "./stream-set.ts";

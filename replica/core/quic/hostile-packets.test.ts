@@ -3,7 +3,7 @@
  * specifies.
  */
 import { expect, test } from "vitest";
-import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
+import { hexToBytes } from "#tests/support/wire-fixtures.ts";
 import {
   finishLongHeader,
   INITIAL,

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
+import { hexToBytes } from "#tests/support/wire-fixtures.ts";
 import {
   expandPacketNumber,
   finishLongHeader,

@@ -7,7 +7,7 @@
  */
 import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { IS_FULL } from "../../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import type { Connection } from "./connection.ts";
 import { TestNetwork, type NetworkFaults, type TestEndpoint } from "./quic-network-fixture.ts";
 

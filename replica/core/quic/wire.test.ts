@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { bytesToHex, hexToBytes } from "../../../tests/support/wire-fixtures.ts";
+import { bytesToHex, hexToBytes } from "#tests/support/wire-fixtures.ts";
 import { UNBOUNDED, varintBytes, WireReader, WireWriter } from "./wire.ts";
 
 test.each([

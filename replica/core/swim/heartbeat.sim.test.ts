@@ -3,7 +3,7 @@
  * quickly and without false positives.
  */
 import { describe, expect, test } from "vitest";
-import { IS_FULL, roundsOf } from "../../../tests/support/rounds.ts";
+import { IS_FULL, roundsOf } from "#tests/support/rounds.ts";
 import { corrosionPreset, type SwimConfig, wanPreset } from "./config.ts";
 import { createWan, falselyAccused, timeCrashes } from "./wan-fixture.ts";
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { IS_FULL } from "../../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { corrosionPreset, lanPreset, type SwimConfig } from "./config.ts";
 import { Network } from "./network-fixture.ts";
 

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { RangeSet } from "#base/range-set.ts";
 import { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
-import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A } from "#tests/support/wire-fixtures.ts";
 import { withhold, type ActorNeeds } from "./needs.ts";
 import { RejectedVersions } from "./rejected-versions.ts";
 

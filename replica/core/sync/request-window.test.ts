@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A } from "#tests/support/wire-fixtures.ts";
 import { ClientSession } from "./client-session.ts";
 import { SYNC_CLIENT_WAN } from "./config.ts";
 import { RequestWindow } from "./request-window.ts";

@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ByteReader } from "#base/bytes/byte-reader.ts";
 import { NIL_ACTOR_ID, actorIdFromBytes, actorIdToBytes, readActorId } from "./actor-id.ts";
-import { ACTOR_A, hexToBytes } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, hexToBytes } from "#tests/support/wire-fixtures.ts";
 
 test("an actor ID converts to and from its 16 bytes in order", () => {
   const bytes = hexToBytes("00112233445566778899aabbccddeeff");

@@ -2,13 +2,8 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { ColumnChange } from "../../types.ts";
 import { chunkVersion, estimateChangeBytes } from "./chunker.ts";
-import {
-  ACTOR_A,
-  TS,
-  changesetFromCapture,
-  readVectors,
-} from "../../../tests/support/wire-fixtures.ts";
-import type { CapturedChangeset } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, TS, changesetFromCapture, readVectors } from "#tests/support/wire-fixtures.ts";
+import type { CapturedChangeset } from "#tests/support/wire-fixtures.ts";
 
 test("chunks cover all sequence numbers without gaps, keep the changes in order and end once the size limit is reached", async () => {
   await fc.assert(

@@ -1,12 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { FullChangeset } from "../../types.ts";
-import {
-  ACTOR_A,
-  changesets,
-  hexToBytes,
-  hostileBytes,
-} from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, changesets, hexToBytes, hostileBytes } from "#tests/support/wire-fixtures.ts";
 import { decodeSyncResponse, encodeChange } from "./changeset-codec.ts";
 import { changeCountOf, EncodedChangeset, decodeSyncResponseLazily } from "./encoded-changeset.ts";
 import { decodeSyncMessage, encodeSyncChangeset } from "./sync-messages.ts";

@@ -2,12 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { SqlValue } from "../../types.ts";
 import { packKey, unpackKey } from "./packed-key.ts";
-import {
-  bytesToHex,
-  hexToBytes,
-  hostileBytes,
-  sqlValues,
-} from "../../../tests/support/wire-fixtures.ts";
+import { bytesToHex, hexToBytes, hostileBytes, sqlValues } from "#tests/support/wire-fixtures.ts";
 
 test.each<[SqlValue[], string]>([
   [[1n], "010901"],

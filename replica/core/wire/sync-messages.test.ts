@@ -22,8 +22,8 @@ import {
   hostileBytes,
   ranges,
   readVectors,
-} from "../../../tests/support/wire-fixtures.ts";
-import type { CapturedChangeset } from "../../../tests/support/wire-fixtures.ts";
+} from "#tests/support/wire-fixtures.ts";
+import type { CapturedChangeset } from "#tests/support/wire-fixtures.ts";
 
 test("every captured sync frame decodes to the expected message and re-encodes to the same bytes", () => {
   const sessions = readVectors<readonly Session[]>("sync.json");

@@ -14,8 +14,8 @@ import {
   hostileBytes,
   ranges,
   readVectors,
-} from "../../../tests/support/wire-fixtures.ts";
-import type { CapturedChangeset } from "../../../tests/support/wire-fixtures.ts";
+} from "#tests/support/wire-fixtures.ts";
+import type { CapturedChangeset } from "#tests/support/wire-fixtures.ts";
 
 test("every captured gossip frame decodes to the expected changeset and re-encodes to the same bytes", () => {
   const vectors = readVectors<readonly GossipVector[]>("broadcast-gossip.json");

@@ -5,7 +5,7 @@
  */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A, ACTOR_B } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import type { BroadcastConfig } from "../../core/broadcast/types.ts";
 import { BRAKE_DEFAULTS } from "../../core/brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "../../core/broadcast/types.ts";

@@ -1,6 +1,6 @@
 import { createSocket, type Socket } from "node:dgram";
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
-import { IS_FULL } from "../../../tests/support/rounds.ts";
+import { http3AddonPath } from "#scripts/setup/paths.js";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { describeTransport, type TransportNetwork } from "./conformance-fixture.ts";
 import type { Transport } from "../../types.ts";
 import { QuicTransport } from "./quic-transport.ts";

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { IS_FULL, roundsOf } from "../../../tests/support/rounds.ts";
+import { IS_FULL, roundsOf } from "#tests/support/rounds.ts";
 import { PlaintextProtection } from "../../core/quic/protection.ts";
 import { alterInitial } from "./initial-packet-fixture.ts";
 import {

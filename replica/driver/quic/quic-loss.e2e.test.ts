@@ -1,7 +1,7 @@
 /** Tests that real connections recover after packet loss and outages. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
-import { until } from "../../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import {
   allModes,
   createTestCertificates,

@@ -3,7 +3,7 @@ import type { Connection } from "@matrixai/quic/native/index.js";
 import { loadTlsBackend } from "./backends/backend-choice.ts";
 import { expect, test, vi } from "vitest";
 import type { PatinaError } from "#base/errors.ts";
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 import type { BiStream } from "../../types.ts";
 import { createCertificateAuthority } from "../certificates/certificates.ts";
 import { pinOf } from "../certificates/key-pin.ts";

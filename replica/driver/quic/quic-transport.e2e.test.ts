@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
-import { IS_FULL } from "../../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import type { BiStream } from "../../types.ts";
 import { createCertificateAuthority } from "../certificates/certificates.ts";
 import {

@@ -1,5 +1,5 @@
 /** Helpers for tests and benchmarks: certificates, and transports that record their events. */
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 import type { ActorId, BiStream, TransportEvents } from "../../types.ts";
 import type { TransportCertificates } from "../certificates/certificate-check.ts";
 import {

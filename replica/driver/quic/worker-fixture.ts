@@ -4,7 +4,7 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 import Database from "better-sqlite3";
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 import { QuicTransport } from "./quic-transport.ts";
 import { createTestCertificates, type Mode } from "./transport-fixture.ts";
 

@@ -1,7 +1,7 @@
 /** Tests `SyncStreams` with in-memory streams, for which the test plays the remote peer. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { PatinaError } from "#base/errors.ts";
-import { ACTOR_A, ACTOR_B } from "../../../tests/support/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "#tests/support/wire-fixtures.ts";
 import type { SyncClientInput } from "../../core/sync/client-types.ts";
 import type { SyncServerInput } from "../../core/sync/sync-server.ts";
 import { encodeChange } from "../../core/wire/changeset-codec.ts";

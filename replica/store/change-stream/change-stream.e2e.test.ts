@@ -2,7 +2,7 @@
 import { MessageChannel } from "node:worker_threads";
 import { afterAll, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { STREAM_LIMITS } from "../../core/change-stream/stream-publisher.ts";
 import type { ChangeStreamEvent, RowChange, Watermark } from "../../types.ts";
 import { readChangeStream } from "./change-stream.ts";

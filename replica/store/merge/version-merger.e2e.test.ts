@@ -1,7 +1,7 @@
 /** Tests tables that can reject a row, with real stores and without a network. */
 import { afterAll, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import type { Store, StoreOptions } from "../store.ts";
 import {
   SMALL_SCHEMA,

@@ -1,5 +1,5 @@
 /** Reproduces the schema change that once made a cluster retransmit an entire table. */
-import { crsqlitePath } from "../../../scripts/setup/paths.js";
+import { crsqlitePath } from "#scripts/setup/paths.js";
 import { renewTriggers } from "../crsqlite/crr-triggers.ts";
 import type { RenewTriggers } from "./schema-apply.ts";
 

@@ -7,7 +7,7 @@
  * row) for the new column in every row.
  */
 import { afterAll, expect, test } from "vitest";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { encodeBroadcast } from "../../core/wire/uni-payload.ts";
 import type { Store, StoreOptions } from "../store.ts";
 import { StoreFolder, TS, actor, apply, copyAll, rowsOf, writeAll } from "../store-fixture.ts";

@@ -6,7 +6,7 @@
 import { afterAll, expect, test } from "vitest";
 import type { Prng } from "#base/prng.ts";
 import { createPrng } from "#base/prng.ts";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { packKey } from "../../core/wire/packed-key.ts";
 import type { ActorId, Changeset, ColumnChange, Statement } from "../../types.ts";
 import type { Store, StoreOptions } from "../store.ts";

@@ -1,7 +1,7 @@
 /** Tests the store's write, merge, sync and schema rules with the real cr-sqlite extension. */
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { packKey } from "../../core/wire/packed-key.ts";
 import { backupDatabase } from "../../database/backup.ts";
 import type { Changeset, ColumnChange, FullChangeset } from "../../types.ts";

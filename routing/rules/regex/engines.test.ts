@@ -3,7 +3,7 @@ import { RE2JS, RE2JSSyntaxException } from "re2js";
 import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
 import { outlineOf } from "#base/text/regex-outline.ts";
-import { roundsOf } from "../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { findGroups } from "./backtracker.ts";
 import { BitStreams, countOperations } from "./bit-streams.ts";
 import { estimateCaptureSteps } from "./capture-cost.ts";

@@ -4,7 +4,7 @@
  * row is applied.
  */
 import { setNewest } from "#base/bounded-map.ts";
-import type { ActorId } from "../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { RowChange } from "../../types.ts";
 import type { HostCells } from "./host-cells.ts";
 import { NODE } from "../memory/layout.ts";

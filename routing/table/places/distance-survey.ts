@@ -11,7 +11,7 @@
  */
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
-import type { ActorId } from "../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { Place, ServicePlace } from "../../types.ts";
 import { takesTraffic } from "../cells/cell-allocator.ts";
 import type { HostStatus } from "../cells/host-status.ts";

@@ -10,7 +10,7 @@
  * saved table has just the resulting distances, in its candidates.
  */
 import { setNewest } from "#base/bounded-map.ts";
-import type { ActorId } from "../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import { guessRttMs } from "../../pick/distance.ts";
 import type { EdgeLocation } from "../../types.ts";
 import type { HostCells } from "../cells/host-cells.ts";

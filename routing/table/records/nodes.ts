@@ -3,7 +3,7 @@
  * refers to it.
  */
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
-import type { ActorId } from "../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { Coordinates } from "../../types.ts";
 import type { NodeRow } from "../table-rows.ts";
 import type { HostCellAllocator } from "../cells/host-cell-allocator.ts";

@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { outputOf } from "../../peers/http2/real-clients.ts";
 import { Http3Client } from "../../peers/http3/clients.ts";

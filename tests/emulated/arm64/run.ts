@@ -2,14 +2,9 @@
  * `npm run test:arm64 [-- hosts|units [VITEST ARGUMENTS]]`: builds the native components for arm64,
  * and runs the end-to-end tests in this directory and the unit tests under qemu.
  */
-import { ensureArm64Emulation } from "../../../scripts/packing/arm64-emulation.js";
-import { runForeground } from "../../../scripts/setup/child.js";
-import {
-  EXIT_SETUP_FAILED,
-  EXIT_USAGE,
-  SetupError,
-  printFailure,
-} from "../../../scripts/setup/report.js";
+import { ensureArm64Emulation } from "#scripts/packing/arm64-emulation.js";
+import { runForeground } from "#scripts/setup/child.js";
+import { EXIT_SETUP_FAILED, EXIT_USAGE, SetupError, printFailure } from "#scripts/setup/report.js";
 
 /** Timeout of a unit test. Emulated code is about ten times slower. */
 const UNIT_TEST_MS_MAX = 1_200_000;

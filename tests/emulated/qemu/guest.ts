@@ -15,7 +15,7 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
 import { text } from "node:stream/consumers";
 import { promisify } from "node:util";
-import { quote } from "../../../scripts/packing/arm64-tools.js";
+import { quote } from "#scripts/packing/arm64-tools.js";
 import { ensureDebianRoot } from "../../support/debian-root.ts";
 import { until } from "../../support/request-fixture.ts";
 

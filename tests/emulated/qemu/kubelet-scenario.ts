@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 import { Cluster, createNetwork } from "../../peers/kubernetes/cluster.ts";
 import { ingress, service, SERVICES } from "../../peers/kubernetes/manifests.ts";
 import { run } from "../../network/lab/namespace.ts";

@@ -7,9 +7,9 @@
 import { rootCertificates } from "node:tls";
 import { PatinaError } from "#base/errors.ts";
 import type { Prng } from "#base/prng.ts";
-import { assertWithinBudgets } from "../../../proxy/control/apps/tokens/setting-budgets.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import { regexCostOf } from "../../../routing/rules/app-regexes.ts";
+import { assertWithinBudgets } from "#proxy/control/apps/tokens/setting-budgets.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { regexCostOf } from "#routing/rules/app-regexes.ts";
 import { BANK_HOSTS } from "./protected-apps.ts";
 import type { Vocabulary } from "./vocabulary.ts";
 

@@ -1,7 +1,7 @@
 /** Generates the API calls of the hostile customer for one case. */
 import { SHORT_LENGTH_MAX } from "#model/settings/long-settings.ts";
 import type { Prng } from "#base/prng.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { valueOf } from "./hostile-settings.ts";
 import type { ApiCall } from "./platform.ts";
 import { BANK_HOSTS } from "./protected-apps.ts";

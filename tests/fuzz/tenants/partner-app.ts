@@ -6,7 +6,7 @@
  */
 import type { IncomingMessage } from "node:http";
 import type { Prng } from "#base/prng.ts";
-import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import { asOperator, type Platform, REGIONS, serve } from "./platform.ts";
 
 /** The hostile customer's hostname whose rules lead here. */

@@ -5,7 +5,7 @@ import { createServer, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import { Cluster, type HostOptions, type TestHost } from "../../support/cluster-fixture.ts";
 import { globalListeners } from "../../support/global-fixture.ts";
 import { send, type TestResponse, until } from "../../support/request-fixture.ts";

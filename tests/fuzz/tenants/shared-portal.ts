@@ -8,7 +8,7 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Prng } from "#base/prng.ts";
-import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import type { TestHost } from "../../support/cluster-fixture.ts";
 import { send, type TestResponse, until } from "../../support/request-fixture.ts";
 import { asOperator, type Platform, REGIONS, serve, settle } from "./platform.ts";

@@ -7,9 +7,9 @@
  * Each case then lets two users browse a third customer's cached site while it changes.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import { TestClient } from "../../../proxy/testing/test-client.ts";
-import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { TestClient } from "#proxy/testing/test-client.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import type { TestHost } from "../../support/cluster-fixture.ts";
 import { until } from "../../support/request-fixture.ts";
 import type { SharedThread, Steps } from "../step-counter.ts";

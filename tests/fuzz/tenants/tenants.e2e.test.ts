@@ -1,6 +1,6 @@
 /** Runs a sample of the two-customer fuzzer. `npm run fuzz -- tenants` runs more cases. */
 import { afterEach, expect, test } from "vitest";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { IS_FULL, roundsOf } from "../../support/rounds.ts";
 import { CASES_PER_SWEEP, TenantFuzzer } from "./tenant-fuzzer.ts";
 

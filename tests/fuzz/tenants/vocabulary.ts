@@ -4,9 +4,9 @@ import { LONG_ROW_KEY, LONG_ROW_PREFIX } from "#model/settings/long-settings.ts"
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import type { Prng } from "#base/prng.ts";
 import { encodeTcpService } from "#model/rows/tcp-claims.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import { gatewaysOf, ownerOf } from "../../../routing/regions/global-rows.ts";
-import { appRouteOf } from "../../../routing/table/app-routes.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { gatewaysOf, ownerOf } from "#routing/regions/global-rows.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 
 export const OWN_APPS = ["shop", "blog", "staging"] as const;
 export type OwnApp = (typeof OWN_APPS)[number];

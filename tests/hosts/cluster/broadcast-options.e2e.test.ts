@@ -5,11 +5,8 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import {
-  DICTIONARY,
-  DICTIONARY_ID,
-} from "../../../replica/driver/compression/dictionary-fixture.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { DICTIONARY, DICTIONARY_ID } from "#replica/driver/compression/dictionary-fixture.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { until } from "../../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

@@ -14,7 +14,7 @@ import type {
   FullChangeset,
   LocalCommit,
   SyncNeed,
-} from "../../../replica/types.ts";
+} from "#replica/types.ts";
 import { roundsOf } from "../../support/rounds.ts";
 
 /** One row write in a transaction. Null `columns` deletes the row. An insert sets both columns. */

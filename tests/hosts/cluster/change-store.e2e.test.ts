@@ -1,11 +1,11 @@
 /** Runs the `ChangeStore` conformance suite against the store thread and the simulator's model. */
 import { afterAll } from "vitest";
-import { packKey, unpackKey } from "../../../replica/core/wire/packed-key.ts";
-import { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import { actor, StoreFolder, TS } from "../../../replica/store/store-fixture.ts";
-import { startStore, type StoreThread } from "../../../replica/store/thread/store-thread.ts";
-import { ModelStore } from "../../../replica/sim/model-store.ts";
-import type { ActorId, Statement } from "../../../replica/types.ts";
+import { packKey, unpackKey } from "#replica/core/wire/packed-key.ts";
+import { StoreClient } from "#replica/store/thread/store-client.ts";
+import { actor, StoreFolder, TS } from "#replica/store/store-fixture.ts";
+import { startStore, type StoreThread } from "#replica/store/thread/store-thread.ts";
+import { ModelStore } from "#replica/sim/model-store.ts";
+import type { ActorId, Statement } from "#replica/types.ts";
 import {
   describeChangeStore,
   type RowWrite,

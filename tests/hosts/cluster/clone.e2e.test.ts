@@ -2,9 +2,9 @@
 import { cpSync, lstatSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
-import { stateFolderOf } from "../../../cli/config/config-file.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { recordMove } from "../../../proxy/control/hosts/addresses/former-addresses.ts";
+import { stateFolderOf } from "#cli/config/config-file.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { recordMove } from "#proxy/control/hosts/addresses/former-addresses.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { Platform } from "../../support/enrollment-fixture.ts";
 import { RelayHosts } from "../../support/relay-hosts-fixture.ts";

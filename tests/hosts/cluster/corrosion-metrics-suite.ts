@@ -8,10 +8,10 @@ import { beforeAll, expect, test } from "vitest";
 import {
   CORROSION_DECLARATIONS,
   CORROSION_HISTOGRAMS,
-} from "../../../replica/driver/monitors/corrosion-metrics.ts";
-import { CHUNK_BYTES_DEFAULT } from "../../../replica/core/wire/chunker.ts";
-import { BROADCAST_CHUNKS_MAX } from "../../../replica/store/thread/store-messages.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+} from "#replica/driver/monitors/corrosion-metrics.ts";
+import { CHUNK_BYTES_DEFAULT } from "#replica/core/wire/chunker.ts";
+import { BROADCAST_CHUNKS_MAX } from "#replica/store/thread/store-messages.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { get, until } from "../../support/request-fixture.ts";
 import type { Cluster, TestHost } from "../../support/cluster-fixture.ts";
 

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { EVERYDAY_WORK, OVERVIEW_CACHE_MS } from "../../../bench/scale/everyday-work.ts";
+import { EVERYDAY_WORK, OVERVIEW_CACHE_MS } from "#bench/scale/everyday-work.ts";
 import { Cluster, type TestMachine } from "../../support/cluster-fixture.ts";
 import { globalListeners } from "../../support/global-fixture.ts";
 import { PATIENT_WATCHDOG } from "../../support/host-files.ts";

@@ -3,9 +3,9 @@
  * cluster, and an edge and a worker host in `nrt`. It runs only in `npm run test:full`.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { FleetProblem } from "../../../proxy/control/problem-schema.ts";
-import type * as Views from "../../../proxy/table-builder/views/view-schemas.ts";
-import type * as Api from "../../../proxy/control/monitoring/dashboard/api-schemas.ts";
+import type { FleetProblem } from "#proxy/control/problem-schema.ts";
+import type * as Views from "#proxy/table-builder/views/view-schemas.ts";
+import type * as Api from "#proxy/control/monitoring/dashboard/api-schemas.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { globalListeners } from "../../support/global-fixture.ts";
 import { runPatina } from "../../support/process-fixture.ts";

@@ -6,10 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { expect, onTestFinished, test } from "vitest";
-import {
-  createTestCertificates,
-  openEndpoint,
-} from "../../../replica/driver/quic/transport-fixture.ts";
+import { createTestCertificates, openEndpoint } from "#replica/driver/quic/transport-fixture.ts";
 import { PEERS } from "../../support/peer-catalog.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { until } from "../../support/request-fixture.ts";

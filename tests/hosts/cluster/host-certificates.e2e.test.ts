@@ -10,26 +10,26 @@ import { connect, type ConnectionOptions } from "node:tls";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { http3AddonPath } from "../../../scripts/setup/paths.js";
-import { CaDirectory } from "../../../proxy/control/hosts/enrollment/signer/ca-directory.ts";
-import { signIdentity } from "../../../proxy/control/hosts/enrollment/host-identity.ts";
-import { hostUriOf, type Role } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { recordOf } from "../../../proxy/control/hosts/enrollment/record-fixture.ts";
-import { issueRestrictedCertificate } from "../../../proxy/control/hosts/enrollment/signer/restricted-certificate.ts";
-import { UPLINK_PROTOCOL } from "../../../proxy/control/hosts/uplink/messages.ts";
-import { RELAY_SERVER_NAME, STATUSES } from "../../../proxy/relay/protocol.ts";
-import { statementOf } from "../../../proxy/removals/removal-fixture.ts";
-import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
-import { signRemoval } from "../../../proxy/removals/removal.ts";
-import { signerNameOf } from "../../../proxy/tls/host-verifier.ts";
-import { probeHandshake } from "../../../replica/driver/certificates/certificate-probe.ts";
+import { http3AddonPath } from "#scripts/setup/paths.js";
+import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { signIdentity } from "#proxy/control/hosts/enrollment/host-identity.ts";
+import { hostUriOf, type Role } from "#proxy/control/hosts/enrollment/protocol.ts";
+import { recordOf } from "#proxy/control/hosts/enrollment/record-fixture.ts";
+import { issueRestrictedCertificate } from "#proxy/control/hosts/enrollment/signer/restricted-certificate.ts";
+import { UPLINK_PROTOCOL } from "#proxy/control/hosts/uplink/messages.ts";
+import { RELAY_SERVER_NAME, STATUSES } from "#proxy/relay/protocol.ts";
+import { statementOf } from "#proxy/removals/removal-fixture.ts";
+import { storeRemovals } from "#proxy/removals/removal-store.ts";
+import { signRemoval } from "#proxy/removals/removal.ts";
+import { signerNameOf } from "#proxy/tls/host-verifier.ts";
+import { probeHandshake } from "#replica/driver/certificates/certificate-probe.ts";
 import {
   type CertificatePems,
   certifyKey,
   createCertificateAuthority,
-} from "../../../replica/driver/certificates/certificates.ts";
-import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
-import { transportCertificates } from "../../../replica/driver/certificates/transport-certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
+import { transportCertificates } from "#replica/driver/certificates/transport-certificates.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import { type PatinaProcess, startPatina } from "../../support/process-fixture.ts";

@@ -7,21 +7,18 @@ import { connect } from "node:net";
 import { describe, expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import {
-  decodeToken,
-  encodeToken,
-} from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { hostList, joinGrant, renewal } from "../../../proxy/control/hosts/enrollment/protocol.ts";
-import { attemptRenewal } from "../../../proxy/control/hosts/enrollment/enrollment.ts";
-import { callSigner } from "../../../proxy/control/hosts/enrollment/signer-client.ts";
+import { decodeToken, encodeToken } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { hostList, joinGrant, renewal } from "#proxy/control/hosts/enrollment/protocol.ts";
+import { attemptRenewal } from "#proxy/control/hosts/enrollment/enrollment.ts";
+import { callSigner } from "#proxy/control/hosts/enrollment/signer-client.ts";
 import {
   createSigningRequest,
   issueClientCertificate,
-} from "../../../replica/driver/certificates/certificates.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import { isInstalled } from "../../peers/http2/real-clients.ts";
-import { privatePem, publicPem, readEdgeKeys } from "../../../proxy/certificates/edge-keys.ts";
+import { privatePem, publicPem, readEdgeKeys } from "#proxy/certificates/edge-keys.ts";
 
 describe("patina init", () => {
   test("init writes a valid config, and files that only their owner can read", async () => {

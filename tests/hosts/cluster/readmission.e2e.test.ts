@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
-import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 
 const KINDS = {

@@ -1,6 +1,6 @@
 /** Tests app tokens and protected apps across two regions, with real processes. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { Cluster, type HostOptions } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";

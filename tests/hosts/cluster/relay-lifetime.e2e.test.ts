@@ -5,9 +5,9 @@ import { createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { stateFolderOf } from "../../../cli/config/config-file.ts";
-import { metricsAddressOf } from "../../../proxy/config/host-role.ts";
-import { listHostSessions } from "../../../proxy/relay/outbound/hub-client.ts";
+import { stateFolderOf } from "#cli/config/config-file.ts";
+import { metricsAddressOf } from "#proxy/config/host-role.ts";
+import { listHostSessions } from "#proxy/relay/outbound/hub-client.ts";
 import { RelayHosts, WAIT_MS } from "../../support/relay-hosts-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";
 

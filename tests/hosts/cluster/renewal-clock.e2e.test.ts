@@ -1,9 +1,9 @@
 /** Changes the date under a host's renewal loop, with a signer that runs inside the test process. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { DAY_MS, HOUR_MS } from "#base/text/duration.ts";
-import { stateFolderOf } from "../../../cli/config/config-file.ts";
-import { Enrollment } from "../../../proxy/control/hosts/enrollment/enrollment.ts";
-import type { EnrollmentOptions } from "../../../proxy/control/hosts/enrollment/signer/signer-host.ts";
+import { stateFolderOf } from "#cli/config/config-file.ts";
+import { Enrollment } from "#proxy/control/hosts/enrollment/enrollment.ts";
+import type { EnrollmentOptions } from "#proxy/control/hosts/enrollment/signer/signer-host.ts";
 import { Platform } from "../../support/enrollment-fixture.ts";
 import { POLL } from "../../support/remedy-fixture.ts";
 import { IS_FULL } from "../../support/rounds.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { Platform } from "../../support/enrollment-fixture.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { runPatina, startPatina } from "../../support/process-fixture.ts";

@@ -2,20 +2,14 @@
 import * as fs from "node:fs";
 import { describe, expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { saveLocalIp } from "../../../cli/enrollment/boot.ts";
-import {
-  identityTextOf,
-  ownRecordOf,
-} from "../../../proxy/control/hosts/enrollment/host-identity.ts";
-import {
-  decodeToken,
-  encodeToken,
-} from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
-import { Sweeper } from "../../../proxy/control/hosts/enrollment/signer/signer-sweep.ts";
-import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
-import { isTakeover } from "../../../proxy/removals/removal.ts";
-import { certifyKey } from "../../../replica/driver/certificates/certificates.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { saveLocalIp } from "#cli/enrollment/boot.ts";
+import { identityTextOf, ownRecordOf } from "#proxy/control/hosts/enrollment/host-identity.ts";
+import { decodeToken, encodeToken } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { Sweeper } from "#proxy/control/hosts/enrollment/signer/signer-sweep.ts";
+import { RemovalStore } from "#proxy/removals/removal-store.ts";
+import { isTakeover } from "#proxy/removals/removal.ts";
+import { certifyKey } from "#replica/driver/certificates/certificates.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 
 const EPHEMERAL = ["--reusable", "--ephemeral=10m", "--ttl=365d"];

@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { afterAll, expect, test } from "vitest";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { until } from "../../support/request-fixture.ts";
 import type { Cluster, TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

@@ -1,7 +1,7 @@
 import * as fs from "node:fs";
 import { expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import { startPatina, type PatinaProcess } from "../../support/process-fixture.ts";

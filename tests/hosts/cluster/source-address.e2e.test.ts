@@ -6,7 +6,7 @@ import { type AddressInfo, connect, createServer, type Server } from "node:net";
 import { text as readText } from "node:stream/consumers";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import { needs } from "../../support/peer-tests.ts";

@@ -5,7 +5,7 @@ import { X509Certificate } from "node:crypto";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { until } from "../../support/request-fixture.ts";
 import type { Cluster, TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../../support/command-fixture.ts";

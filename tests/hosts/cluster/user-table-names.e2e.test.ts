@@ -2,8 +2,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
-import { OWN_TABLES } from "../../../replica/store/schema/own-tables.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
+import { OWN_TABLES } from "#replica/store/schema/own-tables.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { until } from "../../support/request-fixture.ts";

@@ -3,8 +3,8 @@ import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from "no
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { sendAdminRequest } from "../../../replica/admin/admin-client.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { sendAdminRequest } from "#replica/admin/admin-client.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { ROOT } from "../../support/source-tree.ts";
 import { until } from "../../support/request-fixture.ts";
 import { callPatina, type CommandOutcome } from "../../support/command-fixture.ts";

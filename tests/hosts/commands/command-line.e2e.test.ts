@@ -4,8 +4,8 @@ import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "n
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { decodeChange } from "../../../replica/core/wire/changeset-codec.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { decodeChange } from "#replica/core/wire/changeset-codec.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { until } from "../../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../../support/command-fixture.ts";

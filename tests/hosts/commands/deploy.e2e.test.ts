@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../../support/command-fixture.ts";
 import { earlierTree, PREVIOUS_RELEASE } from "../../support/earlier-tree.ts";

@@ -5,7 +5,7 @@ import { createConnection } from "node:net";
 import { join } from "node:path";
 import { connect } from "node:tls";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { globalListeners } from "../../support/global-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

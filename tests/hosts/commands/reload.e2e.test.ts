@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../../support/command-fixture.ts";
 import { get } from "../../support/request-fixture.ts";

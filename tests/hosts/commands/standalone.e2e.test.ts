@@ -6,15 +6,15 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { expect, test } from "vitest";
-import { loadConfig } from "../../../cli/config/config-file.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { issueLocalCertificate } from "../../../cli/quick-proxy/local-ca.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { loadConfig } from "#cli/config/config-file.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { issueLocalCertificate } from "#cli/quick-proxy/local-ca.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { runPatina, startPatina } from "../../support/process-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";
 import { HAS_IPV6 } from "../main/serving-cluster.ts";
-import { DemoCa } from "../../../cli/demo/demo-ca.ts";
+import { DemoCa } from "#cli/demo/demo-ca.ts";
 
 test("a config is standalone without [gossip], and needs certificates with it", () => {
   using directory = fs.mkdtempDisposableSync(join(tmpdir(), "patina-standalone-"));

@@ -9,7 +9,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { canMount, runPatina, type ProcessExit } from "../../support/process-fixture.ts";

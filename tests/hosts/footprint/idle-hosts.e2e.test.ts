@@ -2,8 +2,8 @@
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { threadsOf } from "../../../bench/proxy/process-tree.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { threadsOf } from "#bench/proxy/process-tree.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { startHost, writeSites } from "../../peers/sources/sites-fixture.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import type { PatinaProcess } from "../../support/process-fixture.ts";

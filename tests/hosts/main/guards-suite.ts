@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
 import { until } from "../../support/request-fixture.ts";
 import type { Cluster, TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

@@ -16,7 +16,7 @@ import { isDeepStrictEqual } from "node:util";
 import { Pool } from "undici";
 import { expect, onTestFinished, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
 import { until } from "../../support/request-fixture.ts";
 import type { Cluster, TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

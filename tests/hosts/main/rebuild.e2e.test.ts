@@ -8,8 +8,8 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
-import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
+import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { until } from "../../support/request-fixture.ts";
 import type { Cluster, TestHost, TestMachine } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

@@ -11,9 +11,9 @@ import { text } from "node:stream/consumers";
 import { connect } from "node:tls";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { send, until } from "../../support/request-fixture.ts";
 import { HookedMachines } from "../../support/autostart-fixture.ts";
 import { autostartSuite } from "./autostart-suite.ts";

@@ -1,7 +1,7 @@
 /** Starts the cluster whose processes and databases the upgrade and rebuild tests replace. */
 import { readFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
 import { Cluster, type TestHost, type TestMachine } from "../../support/cluster-fixture.ts";
 import { until } from "../../support/request-fixture.ts";
 

@@ -3,7 +3,7 @@ import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import type { HostDump } from "./host-messages.ts";
 import { Host } from "./host.ts";
 import { Oracle } from "./oracle.ts";

@@ -1,5 +1,5 @@
 /** The settings of a host process of the operator test, and the messages on its IPC channel. */
-import type { CollectorOperation } from "../../../replica/core/collection/collector.ts";
+import type { CollectorOperation } from "#replica/core/collection/collector.ts";
 
 export interface HostSettings {
   readonly configFile: string;

@@ -1,9 +1,9 @@
 /** Creates the database of a cluster that has run for many retention periods, without waiting for them. */
 import { join } from "node:path";
-import { crsqlitePath, sqlDeadlinePath } from "../../../scripts/setup/paths.js";
-import { readSchemaFiles } from "../../../proxy/process/replicas/schema-sources.ts";
-import { unixMsToNtp64 } from "../../../replica/core/hlc.ts";
-import { Store } from "../../../replica/store/store.ts";
+import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import { unixMsToNtp64 } from "#replica/core/hlc.ts";
+import { Store } from "#replica/store/store.ts";
 import type { Host } from "./host.ts";
 
 /**

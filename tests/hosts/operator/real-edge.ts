@@ -4,7 +4,7 @@ import { appendFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { startPatina } from "../../support/process-fixture.ts";
 import { send } from "../../support/request-fixture.ts";
 import type { Fleet } from "./fleet.ts";

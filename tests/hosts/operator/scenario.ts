@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { createPrng } from "#base/prng.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { LIMIT_MS } from "../../support/request-fixture.ts";
 import { ACTIONS, finishRollout, type ActionName } from "./actions.ts";
 import { Fleet } from "./fleet.ts";

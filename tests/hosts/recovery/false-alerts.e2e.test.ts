@@ -5,7 +5,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
-import type { LoopStatus } from "../../../watchdog/types.ts";
+import type { LoopStatus } from "#watchdog/types.ts";
 import { get, until } from "../../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

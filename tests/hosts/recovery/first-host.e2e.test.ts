@@ -2,8 +2,8 @@
 import { cpSync, existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { listKnownMembers } from "../../../proxy/control/hosts/discovery/known-members.ts";
-import { globalReplicaConfig } from "../../../proxy/process/replicas/global-replica-config.ts";
+import { listKnownMembers } from "#proxy/control/hosts/discovery/known-members.ts";
+import { globalReplicaConfig } from "#proxy/process/replicas/global-replica-config.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 import { startPatina } from "../../support/process-fixture.ts";

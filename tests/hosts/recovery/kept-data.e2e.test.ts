@@ -2,7 +2,7 @@
 import { readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { printRecord } from "../../../proxy/certificates/records.ts";
+import { printRecord } from "#proxy/certificates/records.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { until } from "../../support/request-fixture.ts";

@@ -4,8 +4,8 @@
  */
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { sendAdminRequest } from "../../../replica/admin/admin-client.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { sendAdminRequest } from "#replica/admin/admin-client.ts";
 import { get, send, until } from "../../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { IS_FULL } from "../../support/rounds.ts";

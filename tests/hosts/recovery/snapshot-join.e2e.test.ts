@@ -1,9 +1,9 @@
 /** Joins real edges to a cluster whose database is large enough for a snapshot. */
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
-import { fill } from "../../../bench/new-edge/filled-store.ts";
-import { appId, Platform } from "../../../bench/new-edge/platform.ts";
-import { HAS_QUICHE } from "../../../replica/driver/quic/transport-fixture.ts";
+import { fill } from "#bench/new-edge/filled-store.ts";
+import { appId, Platform } from "#bench/new-edge/platform.ts";
+import { HAS_QUICHE } from "#replica/driver/quic/transport-fixture.ts";
 import { Cluster } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";

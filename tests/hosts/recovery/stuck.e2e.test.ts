@@ -16,7 +16,7 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { readStall } from "../../../watchdog/stall-files.ts";
+import { readStall } from "#watchdog/stall-files.ts";
 import { get, until } from "../../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

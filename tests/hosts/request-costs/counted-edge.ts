@@ -4,10 +4,10 @@
  * thread has allocated on V8's heap so far.
  */
 import { getHeapStatistics } from "node:v8";
-import { TestEdge } from "../../../proxy/testing/test-edge.ts";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
-import type { CertificateFiles } from "../../../proxy/tls/certificate-files.ts";
-import { hostnameRow, machineRows } from "../../../routing/rows-fixture.ts";
+import { TestEdge } from "#proxy/testing/test-edge.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
+import type { CertificateFiles } from "#proxy/tls/certificate-files.ts";
+import { hostnameRow, machineRows } from "#routing/rows-fixture.ts";
 
 export interface CountedEdgeOptions {
   readonly machinePort: number;

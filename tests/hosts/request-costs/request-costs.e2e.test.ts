@@ -14,11 +14,11 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Client } from "undici";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { socketsAddonPath } from "../../../scripts/setup/paths.js";
-import { STARTUP_FLAGS, STEADY_FLAGS } from "../../../proxy/process/v8-flags.ts";
-import { DATA_PLANE_FLAGS } from "../../../proxy/threads/data-plane-heap.ts";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { socketsAddonPath } from "#scripts/setup/paths.js";
+import { STARTUP_FLAGS, STEADY_FLAGS } from "#proxy/process/v8-flags.ts";
+import { DATA_PLANE_FLAGS } from "#proxy/threads/data-plane-heap.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import type { CountedEdgeOptions, CountedEdgePorts } from "./counted-edge.ts";
 
 /** The highest allowed counts per request. The bytes are about 20% above the measured ones. */

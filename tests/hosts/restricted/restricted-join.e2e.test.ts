@@ -3,15 +3,15 @@ import { X509Certificate } from "node:crypto";
 import { readdirSync, rmSync } from "node:fs";
 import { expect, test } from "vitest";
 import { DAY_MS } from "#base/text/duration.ts";
-import { renewCertificates } from "../../../proxy/control/hosts/enrollment/host/renewal.ts";
-import { HOST_POLICIES, verifyHost } from "../../../proxy/tls/host-verifier.ts";
-import { claimedIdentityOf } from "../../../proxy/tls/restricted-claim.ts";
-import { knownMembers } from "../../../proxy/control/hosts/enrollment/host/restricted-renewal.ts";
-import { certificatesIn } from "../../../proxy/tls/pem-files.ts";
+import { renewCertificates } from "#proxy/control/hosts/enrollment/host/renewal.ts";
+import { HOST_POLICIES, verifyHost } from "#proxy/tls/host-verifier.ts";
+import { claimedIdentityOf } from "#proxy/tls/restricted-claim.ts";
+import { knownMembers } from "#proxy/control/hosts/enrollment/host/restricted-renewal.ts";
+import { certificatesIn } from "#proxy/tls/pem-files.ts";
 import {
   certifyKey,
   createCertificateAuthority,
-} from "../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
 
 const RESTRICTED = "--role=restricted";

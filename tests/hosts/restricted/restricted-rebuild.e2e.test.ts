@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { tableFileOf } from "../../../proxy/table-builder/saved-table/table-file.ts";
+import { tableFileOf } from "#proxy/table-builder/saved-table/table-file.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { until } from "../../support/request-fixture.ts";

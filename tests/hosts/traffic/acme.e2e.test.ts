@@ -12,14 +12,11 @@ import { join } from "node:path";
 import { pipeline } from "node:stream";
 import type { TLSSocket } from "node:tls";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { DemoCa } from "../../../cli/demo/demo-ca.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { Rendezvous } from "../../../proxy/control/certificates/acme/core/rendezvous.ts";
-import {
-  type Pebble,
-  startPebble,
-} from "../../../proxy/control/certificates/acme/pebble-fixture.ts";
-import { createEdgeKeyFile } from "../../../proxy/certificates/edge-keys.ts";
+import { DemoCa } from "#cli/demo/demo-ca.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { Rendezvous } from "#proxy/control/certificates/acme/core/rendezvous.ts";
+import { type Pebble, startPebble } from "#proxy/control/certificates/acme/pebble-fixture.ts";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { globalListeners } from "../../support/global-fixture.ts";
 import { needs } from "../../support/peer-tests.ts";

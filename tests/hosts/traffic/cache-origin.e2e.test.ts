@@ -5,10 +5,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { afterEach, describe, expect, test } from "vitest";
-import { outcomeOf } from "../../../proxy/filters/cache/cache-fixture.ts";
-import { TestEdge } from "../../../proxy/testing/test-edge.ts";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
-import { hostnameRow, machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
+import { outcomeOf } from "#proxy/filters/cache/cache-fixture.ts";
+import { TestEdge } from "#proxy/testing/test-edge.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
+import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
 import { startNginx } from "../../fuzz/nginx.ts";
 import { needs } from "../../support/peer-tests.ts";
 

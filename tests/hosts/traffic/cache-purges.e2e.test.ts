@@ -3,7 +3,7 @@
  * and the app runs only in Amsterdam.
  */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { globalListeners } from "../../support/global-fixture.ts";

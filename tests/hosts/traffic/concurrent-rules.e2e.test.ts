@@ -5,18 +5,11 @@
 import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
 import type { LostRule } from "#model/rows/lost-rules.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import { startEpochs } from "../../../replica/store/collection/collection-fixture.ts";
-import {
-  apply,
-  copyAll,
-  pick,
-  pullVersions,
-  TS,
-  write,
-} from "../../../replica/store/store-fixture.ts";
-import type { Store } from "../../../replica/store/store.ts";
-import { DELETED_RETENTION_MS } from "../../../replica/store/write/guard-rows.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { startEpochs } from "#replica/store/collection/collection-fixture.ts";
+import { apply, copyAll, pick, pullVersions, TS, write } from "#replica/store/store-fixture.ts";
+import type { Store } from "#replica/store/store.ts";
+import { DELETED_RETENTION_MS } from "#replica/store/write/guard-rows.ts";
 import { roundsOf } from "../../support/rounds.ts";
 import {
   guardsOf,

@@ -10,13 +10,10 @@ import type { TLSSocket } from "node:tls";
 import { promisify } from "node:util";
 import { parse } from "smol-toml";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { createEdgeKeyFile } from "../../../proxy/certificates/edge-keys.ts";
-import { type Bind, startBind } from "../../../proxy/control/certificates/acme/dns/bind-fixture.ts";
-import {
-  type Pebble,
-  startPebble,
-} from "../../../proxy/control/certificates/acme/pebble-fixture.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
+import { type Bind, startBind } from "#proxy/control/certificates/acme/dns/bind-fixture.ts";
+import { type Pebble, startPebble } from "#proxy/control/certificates/acme/pebble-fixture.ts";
 import { parseSteps } from "../../repository/example-blocks.ts";
 import { Cluster } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

@@ -4,7 +4,7 @@
  */
 import { connect } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { TestClient, type TestResponse } from "../../../proxy/testing/test-client.ts";
+import { TestClient, type TestResponse } from "#proxy/testing/test-client.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { get, until } from "../../support/request-fixture.ts";
 import { startStandalone } from "../../support/standalone-fixture.ts";

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { REMOTE_SOURCE_IP } from "#model/rows/source-address.ts";
-import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
+import type { CertificatePems } from "#replica/driver/certificates/certificates.ts";
 import { POSTGRES_BIN } from "../../support/peer-catalog.ts";
 import { until } from "../../support/request-fixture.ts";
 

@@ -2,14 +2,14 @@
 import { join } from "node:path";
 import { afterAll } from "vitest";
 import { GUARD_PREFIX } from "#model/rows/route-guards.ts";
-import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
-import { readSchemaFolder } from "../../../replica/database/schema-folder.ts";
-import { StoreFolder, TS } from "../../../replica/store/store-fixture.ts";
-import type { Store } from "../../../replica/store/store.ts";
-import type { LocalCommit } from "../../../replica/types.ts";
-import { RoutingTable } from "../../../routing/routing-table.ts";
-import { rowOf, rowsEvent } from "../../../routing/rows-fixture.ts";
-import type { RowChange } from "../../../routing/types.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { readSchemaFolder } from "#replica/database/schema-folder.ts";
+import { StoreFolder, TS } from "#replica/store/store-fixture.ts";
+import type { Store } from "#replica/store/store.ts";
+import type { LocalCommit } from "#replica/types.ts";
+import { RoutingTable } from "#routing/routing-table.ts";
+import { rowOf, rowsEvent } from "#routing/rows-fixture.ts";
+import type { RowChange } from "#routing/types.ts";
 
 const schemaFiles = readSchemaFolder(join(import.meta.dirname, "../../../replica/schema"));
 

@@ -4,9 +4,9 @@ import { get } from "node:https";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { createEdgeKeyFile } from "../../../proxy/certificates/edge-keys.ts";
-import { makeCustomCertificate } from "../../../proxy/testing/custom-certificates.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
+import { makeCustomCertificate } from "#proxy/testing/custom-certificates.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 

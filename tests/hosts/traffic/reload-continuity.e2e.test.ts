@@ -5,7 +5,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { TestClient } from "../../../proxy/testing/test-client.ts";
+import { TestClient } from "#proxy/testing/test-client.ts";
 import { HookedMachines } from "../../support/autostart-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

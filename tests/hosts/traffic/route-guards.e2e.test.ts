@@ -3,10 +3,10 @@
  * transactions of real stores reach it.
  */
 import { expect, test } from "vitest";
-import { apply, copyAll, serve, TS, write } from "../../../replica/store/store-fixture.ts";
-import type { Store } from "../../../replica/store/store.ts";
-import { DELETED_RETENTION_MS, MACHINES_SAMPLED } from "../../../replica/store/write/guard-rows.ts";
-import type { LocalCommit } from "../../../replica/types.ts";
+import { apply, copyAll, serve, TS, write } from "#replica/store/store-fixture.ts";
+import type { Store } from "#replica/store/store.ts";
+import { DELETED_RETENTION_MS, MACHINES_SAMPLED } from "#replica/store/write/guard-rows.ts";
+import type { LocalCommit } from "#replica/types.ts";
 import {
   guardsOf as allGuardsOf,
   hostname,

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { runPatina, startPatina } from "../../support/process-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";

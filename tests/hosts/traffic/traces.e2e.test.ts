@@ -9,7 +9,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { stripVTControlCharacters } from "node:util";
 import { expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { get, send, until } from "../../support/request-fixture.ts";
 import { IS_FULL } from "../../support/rounds.ts";

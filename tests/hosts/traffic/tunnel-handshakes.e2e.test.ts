@@ -9,10 +9,10 @@ import type { Duplex } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { createOutboundAgent } from "#base/net/outbound.ts";
-import { callSigner } from "../../../proxy/control/hosts/enrollment/signer-client.ts";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
-import { signerNameOf } from "../../../proxy/tls/host-verifier.ts";
-import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import { callSigner } from "#proxy/control/hosts/enrollment/signer-client.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
+import { signerNameOf } from "#proxy/tls/host-verifier.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 
 /** The first byte of a TLS record. TLS 1.3 disguises a session ticket as application data. */
 const RECORD_TYPE = { handshake: 22, applicationData: 23 };

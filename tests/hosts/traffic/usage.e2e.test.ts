@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import type { UsagePage } from "../../../proxy/usage/usage-types.ts";
+import type { UsagePage } from "#proxy/usage/usage-types.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { LIMIT_MS, until } from "../../support/request-fixture.ts";

@@ -2,7 +2,7 @@
 import { cpSync, rmSync } from "node:fs";
 import { basename, join } from "node:path";
 import type { Prng } from "#base/prng.ts";
-import { decodeToken } from "../../../proxy/control/hosts/enrollment/signer/join-tokens.ts";
+import { decodeToken } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import { until } from "../../support/request-fixture.ts";
 import { reserveLabNumber } from "../lab/lab.ts";
 import { type Attachment, Network } from "../lab/network.ts";

@@ -4,7 +4,7 @@
  */
 import { mkdirSync } from "node:fs";
 import { stringify } from "smol-toml";
-import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
+import type { CertificatePems } from "#replica/driver/certificates/certificates.ts";
 import { GOSSIP_TLS, issueMemberFiles, writeFiles } from "../../support/host-files.ts";
 import { API_TOKEN, type Host, PORTS } from "./host.ts";
 

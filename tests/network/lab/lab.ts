@@ -13,7 +13,7 @@
  */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createCertificateAuthority } from "../../../replica/driver/certificates/certificates.ts";
+import { createCertificateAuthority } from "#replica/driver/certificates/certificates.ts";
 import { PATIENT_WATCHDOG } from "../../support/host-files.ts";
 import type { ReplicaClient } from "../../support/replica-client.ts";
 import { until } from "../../support/request-fixture.ts";

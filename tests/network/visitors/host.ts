@@ -3,7 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { parse, stringify } from "smol-toml";
-import { listHostProcesses } from "../../../cli/commands/monitor/host-processes.ts";
+import { listHostProcesses } from "#cli/commands/monitor/host-processes.ts";
 import { HostRunner } from "../../support/host-runner.ts";
 import { ReplicaClient } from "../../support/replica-client.ts";
 import { until } from "../../support/request-fixture.ts";

@@ -6,7 +6,7 @@ import {
   type CertificatePems,
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { until } from "../../support/request-fixture.ts";
 import { Writers } from "../lab/writers.ts";
 import { performAppStep, type World } from "./app-steps.ts";

@@ -9,11 +9,11 @@ import { writeFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { chooseHost } from "../../../replica/driver/advertised-host.ts";
+import { chooseHost } from "#replica/driver/advertised-host.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { send, until } from "../../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";

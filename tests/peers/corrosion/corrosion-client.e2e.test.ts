@@ -8,9 +8,9 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { HpackDecoder } from "../../../proxy/http2/core/hpack/decoder.ts";
-import { FieldBlock } from "../../../proxy/http2/core/hpack/field-block.ts";
-import { AdminFrames, encodeMessage } from "../../../replica/admin/admin-messages.ts";
+import { HpackDecoder } from "#proxy/http2/core/hpack/decoder.ts";
+import { FieldBlock } from "#proxy/http2/core/hpack/field-block.ts";
+import { AdminFrames, encodeMessage } from "#replica/admin/admin-messages.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 
 let cluster: Cluster;

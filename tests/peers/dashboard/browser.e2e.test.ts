@@ -5,9 +5,9 @@
 import { join } from "node:path";
 import type { Browser } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { createEdgeKeyFile } from "../../../proxy/certificates/edge-keys.ts";
-import { printRecord } from "../../../proxy/certificates/records.ts";
-import { makeCustomCertificate } from "../../../proxy/testing/custom-certificates.ts";
+import { createEdgeKeyFile } from "#proxy/certificates/edge-keys.ts";
+import { printRecord } from "#proxy/certificates/records.ts";
+import { makeCustomCertificate } from "#proxy/testing/custom-certificates.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { send, until } from "../../support/request-fixture.ts";

@@ -4,14 +4,14 @@ import {
   fitWorld,
   LabelPlacer,
   project,
-} from "../../../proxy/control/monitoring/dashboard/web/components/map-layout.ts";
+} from "#proxy/control/monitoring/dashboard/web/components/map-layout.ts";
 import {
   formatBytes,
   formatDuration,
   formatPercent,
-} from "../../../proxy/control/monitoring/dashboard/web/data/format.ts";
-import { trafficBetween } from "../../../proxy/control/monitoring/dashboard/web/data/traffic-rates.ts";
-import type { AppTraffic } from "../../../proxy/control/monitoring/dashboard/api-schemas.ts";
+} from "#proxy/control/monitoring/dashboard/web/data/format.ts";
+import { trafficBetween } from "#proxy/control/monitoring/dashboard/web/data/traffic-rates.ts";
+import type { AppTraffic } from "#proxy/control/monitoring/dashboard/api-schemas.ts";
 
 test("trafficBetween computes rates and percentiles from the growth of the totals", () => {
   expect(trafficBetween(sample(0, [500, 0, 0]), sample(2_000, [500, 100, 0]))).toMatchObject({

@@ -1,6 +1,6 @@
 /** Tests that a real browser loads a page and its 100 images through the proxy. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { textOfPage } from "./chromium.ts";
 import { type Http2Edge, startHttp2Edge } from "./http2-edge.ts";

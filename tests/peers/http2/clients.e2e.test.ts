@@ -8,7 +8,7 @@ import { connect } from "node:http2";
 import { buffer } from "node:stream/consumers";
 import { Agent, request } from "undici";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { type Http2Edge, startHttp2Edge } from "./http2-edge.ts";
 import { type SendRequest, CLIENTS, outputOf } from "./real-clients.ts";

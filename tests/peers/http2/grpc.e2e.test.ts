@@ -14,8 +14,8 @@ import {
   type StatusObject,
 } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
-import { issueServerCertificate } from "../../../replica/driver/certificates/certificates.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { issueServerCertificate } from "#replica/driver/certificates/certificates.ts";
 import { Cluster } from "../../support/cluster-fixture.ts";
 import { FAILURE, GrpcService, PATHS, same } from "./grpc-service.ts";
 

@@ -3,10 +3,10 @@
  * test's HTTP/1.1 upstream.
  */
 import { createLogger } from "#base/logger.ts";
-import { createHttpListener } from "../../../proxy/listeners/http-listener.ts";
-import { TlsCertificates } from "../../../proxy/tls/tls-certificates.ts";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
-import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { createHttpListener } from "#proxy/listeners/http-listener.ts";
+import { TlsCertificates } from "#proxy/tls/tls-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 
 /** A running test edge. It routes every hostname except `unknown` to the upstream. */
 export interface Http2Edge {

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { Agent, request } from "undici";
-import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import type { TestStack } from "#proxy/testing/test-stack.ts";
 import type { Http2Edge } from "./http2-edge.ts";
 
 /** A request to send. */

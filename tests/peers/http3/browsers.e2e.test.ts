@@ -7,7 +7,7 @@ import { pipeline } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { hashSync } from "bcryptjs";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { until } from "../../support/request-fixture.ts";
 import { IS_FULL } from "../../support/rounds.ts";

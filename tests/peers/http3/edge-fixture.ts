@@ -12,7 +12,7 @@ import { get } from "node:https";
 import type { AddressInfo } from "node:net";
 import { stringify } from "smol-toml";
 import { expect } from "vitest";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { Cluster, type HostOptions, type TestHost } from "../../support/cluster-fixture.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 

@@ -1,7 +1,7 @@
 /** Tests the state that the requests of one HTTP/3 connection share. */
 import { afterEach, expect, test, vi } from "vitest";
-import { skipSeconds, until } from "../../../proxy/filters/cache/cache-fixture.ts";
-import { NTLM_HELLO, ntlmApp, ntlmSignIn } from "../../../proxy/testing/ntlm-app.ts";
+import { skipSeconds, until } from "#proxy/filters/cache/cache-fixture.ts";
+import { NTLM_HELLO, ntlmApp, ntlmSignIn } from "#proxy/testing/ntlm-app.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { useHttp3Edges } from "./test-edges.ts";
 

@@ -2,9 +2,9 @@
 import type { RequestListener } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { afterAll, afterEach } from "vitest";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
-import { TestEdge, type TestHttp3Options } from "../../../proxy/testing/test-edge.ts";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
+import { TestEdge, type TestHttp3Options } from "#proxy/testing/test-edge.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import {
   type ConnectOptions,
   Http3Client,

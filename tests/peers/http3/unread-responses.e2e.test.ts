@@ -3,10 +3,10 @@ import { once } from "node:events";
 import type { RequestListener } from "node:http";
 import { connect } from "node:http2";
 import { expect, test } from "vitest";
-import { ProcessLimits } from "../../../proxy/exchange/core/process-limits.ts";
-import { UNREAD_UNIT_BYTES } from "../../../proxy/exchange/core/unread-responses.ts";
-import { ask } from "../../../proxy/testing/test-http2.ts";
-import { settingsRow } from "../../../routing/rows-fixture.ts";
+import { ProcessLimits } from "#proxy/exchange/core/process-limits.ts";
+import { UNREAD_UNIT_BYTES } from "#proxy/exchange/core/unread-responses.ts";
+import { ask } from "#proxy/testing/test-http2.ts";
+import { settingsRow } from "#routing/rows-fixture.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { POLL, useHttp3Edges } from "./test-edges.ts";
 

@@ -8,8 +8,8 @@
  */
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect } from "vitest";
-import { cpuTimeMs } from "../../../bench/support/process-figures.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { cpuTimeMs } from "#bench/support/process-figures.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { Cluster, type TestHost } from "../../support/cluster-fixture.ts";
 
 /** An upstream server on 127.0.0.1. */

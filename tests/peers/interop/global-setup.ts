@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import type { TestProject } from "vitest/node";
 import { errorText } from "#base/errors.ts";
-import { cacheFolder } from "../../../scripts/setup/paths.js";
+import { cacheFolder } from "#scripts/setup/paths.js";
 import { isInstalled } from "../http2/real-clients.ts";
 import { findPeerProblem, type PeerName } from "../../support/peer-catalog.ts";
 import { ARE_PEERS_REQUIRED } from "../../support/peer-tests.ts";

@@ -4,7 +4,7 @@
  * result is the peers' own behaviour.
  */
 import { describe, expect, test, type TestContext } from "vitest";
-import { startRelay } from "../../../bench/proxy/delaying-relay.ts";
+import { startRelay } from "#bench/proxy/delaying-relay.ts";
 import { outputOf } from "../http2/real-clients.ts";
 import { useEdge, type Upstream } from "./edge.ts";
 import { need, startServer } from "./peers.ts";

@@ -5,8 +5,8 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { inject, onTestFinished, type TestContext } from "vitest";
-import { endProcess } from "../../../bench/support/local-cluster.ts";
-import { freePorts } from "../../../cli/demo/ports.ts";
+import { endProcess } from "#bench/support/local-cluster.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { until } from "../../support/request-fixture.ts";
 
 /** The path of a program, or the reason why it is missing and how to install it. */

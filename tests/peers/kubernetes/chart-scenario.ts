@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 import { run } from "../../network/lab/namespace.ts";
 import { until } from "../../support/request-fixture.ts";
 import { Cluster, createNetwork } from "./cluster.ts";

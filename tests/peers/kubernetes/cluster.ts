@@ -12,13 +12,9 @@ import { once } from "node:events";
 import { mkdirSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { parse } from "yaml";
-import {
-  ApiClient,
-  ApiError,
-  hasStatus,
-} from "../../../proxy/control/sources/kubernetes/api-client.ts";
-import { objectPath, watchedKinds } from "../../../proxy/control/sources/kubernetes/api-paths.ts";
-import { GATEWAY_GROUP } from "../../../proxy/control/sources/kubernetes/core/resources.ts";
+import { ApiClient, ApiError, hasStatus } from "#proxy/control/sources/kubernetes/api-client.ts";
+import { objectPath, watchedKinds } from "#proxy/control/sources/kubernetes/api-paths.ts";
+import { GATEWAY_GROUP } from "#proxy/control/sources/kubernetes/core/resources.ts";
 import { Namespace, run } from "../../network/lab/namespace.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "../../network/lab/sandbox.ts";
 import { PEER_DIRECTORY, PEERS } from "../../support/peer-catalog.ts";

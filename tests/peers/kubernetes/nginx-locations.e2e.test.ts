@@ -7,8 +7,8 @@ import { afterEach, expect, test } from "vitest";
 import {
   settingsOf,
   TranslatorFixture,
-} from "../../../proxy/control/sources/kubernetes/translator-fixture.ts";
-import { TestStack } from "../../../proxy/testing/test-stack.ts";
+} from "#proxy/control/sources/kubernetes/translator-fixture.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { startNginx } from "../../fuzz/nginx.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { send } from "../../support/request-fixture.ts";

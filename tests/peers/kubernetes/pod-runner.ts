@@ -6,14 +6,14 @@
 import { spawn } from "node:child_process";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { hasStatus } from "../../../proxy/control/sources/kubernetes/api-client.ts";
-import { objectPath } from "../../../proxy/control/sources/kubernetes/api-paths.ts";
+import { hasStatus } from "#proxy/control/sources/kubernetes/api-client.ts";
+import { objectPath } from "#proxy/control/sources/kubernetes/api-paths.ts";
 import {
   keyOf,
   type KubeObject,
   type Pod,
-} from "../../../proxy/control/sources/kubernetes/core/resources.ts";
-import { followKind } from "../../../proxy/control/sources/kubernetes/list-watch.ts";
+} from "#proxy/control/sources/kubernetes/core/resources.ts";
+import { followKind } from "#proxy/control/sources/kubernetes/list-watch.ts";
 import { Namespace, run } from "../../network/lab/namespace.ts";
 import { until } from "../../support/request-fixture.ts";
 import { type Cluster, GATEWAY_API, POD_NETWORK } from "./cluster.ts";

@@ -5,7 +5,7 @@
 import { once } from "node:events";
 import { createServer } from "node:https";
 import { rootCertificates } from "node:tls";
-import { TestCertificates } from "../../../proxy/testing/test-certificates.ts";
+import { TestCertificates } from "#proxy/testing/test-certificates.ts";
 import { until } from "../../support/request-fixture.ts";
 import { Cluster, createNetwork } from "./cluster.ts";
 import { Edge, LAB_VALUES } from "./edge.ts";

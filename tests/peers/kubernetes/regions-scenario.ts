@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { errorText } from "#base/errors.ts";
-import type { Pod } from "../../../proxy/control/sources/kubernetes/core/resources.ts";
+import type { Pod } from "#proxy/control/sources/kubernetes/core/resources.ts";
 import { run } from "../../network/lab/namespace.ts";
 import { SANDBOX_DIRECTORY } from "../../network/lab/sandbox.ts";
 import { until } from "../../support/request-fixture.ts";

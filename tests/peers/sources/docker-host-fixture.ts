@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { globSync, realpathSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
-import { cacheFolder } from "../../../scripts/setup/paths.js";
+import { cacheFolder } from "#scripts/setup/paths.js";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { PEER_DIRECTORY } from "../../support/peer-catalog.ts";
 import { until } from "../../support/request-fixture.ts";

@@ -4,21 +4,21 @@
  */
 import assert from "node:assert/strict";
 import { createPrng } from "#base/prng.ts";
-import { BRAKE_DEFAULTS } from "../../../replica/core/brake/brake.ts";
-import { MISSING_SUFFIX } from "../../../replica/core/collection/audit.ts";
+import { BRAKE_DEFAULTS } from "#replica/core/brake/brake.ts";
+import { MISSING_SUFFIX } from "#replica/core/collection/audit.ts";
 import type {
   CollectionEvent,
   CollectionStatus,
-} from "../../../replica/core/collection/collection-types.ts";
-import type { SwimPacket } from "../../../replica/core/swim/packet.ts";
-import type { SessionMessage } from "../../../replica/core/sync/messages.ts";
-import type { ActorId, Address } from "../../../replica/types.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
-import { calmNetwork } from "../../../replica/sim/setup.ts";
-import { FrameDecoder } from "../../../replica/sim/sim-codec.ts";
-import { SimDriver } from "../../../replica/sim/sim-driver.ts";
-import { SimNetwork, TRANSPORT_TIMEOUTS } from "../../../replica/sim/sim-network.ts";
-import { Trace } from "../../../replica/sim/trace.ts";
+} from "#replica/core/collection/collection-types.ts";
+import type { SwimPacket } from "#replica/core/swim/packet.ts";
+import type { SessionMessage } from "#replica/core/sync/messages.ts";
+import type { ActorId, Address } from "#replica/types.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
+import { calmNetwork } from "#replica/sim/setup.ts";
+import { FrameDecoder } from "#replica/sim/sim-codec.ts";
+import { SimDriver } from "#replica/sim/sim-driver.ts";
+import { SimNetwork, TRANSPORT_TIMEOUTS } from "#replica/sim/sim-network.ts";
+import { Trace } from "#replica/sim/trace.ts";
 import type { Columns, Disk, Disks, RowWrite } from "./disks-fixture.ts";
 
 export const RETENTION_MS = 8_000;

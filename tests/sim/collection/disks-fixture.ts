@@ -1,12 +1,12 @@
 /** The two stores that the collection tests run on: the simulator's model, and real cr-sqlite. */
-import { backupDatabase, restoreDatabase } from "../../../replica/database/backup.ts";
-import { packKey, unpackKey } from "../../../replica/core/wire/packed-key.ts";
-import type { Store } from "../../../replica/store/store.ts";
-import { rowsOf, StoreFolder } from "../../../replica/store/store-fixture.ts";
-import type { OutcomeRecord } from "../../../replica/store/merge/apply.ts";
-import type { ActorId, ApplyOutcome, LocalCommit, Statement } from "../../../replica/types.ts";
-import { ModelStore } from "../../../replica/sim/model-store.ts";
-import type { DriverStore } from "../../../replica/sim/sim-driver.ts";
+import { backupDatabase, restoreDatabase } from "#replica/database/backup.ts";
+import { packKey, unpackKey } from "#replica/core/wire/packed-key.ts";
+import type { Store } from "#replica/store/store.ts";
+import { rowsOf, StoreFolder } from "#replica/store/store-fixture.ts";
+import type { OutcomeRecord } from "#replica/store/merge/apply.ts";
+import type { ActorId, ApplyOutcome, LocalCommit, Statement } from "#replica/types.ts";
+import { ModelStore } from "#replica/sim/model-store.ts";
+import type { DriverStore } from "#replica/sim/sim-driver.ts";
 
 export type Columns = Readonly<Partial<Record<"a" | "b", string>>>;
 

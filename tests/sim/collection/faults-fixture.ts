@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { pick } from "../../../replica/store/store-fixture.ts";
+import { pick } from "#replica/store/store-fixture.ts";
 import {
   CollectingCluster,
   insert,

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { BRAKE_DEFAULTS } from "../../../replica/core/brake/brake.ts";
-import { SimDriver } from "../../../replica/sim/sim-driver.ts";
+import { BRAKE_DEFAULTS } from "#replica/core/brake/brake.ts";
+import { SimDriver } from "#replica/sim/sim-driver.ts";
 import {
   CollectingCluster,
   COLLECTED_MS,

@@ -2,11 +2,11 @@
 import { join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
-import { calmNetwork } from "../../../replica/sim/setup.ts";
-import { SimNetwork } from "../../../replica/sim/sim-network.ts";
-import { SimTransport, type ByteNetwork } from "../../../replica/sim/sim-transport.ts";
-import { isSnapshotFrame } from "../../../replica/snapshots/snapshot-messages.ts";
-import type { BiStream, TransportEvents } from "../../../replica/types.ts";
+import { calmNetwork } from "#replica/sim/setup.ts";
+import { SimNetwork } from "#replica/sim/sim-network.ts";
+import { SimTransport, type ByteNetwork } from "#replica/sim/sim-transport.ts";
+import { isSnapshotFrame } from "#replica/snapshots/snapshot-messages.ts";
+import type { BiStream, TransportEvents } from "#replica/types.ts";
 import { HOSTS, type HostName } from "./steps.ts";
 import { readFiles, VirtualHost, writeFiles, type Files } from "./virtual-host.ts";
 import type { VirtualTime } from "./virtual-time.ts";

@@ -7,8 +7,8 @@ import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import timers from "node:timers/promises";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
-import { EPOCH_UNIX_MS } from "../../../replica/sim/sim-driver.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
+import { EPOCH_UNIX_MS } from "#replica/sim/sim-driver.ts";
 
 const realImmediate = setImmediate;
 

@@ -2,10 +2,10 @@
  * Connects the hosts of a fleet by direct messages, using the production messenger, and counts
  * what is sent. Every host also runs the freshness probes, as it does in production.
  */
-import { Freshness, type FreshnessInput } from "../../../replica/core/freshness/freshness.ts";
-import { decodeHeartbeat, encodeHeartbeat } from "../../../replica/core/freshness/heartbeat.ts";
-import { DirectMessenger } from "../../../replica/driver/direct-messenger.ts";
-import type { Address, DirectMessages } from "../../../replica/types.ts";
+import { Freshness, type FreshnessInput } from "#replica/core/freshness/freshness.ts";
+import { decodeHeartbeat, encodeHeartbeat } from "#replica/core/freshness/heartbeat.ts";
+import { DirectMessenger } from "#replica/driver/direct-messenger.ts";
+import type { Address, DirectMessages } from "#replica/types.ts";
 import type { Fleet, FleetHost } from "./fleet.ts";
 
 /** Datagrams and their bytes, without the headers of QUIC, UDP and IP. */

@@ -7,13 +7,13 @@ import {
   type EdgeReport,
   FLEET_TOPIC,
   splitReport,
-} from "../../../proxy/control/monitoring/dashboard/fleet/edge-report.ts";
-import { SLOTS_TAKEN } from "../../../routing/limits/limit-cells.ts";
-import { LimitSharing, type LimitInput } from "../../../routing/limits/limit-sharing.ts";
-import { chargeOf } from "../../../routing/rates/rate-fixture.ts";
-import { type RateOutput, RateSharing, ROUND_MS } from "../../../routing/rates/rate-sharing.ts";
-import { RateTable } from "../../../routing/rates/rate-table.ts";
-import { ServiceCells } from "../../../routing/table/cells/service-cells.ts";
+} from "#proxy/control/monitoring/dashboard/fleet/edge-report.ts";
+import { SLOTS_TAKEN } from "#routing/limits/limit-cells.ts";
+import { LimitSharing, type LimitInput } from "#routing/limits/limit-sharing.ts";
+import { chargeOf } from "#routing/rates/rate-fixture.ts";
+import { type RateOutput, RateSharing, ROUND_MS } from "#routing/rates/rate-sharing.ts";
+import { RateTable } from "#routing/rates/rate-table.ts";
+import { ServiceCells } from "#routing/table/cells/service-cells.ts";
 import { REGIONS } from "../wide-area.ts";
 import type { DirectLinks } from "./direct-links.ts";
 import type { Fleet, FleetHost } from "./fleet.ts";

@@ -1,5 +1,5 @@
 /** Formats the figures of several fleets as a Markdown table, with one column per fleet. */
-import { percentile } from "../../../bench/support/measure.ts";
+import { percentile } from "#bench/support/measure.ts";
 import type { FleetFigures } from "./measurements.ts";
 
 type Row = readonly [label: string, cell: (figures: FleetFigures) => string];

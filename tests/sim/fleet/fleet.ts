@@ -7,19 +7,19 @@
  * received one version from it. Sync states therefore have their full size.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
-import type { BroadcastConfig } from "../../../replica/core/broadcast/types.ts";
-import { wanPreset } from "../../../replica/core/swim/config.ts";
-import type { MemberUpdate, SwimPacket } from "../../../replica/core/swim/packet.ts";
-import type { SessionMessage } from "../../../replica/core/sync/messages.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
-import { ModelStore } from "../../../replica/sim/model-store.ts";
-import { writeOf } from "../../../replica/sim/region-rows-fixture.ts";
-import { FrameDecoder } from "../../../replica/sim/sim-codec.ts";
-import { SimDriver, type SimDriverOptions } from "../../../replica/sim/sim-driver.ts";
-import type { SimNetwork } from "../../../replica/sim/sim-network.ts";
-import type { SimReplicaTraits } from "../../../replica/sim/sim-replica-options.ts";
-import { Trace } from "../../../replica/sim/trace.ts";
-import type { Changeset } from "../../../replica/types.ts";
+import type { BroadcastConfig } from "#replica/core/broadcast/types.ts";
+import { wanPreset } from "#replica/core/swim/config.ts";
+import type { MemberUpdate, SwimPacket } from "#replica/core/swim/packet.ts";
+import type { SessionMessage } from "#replica/core/sync/messages.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
+import { ModelStore } from "#replica/sim/model-store.ts";
+import { writeOf } from "#replica/sim/region-rows-fixture.ts";
+import { FrameDecoder } from "#replica/sim/sim-codec.ts";
+import { SimDriver, type SimDriverOptions } from "#replica/sim/sim-driver.ts";
+import type { SimNetwork } from "#replica/sim/sim-network.ts";
+import type { SimReplicaTraits } from "#replica/sim/sim-replica-options.ts";
+import { Trace } from "#replica/sim/trace.ts";
+import type { Changeset } from "#replica/types.ts";
 import { createWan, DEFAULT_TRAITS, drawActorId, type Region, REGIONS } from "../wide-area.ts";
 
 export interface FleetSetup {

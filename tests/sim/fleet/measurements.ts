@@ -3,10 +3,10 @@
  * edges share limits, and after hosts die. All times are virtual, so the figures depend only on the
  * setup. A phase throws if the fleet does not behave correctly.
  */
-import { percentile } from "../../../bench/support/measure.ts";
-import { encodeBroadcast } from "../../../replica/core/wire/uni-payload.ts";
-import type { ModelWrite } from "../../../replica/sim/model-store.ts";
-import { writeOf } from "../../../replica/sim/region-rows-fixture.ts";
+import { percentile } from "#bench/support/measure.ts";
+import { encodeBroadcast } from "#replica/core/wire/uni-payload.ts";
+import type { ModelWrite } from "#replica/sim/model-store.ts";
+import { writeOf } from "#replica/sim/region-rows-fixture.ts";
 import { DirectLinks, type Sent } from "./direct-links.ts";
 import {
   type Activity,

@@ -4,12 +4,12 @@
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { openTarget } from "../../../replica/checkpoints/open-target.ts";
+import { openTarget } from "#replica/checkpoints/open-target.ts";
 import {
   chooseCheckpoint,
   restoreCheckpoint,
   takeCheckpoint,
-} from "../../../replica/checkpoints/checkpoints.ts";
+} from "#replica/checkpoints/checkpoints.ts";
 import type { Outage } from "./outage.ts";
 
 export const checkpointRestore: Outage = {

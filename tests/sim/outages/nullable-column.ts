@@ -2,9 +2,9 @@
  * A schema change adds a nullable column to a large table, on one host after another. Writing
  * replication metadata for the new column would make every host send the table to all others.
  */
-import { readSchemaFiles } from "../../../proxy/process/replicas/schema-sources.ts";
-import { backfillClocks } from "../../../replica/store/schema/backfill-fixture.ts";
-import { rowsOf } from "../../../replica/store/store-fixture.ts";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import { backfillClocks } from "#replica/store/schema/backfill-fixture.ts";
+import { rowsOf } from "#replica/store/store-fixture.ts";
 import type { OutageCluster } from "./outage-cluster.ts";
 import type { Outage } from "./outage.ts";
 import type { SqliteHost } from "./sqlite-host.ts";

@@ -4,16 +4,16 @@
  */
 import { setImmediate } from "node:timers/promises";
 import { createPrng } from "#base/prng.ts";
-import { readSchemaFiles } from "../../../proxy/process/replicas/schema-sources.ts";
-import type { SwimPacket } from "../../../replica/core/swim/packet.ts";
-import type { SessionMessage } from "../../../replica/core/sync/messages.ts";
-import { EventQueue } from "../../../replica/sim/event-queue.ts";
-import { FrameDecoder } from "../../../replica/sim/sim-codec.ts";
-import type { SimNetwork } from "../../../replica/sim/sim-network.ts";
-import type { SimReplicaTraits } from "../../../replica/sim/sim-replica-options.ts";
-import { Trace } from "../../../replica/sim/trace.ts";
-import { StoreFolder } from "../../../replica/store/store-fixture.ts";
-import type { StoreOptions } from "../../../replica/store/store.ts";
+import { readSchemaFiles } from "#proxy/process/replicas/schema-sources.ts";
+import type { SwimPacket } from "#replica/core/swim/packet.ts";
+import type { SessionMessage } from "#replica/core/sync/messages.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
+import { FrameDecoder } from "#replica/sim/sim-codec.ts";
+import type { SimNetwork } from "#replica/sim/sim-network.ts";
+import type { SimReplicaTraits } from "#replica/sim/sim-replica-options.ts";
+import { Trace } from "#replica/sim/trace.ts";
+import { StoreFolder } from "#replica/store/store-fixture.ts";
+import type { StoreOptions } from "#replica/store/store.ts";
 import { createWan, DEFAULT_TRAITS, drawActorId, REGIONS } from "../wide-area.ts";
 import { SimEdge, type SimEdgeOptions } from "./sim-edge.ts";
 import { SqliteHost } from "./sqlite-host.ts";

@@ -10,19 +10,19 @@ import { EventEmitter, on } from "node:events";
 import { assert, errorText } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import { configFile, type PatinaConfig } from "../../../proxy/config/config.ts";
-import { PROXY_METRICS } from "../../../proxy/data-plane/metrics.ts";
-import { TABLE_RESTART_POLICY } from "../../../proxy/process/table/table-replacement.ts";
-import { RouteBuilder } from "../../../proxy/table-builder/route-builder.ts";
-import { decodeBreadcrumb } from "../../../proxy/threads/breadcrumbs.ts";
-import { RestartState } from "../../../proxy/threads/core/restart-state.ts";
-import { TableRouter } from "../../../proxy/upstream/table-router.ts";
-import type { Store } from "../../../replica/store/store.ts";
-import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import type { ChangeStreamEvent } from "../../../replica/types.ts";
-import { NO_STEERING } from "../../../routing/pick/steering.ts";
-import { readSuspect } from "../../../routing/quarantine/quarantine-state.ts";
-import { NO_QUARANTINE, Quarantine } from "../../../routing/quarantine/quarantine.ts";
+import { configFile, type PatinaConfig } from "#proxy/config/config.ts";
+import { PROXY_METRICS } from "#proxy/data-plane/metrics.ts";
+import { TABLE_RESTART_POLICY } from "#proxy/process/table/table-replacement.ts";
+import { RouteBuilder } from "#proxy/table-builder/route-builder.ts";
+import { decodeBreadcrumb } from "#proxy/threads/breadcrumbs.ts";
+import { RestartState } from "#proxy/threads/core/restart-state.ts";
+import { TableRouter } from "#proxy/upstream/table-router.ts";
+import type { Store } from "#replica/store/store.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { ChangeStreamEvent } from "#replica/types.ts";
+import { NO_STEERING } from "#routing/pick/steering.ts";
+import { readSuspect } from "#routing/quarantine/quarantine-state.ts";
+import { NO_QUARANTINE, Quarantine } from "#routing/quarantine/quarantine.ts";
 import {
   allocateSharedTable,
   attachReader,
@@ -30,15 +30,15 @@ import {
   NextTable,
   planOfNextBuilder,
   planOfReader,
-} from "../../../routing/table/shared-table.ts";
-import { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
+} from "#routing/table/shared-table.ts";
+import { LoopBeat } from "#watchdog/core/loop-beat.ts";
 import {
   allocateLoops,
   currentBreadcrumb,
   loopRegion,
   readLoop,
-} from "../../../watchdog/core/shared-layout.ts";
-import { STALL_BUDGETS, StallDetector } from "../../../watchdog/core/stall-detector.ts";
+} from "#watchdog/core/shared-layout.ts";
+import { STALL_BUDGETS, StallDetector } from "#watchdog/core/stall-detector.ts";
 import type { SqliteHost } from "./sqlite-host.ts";
 
 export interface SimEdgeOptions {

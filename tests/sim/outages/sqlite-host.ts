@@ -1,15 +1,15 @@
 /** A simulated host whose database is the production store, with cr-sqlite and Patina's schema. */
 import { assert } from "#base/errors.ts";
-import type { OutcomeRecord } from "../../../replica/store/merge/apply.ts";
-import { apply, rowsOf } from "../../../replica/store/store-fixture.ts";
-import { Store, type StoreOptions } from "../../../replica/store/store.ts";
+import type { OutcomeRecord } from "#replica/store/merge/apply.ts";
+import { apply, rowsOf } from "#replica/store/store-fixture.ts";
+import { Store, type StoreOptions } from "#replica/store/store.ts";
 import {
   type DriverStore,
   EPOCH_UNIX_MS,
   SimDriver,
   type SimDriverOptions,
-} from "../../../replica/sim/sim-driver.ts";
-import type { Address, ApplyOutcome, Changeset, LocalCommit } from "../../../replica/types.ts";
+} from "#replica/sim/sim-driver.ts";
+import type { Address, ApplyOutcome, Changeset, LocalCommit } from "#replica/types.ts";
 import type { Region } from "../wide-area.ts";
 
 interface SqliteHostOptions {

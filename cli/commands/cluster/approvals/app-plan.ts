@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { type Result, success } from "#base/result.ts";
-import type { ApprovalRecord } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
+import type { ApprovalRecord } from "#proxy/control/hosts/grants/approval-documents.ts";
 import type { AppState } from "./app-state.ts";
 import type { Definition } from "./definition.ts";
 import {

@@ -3,7 +3,7 @@ import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import type { Grant, GrantKey } from "#model/rows/grants.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { Approval } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
+import type { Approval } from "#proxy/control/hosts/grants/approval-documents.ts";
 import { type ApiOptions, getIfExists } from "../../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../../client/objects-client.ts";
 

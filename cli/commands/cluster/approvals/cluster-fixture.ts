@@ -1,10 +1,10 @@
 /** Test fixture: the objects of a cluster in memory, which approvals read and write without an API. */
-import type { Approval } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
-import { listRequests } from "../../../../proxy/control/hosts/uplink/agent/request-list.ts";
-import type { AppRequests } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
-import { readDocumentFile } from "../../../../proxy/control/sources/files/document-file.ts";
-import { listWantedApps } from "../../../../proxy/control/sources/restricted/wanted-apps.ts";
-import { APP_SETTINGS } from "../../../../proxy/filters/settings.ts";
+import type { Approval } from "#proxy/control/hosts/grants/approval-documents.ts";
+import { listRequests } from "#proxy/control/hosts/uplink/agent/request-list.ts";
+import type { AppRequests } from "#proxy/control/hosts/uplink/app-requests.ts";
+import { readDocumentFile } from "#proxy/control/sources/files/document-file.ts";
+import { listWantedApps } from "#proxy/control/sources/restricted/wanted-apps.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import type { AppState, RecordedApp, StoredApp, StoredHostname } from "./app-state.ts";
 import { type HostPlan, type HostPlanOptions, planHost } from "./host-plan.ts";
 import { listWrites, type Write } from "./plan-writes.ts";

@@ -2,14 +2,14 @@
 import { failure, type Result, success } from "#base/result.ts";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { patchSettingsColumn } from "#model/settings/settings-patch.ts";
-import { checkPatch } from "../../../../proxy/control/apps/objects/documents/app-settings.ts";
-import { readDocument } from "../../../../proxy/control/apps/objects/documents/documents.ts";
+import { checkPatch } from "#proxy/control/apps/objects/documents/app-settings.ts";
+import { readDocument } from "#proxy/control/apps/objects/documents/documents.ts";
 import {
   DEFAULT_SERVICE,
   type WantedHostname,
-} from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
-import type { AppRequest } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
-import { APP_SETTINGS, valuesByPath } from "../../../../proxy/filters/settings.ts";
+} from "#proxy/control/hosts/uplink/app-comparison.ts";
+import type { AppRequest } from "#proxy/control/hosts/uplink/app-requests.ts";
+import { APP_SETTINGS, valuesByPath } from "#proxy/filters/settings.ts";
 
 export interface Definition {
   /** The settings and the default service by path. */

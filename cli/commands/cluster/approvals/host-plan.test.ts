@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
-import { roundsOf } from "../../../../tests/support/rounds.ts";
-import { digestOfValue } from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
+import { digestOfValue } from "#proxy/control/hosts/uplink/app-comparison.ts";
 import type { AppPlan } from "./app-plan.ts";
 import { MemoryCluster, requestsOf } from "./cluster-fixture.ts";
 import { describeConflicts, describeKept, selectErrors } from "./plan-text.ts";

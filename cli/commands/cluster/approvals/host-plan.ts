@@ -1,7 +1,7 @@
 /** Reads the state of each app that an approval concerns, and collects their plans. */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { AppRequests } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
-import { authAppOf } from "../../../../proxy/control/apps/objects/auth-app.ts";
+import type { AppRequests } from "#proxy/control/hosts/uplink/app-requests.ts";
+import { authAppOf } from "#proxy/control/apps/objects/auth-app.ts";
 import { type AppPlan, planApp } from "./app-plan.ts";
 import type { ClusterReader } from "./app-state.ts";
 import { type Definition, readDefinition } from "./definition.ts";

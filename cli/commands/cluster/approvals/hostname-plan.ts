@@ -2,9 +2,9 @@
 import { failure, type Result, success } from "#base/result.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { ApprovalRecord } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
-import type { WantedHostname } from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
-import { compareProtection } from "../../../../proxy/filters/protection-changes.ts";
+import type { ApprovalRecord } from "#proxy/control/hosts/grants/approval-documents.ts";
+import type { WantedHostname } from "#proxy/control/hosts/uplink/app-comparison.ts";
+import { compareProtection } from "#proxy/filters/protection-changes.ts";
 import type { StoredHostname } from "./app-state.ts";
 import { checkHostname } from "./definition.ts";
 import { isConsent, selectOperatorRules } from "./operator-rules.ts";

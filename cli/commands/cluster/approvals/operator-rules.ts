@@ -1,10 +1,7 @@
 /** Finds the protection that the operator has given an app, which a host cannot weaken without `--override`. */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import {
-  OPERATOR_SETTINGS,
-  PROTECTIONS,
-} from "../../../../proxy/control/sources/docker/label-settings.ts";
-import { compareProtection } from "../../../../proxy/filters/protection-changes.ts";
+import { OPERATOR_SETTINGS, PROTECTIONS } from "#proxy/control/sources/docker/label-settings.ts";
+import { compareProtection } from "#proxy/filters/protection-changes.ts";
 import type { RecordedApp } from "./app-state.ts";
 import { hasValue } from "./value-merge.ts";
 

@@ -1,11 +1,8 @@
 /** Holds the inputs of an app's plan, the facts that follow from them, and the results that its steps collect. */
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type {
-  Approval,
-  ApprovalRecord,
-} from "../../../../proxy/control/hosts/grants/approval-documents.ts";
-import type { AppRequests } from "../../../../proxy/control/hosts/uplink/app-requests.ts";
-import { isSiteMachine } from "../../../../proxy/control/sources/sites/site-machines.ts";
+import type { Approval, ApprovalRecord } from "#proxy/control/hosts/grants/approval-documents.ts";
+import type { AppRequests } from "#proxy/control/hosts/uplink/app-requests.ts";
+import { isSiteMachine } from "#proxy/control/sources/sites/site-machines.ts";
 import type { AppState } from "./app-state.ts";
 import type { Definition } from "./definition.ts";
 import { ValueMerge } from "./value-merge.ts";

@@ -1,5 +1,5 @@
 /** Orders the writes of an approval, so that no app is reachable without its access rules at any step. */
-import type { ApprovalRecord } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
+import type { ApprovalRecord } from "#proxy/control/hosts/grants/approval-documents.ts";
 import type { AppPlan } from "./app-plan.ts";
 
 /** A null `body` or `record` is a deletion. */

@@ -3,16 +3,10 @@ import { isDeepStrictEqual } from "node:util";
 import { failure, type Result, success } from "#base/result.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import {
-  DEFAULT_SERVICE,
-  digestOfValue,
-} from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
-import {
-  accessSettingsOf,
-  readSettings,
-} from "../../../../proxy/control/sources/docker/label-settings.ts";
-import { compareProtection, coversRules } from "../../../../proxy/filters/protection-changes.ts";
-import { APP_SETTINGS, valuesByPath } from "../../../../proxy/filters/settings.ts";
+import { DEFAULT_SERVICE, digestOfValue } from "#proxy/control/hosts/uplink/app-comparison.ts";
+import { accessSettingsOf, readSettings } from "#proxy/control/sources/docker/label-settings.ts";
+import { compareProtection, coversRules } from "#proxy/filters/protection-changes.ts";
+import { APP_SETTINGS, valuesByPath } from "#proxy/filters/settings.ts";
 import { patchColumn } from "./definition.ts";
 import { isUnrankedProtection, selectOperatorRules } from "./operator-rules.ts";
 import type { PlanDraft } from "./plan-draft.ts";

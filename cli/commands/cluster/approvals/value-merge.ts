@@ -1,7 +1,7 @@
 /** Compares one value in three versions: as approvals have written it, as the host wants it, and as it is. */
 import { isDeepStrictEqual } from "node:util";
-import type { ApprovalRecord } from "../../../../proxy/control/hosts/grants/approval-documents.ts";
-import { digestOfValue } from "../../../../proxy/control/hosts/uplink/app-comparison.ts";
+import type { ApprovalRecord } from "#proxy/control/hosts/grants/approval-documents.ts";
+import { digestOfValue } from "#proxy/control/hosts/uplink/app-comparison.ts";
 
 /** A setting, or a field of a hostname. Undefined means unset. */
 export interface Change {

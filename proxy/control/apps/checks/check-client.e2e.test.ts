@@ -11,14 +11,11 @@ import type { z } from "zod";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { SERVER_NAME_SERVICE } from "#model/rows/service-attributes.ts";
 import { createLogger } from "#base/logger.ts";
-import {
-  type CheckDefinition,
-  PORT_CHECK,
-} from "../../../../replica/store/write/check-definition.ts";
+import { type CheckDefinition, PORT_CHECK } from "#replica/store/write/check-definition.ts";
 import type { AppUpstream } from "./app-upstreams.ts";
 import { probeOf } from "./check-probe.ts";
-import { hostnameRow, machineRows, rowOf, settingsRow } from "../../../../routing/rows-fixture.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { hostnameRow, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { proxySection } from "../../../config/config.ts";
 import { TestCertificates } from "../../../testing/test-certificates.ts";
 import { TestEdge } from "../../../testing/test-edge.ts";

@@ -2,12 +2,9 @@
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isSocketPlace, socketPathOf, splitVia } from "#model/rows/service-via.ts";
-import {
-  CHECK_TYPES,
-  type CheckDefinition,
-} from "../../../../replica/store/write/check-definition.ts";
+import { CHECK_TYPES, type CheckDefinition } from "#replica/store/write/check-definition.ts";
 import { isOpenToChecks } from "../objects/documents/machine-address.ts";
-import type { DefinedCheck } from "../../../../replica/store/write/check-definitions.ts";
+import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
 
 export interface CheckProbe {
   readonly host: string;

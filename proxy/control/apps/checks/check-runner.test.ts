@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { PORT_CHECK } from "../../../../replica/store/write/check-definition.ts";
-import type { DefinedCheck } from "../../../../replica/store/write/check-definitions.ts";
+import { PORT_CHECK } from "#replica/store/write/check-definition.ts";
+import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
 import { CheckRunner } from "./check-runner.ts";
 
 beforeEach(() => void vi.useFakeTimers());

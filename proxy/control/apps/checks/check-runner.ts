@@ -12,10 +12,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { connectOptionsOf, isSocketPlace, joinVia } from "#model/rows/service-via.ts";
-import {
-  type CheckDefinition,
-  PORT_CHECK,
-} from "../../../../replica/store/write/check-definition.ts";
+import { type CheckDefinition, PORT_CHECK } from "#replica/store/write/check-definition.ts";
 import {
   CheckSchedule,
   type Probe,
@@ -24,10 +21,10 @@ import {
   type CheckStatus,
   type KnownCheck,
 } from "./core/check-schedule.ts";
-import type { Statement } from "../../../../replica/types.ts";
-import type { DefinedCheck } from "../../../../replica/store/write/check-definitions.ts";
-import type { MachineDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
-import { MachineLoop } from "../../../../watchdog/machine-loop.ts";
+import type { Statement } from "#replica/types.ts";
+import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
+import type { MachineDocument, ServiceDocument } from "#replica/store/write/objects.ts";
+import { MachineLoop } from "#watchdog/machine-loop.ts";
 import type { OwnListeners } from "../../../listeners/own-listeners.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";

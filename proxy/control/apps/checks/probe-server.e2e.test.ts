@@ -4,8 +4,8 @@ import * as http2 from "node:http2";
 import * as https from "node:https";
 import * as net from "node:net";
 import { beforeAll, expect, onTestFinished, test } from "vitest";
-import { PORT_CHECK } from "../../../../replica/store/write/check-definition.ts";
-import { createCertificateAuthority } from "../../../../replica/driver/certificates/certificates.ts";
+import { PORT_CHECK } from "#replica/store/write/check-definition.ts";
+import { createCertificateAuthority } from "#replica/driver/certificates/certificates.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf } from "./check-probe.ts";
 

@@ -2,7 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { listCondition } from "#model/conditions/conditions.ts";
-import { copiedNameFile, hasCopiedName } from "../../../../replica/database/copied-name.ts";
+import { copiedNameFile, hasCopiedName } from "#replica/database/copied-name.ts";
 import { ownListenersOf } from "../../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import type { ControlService } from "../../service.ts";

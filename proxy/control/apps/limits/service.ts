@@ -1,6 +1,6 @@
 /** Shares the hard limits of machines and the rate limits of apps with the other edges. */
-import { LimitDriver } from "../../../../routing/limits/limit-driver.ts";
-import { shareRateLimits } from "../../../../routing/rates/rate-driver.ts";
+import { LimitDriver } from "#routing/limits/limit-driver.ts";
+import { shareRateLimits } from "#routing/rates/rate-driver.ts";
 import { sharedNowMs } from "../../../threads/shared-clock.ts";
 import type { ControlService } from "../../service.ts";
 

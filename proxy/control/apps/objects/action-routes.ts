@@ -10,19 +10,16 @@
 import { PatinaError } from "#base/errors.ts";
 import { describeWaitingEdges } from "./drain/edge-reasons.ts";
 import type { EdgeProgress } from "./drain/machine-drains.ts";
-import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
-import type {
-  ObjectAction,
-  WriteConditions,
-} from "../../../../replica/store/write/write-conditions.ts";
-import { sendJson } from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
+import type { ObjectAction, WriteConditions } from "#replica/store/write/write-conditions.ts";
+import { sendJson } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import {
   readTimeout,
   VERSION_HEADER,
   versionHeader,
   withTimeout,
-} from "../../../../replica/api/routes/wait-route.ts";
+} from "#replica/api/routes/wait-route.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 import { readFlag } from "../../list-pages.ts";
 

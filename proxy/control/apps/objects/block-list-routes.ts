@@ -8,10 +8,10 @@
  * | `PATCH /v1/blocklist` with `{"add": [...], "remove": [...]}` | the same |
  */
 import { BLOCK_LIST_ROWS, rangesOfColumn } from "#model/rows/block-list.ts";
-import { storeError } from "../../../../replica/store/errors.ts";
-import { sendJson } from "../../../../replica/api/server/api-request.ts";
+import { storeError } from "#replica/store/errors.ts";
+import { sendJson } from "#replica/api/server/api-request.ts";
 import { takeOverParameter } from "./action-routes.ts";
-import { VERSION_HEADER, versionHeader } from "../../../../replica/api/routes/wait-route.ts";
+import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
 import { readObjectBody } from "./object-bodies.ts";
 import type { ObjectRequest, ObjectRoute } from "./object-request.ts";
 import { pageOf } from "../../list-pages.ts";

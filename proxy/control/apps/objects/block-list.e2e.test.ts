@@ -3,8 +3,8 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { callPatina } from "../../../../tests/support/command-fixture.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 
 const directory = fs.mkdtempSync(join(tmpdir(), "patina-blocklist-"));
 const file = join(directory, "blocked.txt");

@@ -3,7 +3,7 @@
  * no declaration, so the source's next pass writes the object if it is declared and removes it otherwise.
  * A stored claim does not record which reason applies: read it with `hasDigest`.
  */
-import type { Claim } from "../../../../replica/store/write/origins.ts";
+import type { Claim } from "#replica/store/write/origins.ts";
 
 /** The object's write has started, and is not known to have succeeded. A restore resets all claims to this. */
 export const DIGEST_UNCONFIRMED = "";

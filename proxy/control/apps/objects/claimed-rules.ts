@@ -1,8 +1,8 @@
 /** Records an app's access rules in its claim, and checks a source's next write against that record. */
 import { BLOCKING_ROUTES, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { StoredObject } from "../../../../replica/store/write/objects.ts";
-import type { Claim } from "../../../../replica/store/write/origins.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
+import type { Claim } from "#replica/store/write/origins.ts";
 import {
   type AppVersion,
   compareProtection,

@@ -6,7 +6,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { clearCondition, listCondition, setCondition } from "#model/conditions/conditions.ts";
 import type { LostRule } from "#model/rows/lost-rules.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 
 interface GuardSweeperOptions {

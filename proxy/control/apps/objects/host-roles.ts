@@ -1,5 +1,5 @@
 /** Declares what the services for apps need from those in `hosts`, which is a higher layer. */
-import type { ActorId } from "../../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { ServiceRole } from "../../service.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 import type { ExpiredHosts } from "./succession.ts";

@@ -1,6 +1,6 @@
 /** Tracks the objects that this host's sources have recently taken over from expired hosts. */
 import type { Logger } from "#base/logger.ts";
-import type { DocumentByKind, ObjectKind } from "../../../../replica/store/write/objects.ts";
+import type { DocumentByKind, ObjectKind } from "#replica/store/write/objects.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 import { objectKey } from "./object-key.ts";
 import type { OriginRecords } from "./origin-records.ts";

@@ -6,12 +6,12 @@
  */
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import { isSocketPlace, placeText, socketPathOf } from "#model/rows/service-via.ts";
-import { storeError } from "../../../../replica/store/errors.ts";
-import type { MachineDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
-import { parseTarget } from "../../../../routing/table/service-place.ts";
+import { storeError } from "#replica/store/errors.ts";
+import type { MachineDocument, ServiceDocument } from "#replica/store/write/objects.ts";
+import { parseTarget } from "#routing/table/service-place.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { LocalTargets } from "../../../relay/host/local-targets.ts";
-import type { Origin } from "../../../../replica/store/write/origins.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 
 export type ServiceRecords = Pick<Origin, "local" | "hostsByIp">;
 

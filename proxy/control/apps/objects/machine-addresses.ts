@@ -10,16 +10,16 @@ import { isIP } from "node:net";
 import type { Logger } from "#base/logger.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { joinVia, socketPathOf } from "#model/rows/service-via.ts";
-import { storeError } from "../../../../replica/store/errors.ts";
+import { storeError } from "#replica/store/errors.ts";
 import type {
   DocumentByKind,
   MachineDocument,
   ObjectKind,
   ServiceDocument,
   StoredObject,
-} from "../../../../replica/store/write/objects.ts";
-import type { NamedService, Origin } from "../../../../replica/store/write/origins.ts";
-import type { Statement } from "../../../../replica/types.ts";
+} from "#replica/store/write/objects.ts";
+import type { NamedService, Origin } from "#replica/store/write/origins.ts";
+import type { Statement } from "#replica/types.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { LocalServices, ServiceRecords } from "./local-services.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";

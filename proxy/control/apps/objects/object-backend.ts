@@ -9,9 +9,9 @@ import type { LostRule } from "#model/rows/lost-rules.ts";
 import { rulesOfColumn } from "#model/settings/protected-settings.ts";
 import type { SettingsPatch } from "#model/settings/settings-patch.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
-import type { ApiBackend } from "../../../../replica/api/api-types.ts";
-import { storeError } from "../../../../replica/store/errors.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { ApiBackend } from "#replica/api/api-types.ts";
+import { storeError } from "#replica/store/errors.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type {
   AppDocument,
   DocumentByKind,
@@ -19,12 +19,9 @@ import type {
   MachineDocument,
   ObjectKind,
   StoredObject,
-} from "../../../../replica/store/write/objects.ts";
-import type {
-  ObjectAction,
-  WriteConditions,
-} from "../../../../replica/store/write/write-conditions.ts";
-import type { ActorId, LocalCommit } from "../../../../replica/types.ts";
+} from "#replica/store/write/objects.ts";
+import type { ObjectAction, WriteConditions } from "#replica/store/write/write-conditions.ts";
+import type { ActorId, LocalCommit } from "#replica/types.ts";
 import { listInRanges } from "./owned-objects.ts";
 import { runSettingsTask } from "./settings-runner.ts";
 import type { EdgeGoal } from "./drain/drain-message.ts";

@@ -5,8 +5,8 @@
 import { type BlockListChange, readBlockListChange } from "#model/rows/block-list.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Result } from "#base/result.ts";
-import type { ApiRequest } from "../../../../replica/api/server/api-request.ts";
-import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
+import type { ApiRequest } from "#replica/api/server/api-request.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
 import type { UncheckedPatch } from "./documents/app-settings.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 

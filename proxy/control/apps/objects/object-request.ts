@@ -1,6 +1,6 @@
 /** The request that the object routes receive, and the ID in its path. */
-import { pathParameter } from "../../../../replica/api/server/api-request.ts";
-import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
+import { pathParameter } from "#replica/api/server/api-request.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { readHostnameOrPort } from "./documents/hostname.ts";
 import type { ObjectBackend } from "./object-backend.ts";

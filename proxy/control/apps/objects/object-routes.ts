@@ -18,9 +18,9 @@ import type {
   StoredObject,
   AppDocument,
   HostnameDocument,
-} from "../../../../replica/store/write/objects.ts";
-import { sendJson, sendJsonText, writeText } from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+} from "#replica/store/write/objects.ts";
+import { sendJson, sendJsonText, writeText } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { readHostnameOrPort } from "./documents/hostname.ts";
 import { printShort } from "#base/text/print-short.ts";
@@ -30,12 +30,12 @@ import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { cacheEnabledByOption } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
-import { VERSION_HEADER, versionHeader } from "../../../../replica/api/routes/wait-route.ts";
+import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { ReadDocument } from "./documents/documents.ts";
-import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
+import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import { type ObjectBody, readObjectBody, type ValueByKind } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 import { isLong, runSettingsTask, SETTINGS_PACER } from "./settings-runner.ts";

@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import type { StoredObject } from "../../../../replica/store/write/objects.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
 import { SERVICE_ADDRESS_FORM } from "./documents/service-address.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 
 // Tests the object routes against the real server and store. The replica's node is named `here`.
 

@@ -1,7 +1,7 @@
 /** Describes the object routes, using the schemas that validate their documents. */
 import { z } from "zod";
-import type { ApiDescription, Operation } from "../../../../replica/api/api-description.ts";
-import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
+import type { ApiDescription, Operation } from "#replica/api/api-description.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import {
   after,

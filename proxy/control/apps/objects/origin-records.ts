@@ -1,7 +1,7 @@
 /** Keeps the origins of this host's objects in memory, and writes each change to the store. */
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
-import { isBlankOrigin, type Origin } from "../../../../replica/store/write/origins.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { ObjectKind } from "#replica/store/write/objects.ts";
+import { isBlankOrigin, type Origin } from "#replica/store/write/origins.ts";
 import { objectKey } from "./object-key.ts";
 
 export class OriginRecords {

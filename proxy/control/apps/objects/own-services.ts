@@ -3,9 +3,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
 import { splitVia } from "#model/rows/service-via.ts";
 import { serialTask } from "#base/serial-task.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type { ServiceDocument } from "../../../../replica/store/write/objects.ts";
-import type { SqlValue } from "../../../../replica/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { ServiceDocument } from "#replica/store/write/objects.ts";
+import type { SqlValue } from "#replica/types.ts";
 
 export interface OwnService {
   readonly machine: string;

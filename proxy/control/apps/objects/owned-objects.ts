@@ -1,10 +1,6 @@
 /** Lists the apps or hostnames that one node owns. Their SQL tables have no index on the owner. */
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type {
-  ListRequest,
-  ObjectKind,
-  StoredObject,
-} from "../../../../replica/store/write/objects.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { ListRequest, ObjectKind, StoredObject } from "#replica/store/write/objects.ts";
 
 /** Like `StoreClient.listObjects`, but searches for an owner in ranges, between which writes can run. */
 export async function listInRanges<Kind extends ObjectKind>(

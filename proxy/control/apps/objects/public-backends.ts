@@ -5,7 +5,7 @@
 import { LOOPBACK } from "#base/net/network-set.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
 import { failure, success } from "#base/result.ts";
-import type { NamedService } from "../../../../replica/store/write/origins.ts";
+import type { NamedService } from "#replica/store/write/origins.ts";
 import type { Answer } from "./name-resolver.ts";
 
 /** Returns whether a service's name has a public address, or has had one. */

@@ -8,14 +8,10 @@ import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { storeError } from "../../../../replica/store/errors.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type {
-  DocumentByKind,
-  MachineDocument,
-  ObjectKind,
-} from "../../../../replica/store/write/objects.ts";
-import { isBlankOrigin, type Claim, type Origin } from "../../../../replica/store/write/origins.ts";
+import { storeError } from "#replica/store/errors.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { DocumentByKind, MachineDocument, ObjectKind } from "#replica/store/write/objects.ts";
+import { isBlankOrigin, type Claim, type Origin } from "#replica/store/write/origins.ts";
 import { AUTH_RULES, hasAuthentication } from "../../../filters/auth-mistakes.ts";
 import {
   type AppVersion,

@@ -1,7 +1,7 @@
 /** Test fixture: a publisher on a real store, behind a real API, with DNS answers that tests set. */
 import { createLogger } from "#base/logger.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
-import type { StoredObject } from "../../../../replica/store/write/objects.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
 import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../../sources/app-holds.ts";

@@ -1,6 +1,6 @@
 /** Tests how the API and the sources treat a regular expression whose cost has no bound. */
 import { expect, test } from "vitest";
-import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../../sources/declaration.ts";
 import { PublishingFixture } from "./publishing-fixture.ts";

@@ -3,7 +3,7 @@
  * the uplink.
  */
 import { PatinaError } from "#base/errors.ts";
-import type { MachineDocument, ObjectKind } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument, ObjectKind } from "#replica/store/write/objects.ts";
 import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
 import type { MachineUplink } from "./host-roles.ts";

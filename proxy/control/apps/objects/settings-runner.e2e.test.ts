@@ -1,9 +1,9 @@
 /** Tests that expensive settings are processed outside the API's thread, which is the test's own. */
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
-import { BodyThreads } from "../../../../replica/api/body/body-threads.ts";
-import { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { AppRegexes } from "../../../../routing/rules/app-regexes.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
+import { BodyThreads } from "#replica/api/body/body-threads.ts";
+import { StoreClient } from "#replica/store/thread/store-client.ts";
+import { AppRegexes } from "#routing/rules/app-regexes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import { closeSettingsThreads, SETTINGS_PACER } from "./settings-runner.ts";

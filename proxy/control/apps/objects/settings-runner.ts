@@ -5,10 +5,10 @@
  */
 import { lazyImport } from "#base/lazy-import.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
-import { BodyThreads } from "../../../../replica/api/body/body-threads.ts";
-import { recordToError } from "../../../../replica/store/errors.ts";
-import { compilesQuickly } from "../../../../routing/rules/app-regexes.ts";
-import { RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
+import { BodyThreads } from "#replica/api/body/body-threads.ts";
+import { recordToError } from "#replica/store/errors.ts";
+import { compilesQuickly } from "#routing/rules/app-regexes.ts";
+import { RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { SettingsPacer } from "../tokens/settings-pacer.ts";
 import type { SettingsTasks, TaskCall, TaskOutcome } from "./settings-tasks.ts";

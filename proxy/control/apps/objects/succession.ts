@@ -4,11 +4,7 @@
  */
 import { errorCode } from "#base/errors.ts";
 import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
-import type {
-  AppDocument,
-  DocumentByKind,
-  ObjectKind,
-} from "../../../../replica/store/write/objects.ts";
+import type { AppDocument, DocumentByKind, ObjectKind } from "#replica/store/write/objects.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 
 export interface ExpiredHosts {

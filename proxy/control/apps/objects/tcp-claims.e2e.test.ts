@@ -1,8 +1,8 @@
 /** Tests port claims and TCP hostnames against the real API server and store. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { callPatina } from "../../../../tests/support/command-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 
 let api: ApiFixture;
 

@@ -1,6 +1,6 @@
 /** Tests how the API and the commands handle nested keys and input in another proxy's syntax. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { callPatina } from "../../../../tests/support/command-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
 import { SettingWatch } from "../../monitoring/problems/setting-watch.ts";
 import { declareApp } from "../../sources/docker/settings-labels.ts";
 import { readDocumentFile } from "../../sources/files/document-file.ts";

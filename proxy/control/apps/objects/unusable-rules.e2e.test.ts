@@ -3,7 +3,7 @@ import { mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { callPatina } from "../../../../tests/support/command-fixture.ts";
+import { callPatina } from "#tests/support/command-fixture.ts";
 import { ACCESS_SETTINGS } from "../../../filters/unusable-rules.ts";
 import { PublishingFixture } from "./publishing-fixture.ts";
 

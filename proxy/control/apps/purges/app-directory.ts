@@ -1,5 +1,5 @@
 /** Reads the apps and hostnames that purges refer to from this host's database. */
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { isLong, runSettingsTask } from "../objects/settings-runner.ts";
 import type { AppDirectory } from "./purge-warnings.ts";

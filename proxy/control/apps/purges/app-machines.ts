@@ -1,7 +1,7 @@
 /** Reads the facts about an app's machines from which the deploy watcher detects deploys. */
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { AppMachines } from "../../../filters/cache/purge-messages.ts";
 import type { DeployedMachine } from "./deploy-detection.ts";
 

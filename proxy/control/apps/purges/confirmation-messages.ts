@@ -3,7 +3,7 @@
  * one JSON object, and a message of an unknown kind is ignored.
  */
 import { z } from "zod";
-import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
 import { jsonCodec, type RequestTopic } from "../../request-topic.ts";
 

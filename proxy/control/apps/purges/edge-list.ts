@@ -1,5 +1,5 @@
 /** Lists a cluster's edges for the purges that are in progress, which share one read of `nodes`. */
-import type { ActorId } from "../../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { EdgeConfirmation } from "../../../filters/cache/purge-messages.ts";
 import { readEdges, type MachineDrainsOptions } from "../objects/drain/machine-drains.ts";
 

@@ -3,7 +3,7 @@
  * edges. A confirmation is final, so lost or reordered messages do no harm.
  */
 import { evictOldest } from "#base/bounded-map.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
 import { RequestChannel } from "../../request-channel.ts";
 import { idText, POLL_TOPIC, type PurgeMessage } from "./confirmation-messages.ts";

@@ -1,6 +1,6 @@
 /** Collects the machines whose rows have changed, so that the deploy watcher reads only their apps. */
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { type RowKey, watchKeys } from "#replica/store/thread/table-follower.ts";
 
 export interface ChangedMachines {
   readonly ids: readonly string[];

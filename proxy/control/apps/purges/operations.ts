@@ -1,6 +1,6 @@
 /** Describes the purge route. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import { ApiError, timeoutParameter } from "../../shared-schemas.ts";
 import { PurgeRequest } from "./purge-request.ts";
 import { TIMEOUT_DEFAULT } from "./purge-route.ts";

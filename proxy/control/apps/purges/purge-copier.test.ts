@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import type { SqlValue } from "../../../../replica/types.ts";
+import type { SqlValue } from "#replica/types.ts";
 import type { PurgeRow, PurgeRowEvent } from "../../../filters/cache/purge-messages.ts";
 import { PurgeCopier } from "./purge-copier.ts";
 import { PurgeLedger } from "./purge-ledger.ts";

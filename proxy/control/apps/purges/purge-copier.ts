@@ -8,7 +8,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import type { Statement } from "../../../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type { PurgeRow, PurgeRowEvent } from "../../../filters/cache/purge-messages.ts";
 import type { PurgeLedger } from "./purge-ledger.ts";
 import { isWriterExpired, keyText, upsertStatement, type RowKey } from "./purge-rows.ts";

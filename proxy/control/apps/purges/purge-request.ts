@@ -1,7 +1,7 @@
 /** Validates the body of a purge request, and converts it to the form in which the cache stores URLs. */
 import { z } from "zod";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { namePatternOf, withoutParameters } from "../../../filters/cache/purges.ts";
 import { readHostname } from "../objects/documents/hostname.ts";
 import { printShort } from "#base/text/print-short.ts";

@@ -3,9 +3,9 @@
  * the commit. With `wait=true`, the response also has `edges`, and is a 504 if an edge has not confirmed.
  */
 import { PatinaError } from "#base/errors.ts";
-import { readTimeout, withTimeout } from "../../../../replica/api/routes/wait-route.ts";
-import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { readTimeout, withTimeout } from "#replica/api/routes/wait-route.ts";
+import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { readFlag } from "../../list-pages.ts";
 import type { EdgeConfirmation } from "../../../filters/cache/purge-messages.ts";
 import { printShort } from "#base/text/print-short.ts";

@@ -11,7 +11,7 @@
 import { randomBytes } from "node:crypto";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import type { Statement } from "../../../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type { Purge } from "../../../filters/cache/purges.ts";
 import type { PurgeId, PurgeRow } from "../../../filters/cache/purge-messages.ts";
 

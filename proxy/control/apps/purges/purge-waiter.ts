@@ -4,7 +4,7 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { DirectMessages } from "../../../../replica/types.ts";
+import type { DirectMessages } from "#replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../../filters/cache/purge-messages.ts";
 import { pollUntil } from "../../polling.ts";
 import { type OpenRequest, RequestChannel } from "../../request-channel.ts";

@@ -1,9 +1,9 @@
 /** Finds the cases in which a valid purge probably leaves responses that its caller wants to remove. */
 import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import type { AppSettings, SettingsOf } from "#model/settings/settings-schema.ts";
-import { listsApp } from "../../../../routing/rules/app-consent.ts";
-import type { Rule, RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
-import { pathOf } from "../../../../routing/rules/rule-request.ts";
+import { listsApp } from "#routing/rules/app-consent.ts";
+import type { Rule, RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
+import { pathOf } from "#routing/rules/rule-request.ts";
 import { printShort } from "#base/text/print-short.ts";
 import type { PurgeTarget } from "./purge-rows.ts";
 

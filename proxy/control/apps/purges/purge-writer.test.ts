@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
-import type { SqlValue } from "../../../../replica/types.ts";
+import type { SqlValue } from "#replica/types.ts";
 import { SLOTS, WHOLE_APP } from "./purge-rows.ts";
 import { PurgeWriter } from "./purge-writer.ts";
 

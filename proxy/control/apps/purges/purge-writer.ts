@@ -6,7 +6,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { RateBucket } from "#base/rate-bucket.ts";
-import type { Statement } from "../../../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type { PurgeId } from "../../../filters/cache/purge-messages.ts";
 import {
   createWriterId,

@@ -1,8 +1,8 @@
 /** Tests the detection of republished apps against a real store. */
 import { expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import type { PurgeMessage } from "../../../filters/cache/purge-channel.ts";
 import { watchRepublishedApps } from "./republished-apps.ts";
 

@@ -7,9 +7,9 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { appOfRow } from "#model/rows/app-rows.ts";
-import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { TableFollower } from "../../../../replica/store/thread/table-follower.ts";
+import { reservedName } from "#replica/store/schema/own-tables.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { TableFollower } from "#replica/store/thread/table-follower.ts";
 import type { PurgeOutbox } from "../../../filters/cache/purge-channel.ts";
 
 type Store = Pick<StoreClient, "watchTable" | "select">;

@@ -1,9 +1,9 @@
 /** Reads all rows of the purges table, and then each row that changes. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { PAGE_ROWS, TableFollower } from "../../../../replica/store/thread/table-follower.ts";
-import type { SqlValue } from "../../../../replica/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { PAGE_ROWS, TableFollower } from "#replica/store/thread/table-follower.ts";
+import type { SqlValue } from "#replica/types.ts";
 import type { PurgeRow, PurgeRowEvent } from "../../../filters/cache/purge-messages.ts";
 import { PURGES_TABLE } from "./purge-rows.ts";
 

@@ -1,5 +1,5 @@
 /** Accepts cache purges on every host, and applies the replicated ones on edges. */
-import type { ActorId } from "../../../../replica/types.ts";
+import type { ActorId } from "#replica/types.ts";
 import type { PurgeId } from "../../../filters/cache/purge-messages.ts";
 import { ABSENT_HOSTS_ROLE } from "../objects/host-roles.ts";
 import type { ControlService } from "../../service.ts";

@@ -1,5 +1,5 @@
 /** The messages about cache purges between the threads of an edge's regional and global replicas. */
-import type { Statement } from "../../../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import type {
   AppMachines,
   EdgeConfirmation,

@@ -1,8 +1,8 @@
 /** Counts each region's apps in the global database by ranges of IDs, so that a change rereads only its own range. */
 import { serialQueue } from "#base/serial-task.ts";
-import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { REGION_APPS } from "../../../../routing/regions/global-rows.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { REGION_APPS } from "#routing/regions/global-rows.ts";
 
 export interface RegionApps {
   readonly region: string;

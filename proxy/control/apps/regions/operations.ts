@@ -1,6 +1,6 @@
 /** Describes the route that counts each region's apps. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import { optionalPage } from "../../shared-schemas.ts";
 
 const RegionList = z.object({

@@ -1,5 +1,5 @@
 /** Serves the number of apps in each region, on both APIs of an edge. */
-import { sendJson } from "../../../../replica/api/server/api-request.ts";
+import { sendJson } from "#replica/api/server/api-request.ts";
 import { callTopic, ThreadBus } from "../../../threads/thread-bus.ts";
 import { pageOf } from "../../list-pages.ts";
 import type { ControlService } from "../../service.ts";

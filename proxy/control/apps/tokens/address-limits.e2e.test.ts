@@ -1,8 +1,8 @@
 /** Tests the limits on app tokens' local addresses, against a real store. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../../config/config.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { toCheck } from "../objects/documents/check-documents.ts";

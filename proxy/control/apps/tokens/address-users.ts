@@ -2,9 +2,9 @@
 import { addressValue, LOOPBACK } from "#base/net/network-set.ts";
 import { restrictedHostOf } from "#model/rows/grants.ts";
 import { splitVia } from "#model/rows/service-via.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { parseAddress } from "../../../../routing/table/table-rows.ts";
-import type { Place } from "../../../../routing/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
+import type { Place } from "#routing/types.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { LocalTargets } from "../../../relay/host/local-targets.ts";
 

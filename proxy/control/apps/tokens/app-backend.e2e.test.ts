@@ -1,6 +1,6 @@
 /** Tests the checks on an app token's writes, against a real store. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { confineToApp } from "./app-backend.ts";
 import type { Claim } from "./other-regions.ts";
 import type { AppGrant } from "../../token-info.ts";

@@ -15,11 +15,8 @@ import type {
   MachineDocument,
   ObjectKind,
   StoredObject,
-} from "../../../../replica/store/write/objects.ts";
-import type {
-  CustomerCondition,
-  WriteConditions,
-} from "../../../../replica/store/write/write-conditions.ts";
+} from "#replica/store/write/objects.ts";
+import type { CustomerCondition, WriteConditions } from "#replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import { runSettingsTask } from "../objects/settings-runner.ts";
 import type { AddressLimits } from "./address-limits.ts";
@@ -31,7 +28,7 @@ import {
   assertSettingAllowed,
   type Reservations,
 } from "./app-limits.ts";
-import { scopeError } from "../../../../replica/api/server/route-access.ts";
+import { scopeError } from "#replica/api/server/route-access.ts";
 import { DETACHED } from "./container-binding.ts";
 import type { OtherRegions } from "./other-regions.ts";
 import type { AppGrant } from "../../token-info.ts";

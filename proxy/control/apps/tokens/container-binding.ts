@@ -4,7 +4,7 @@
  *
  * A check marks each bound service. The binding thus survives a restart, and spares the operator's machines.
  */
-import type { MachineDocument, ServiceDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument, ServiceDocument } from "#replica/store/write/objects.ts";
 
 export const CONTAINER_CHECK = "patina-container";
 /** Replaces the state `started`. A failing check would not suffice, because edges use failing machines as a last resort. */

@@ -1,6 +1,6 @@
 /** Connects the API's object backends to the revocation in `app-deletions.ts`. */
 import { newDeletionId } from "#model/rows/app-deletions.ts";
-import { scopeError } from "../../../../replica/api/server/route-access.ts";
+import { scopeError } from "#replica/api/server/route-access.ts";
 import type { AppGrant } from "../../token-info.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import type { TokenState } from "./token-routes.ts";

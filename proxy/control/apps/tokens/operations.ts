@@ -1,6 +1,6 @@
 /** Describes the token routes, using the schemas that validate new and stored tokens. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import { appFilter, emptyObject, optionalNext, optionalPage } from "../../shared-schemas.ts";
 import { REQUEST, TOKENS } from "./token-documents.ts";
 

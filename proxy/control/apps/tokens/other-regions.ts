@@ -10,7 +10,7 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import type { QueryEdge } from "../../../table-builder/edge-query.ts";
 import { pollUntil } from "../../polling.ts";
 import { evenPauses, RequestChannel } from "../../request-channel.ts";

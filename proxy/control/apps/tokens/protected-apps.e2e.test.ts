@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { followProtectedApps } from "./protected-apps.ts";
 

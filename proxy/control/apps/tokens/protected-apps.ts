@@ -8,8 +8,8 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { TableFollower } from "../../../../replica/store/thread/table-follower.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { TableFollower } from "#replica/store/thread/table-follower.ts";
 import type { ApiTokens } from "./api-tokens.ts";
 
 /** Follows the rows of the apps that have tokens on this host. */

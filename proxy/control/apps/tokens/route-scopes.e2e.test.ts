@@ -7,9 +7,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { ApiTokens } from "./api-tokens.ts";
-import { REPLICA_ROUTES } from "../../../../replica/api/routes/replica-routes.ts";
+import { REPLICA_ROUTES } from "#replica/api/routes/replica-routes.ts";
 import { loadServices } from "../../services.ts";
 
 /** Each line has a method, a path and the query parameters that the token may use. */

@@ -1,5 +1,5 @@
 /** Authenticates the API's scoped tokens, and serves the routes that manage them. */
-import { isApiOpen } from "../../../../replica/api/api-access.ts";
+import { isApiOpen } from "#replica/api/api-access.ts";
 import type { ControlService, ServiceHooks } from "../../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { AppDeletions } from "./app-deletions.ts";

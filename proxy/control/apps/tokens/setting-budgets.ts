@@ -4,10 +4,10 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
-import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
-import { sumRegexSizes } from "../../../../routing/rules/rule-regex.ts";
-import { countRuleParts, type Rule } from "../../../../routing/rules/rule-settings.ts";
-import { scopeError } from "../../../../replica/api/server/route-access.ts";
+import { regexCostOf } from "#routing/rules/app-regexes.ts";
+import { sumRegexSizes } from "#routing/rules/rule-regex.ts";
+import { countRuleParts, type Rule } from "#routing/rules/rule-settings.ts";
+import { scopeError } from "#replica/api/server/route-access.ts";
 
 /** A write of an app's `settings` column. */
 export interface SettingsChange {

@@ -9,11 +9,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { type ApiTokens, loadTokenDocuments } from "./api-tokens.ts";
-import {
-  pathParameter,
-  sendJson,
-  type ApiRequest,
-} from "../../../../replica/api/server/api-request.ts";
+import { pathParameter, sendJson, type ApiRequest } from "#replica/api/server/api-request.ts";
 import { hostname, syntaxWarnings } from "#model/settings/foreign-syntax.ts";
 import type { ServiceRoute } from "../../service.ts";
 import type { AppDeletions } from "./app-deletions.ts";

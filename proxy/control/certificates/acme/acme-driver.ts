@@ -9,7 +9,7 @@ import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { createPrng } from "#base/prng.ts";
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import { controlsZoneOf } from "../../../certificates/certificate-obstacles.ts";
 import type { CertificateService } from "../../../certificates/certificate-service.ts";
 import { ClockSteps } from "../../../certificates/clock-steps.ts";
@@ -27,7 +27,7 @@ import { EdgeLink, type Question } from "./edge-link.ts";
 import { allHostnames, readFacts } from "./hostname-facts.ts";
 import { Issuer } from "./issuer.ts";
 import { RegionConsent } from "./region-consent.ts";
-import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
+import { type RowKey, watchKeys } from "#replica/store/thread/table-follower.ts";
 
 interface AcmeDriverOptions {
   readonly config: AcmeConfig;

@@ -2,7 +2,7 @@
 import type { ServerResponse } from "node:http";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { HOUR_MS } from "#base/text/duration.ts";
-import { DemoCa } from "../../../../cli/demo/demo-ca.ts";
+import { DemoCa } from "#cli/demo/demo-ca.ts";
 import { certificateBackendOf } from "../../../certificates/certificate-backend.ts";
 import { useIssuers } from "./issuer-fixture.ts";
 

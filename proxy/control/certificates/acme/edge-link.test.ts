@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { DirectMessages } from "../../../../replica/types.ts";
+import type { DirectMessages } from "#replica/types.ts";
 import { EdgeLink } from "./edge-link.ts";
 
 test("a flood of challenge requests for one hostname does not displace other questions", async () => {

@@ -4,7 +4,7 @@
  */
 import { randomInt } from "node:crypto";
 import { z } from "zod";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { evenPauses, RequestChannel } from "../../request-channel.ts";
 import { jsonTopic } from "../../request-topic.ts";
 import { FairSlots } from "./core/fair-slots.ts";

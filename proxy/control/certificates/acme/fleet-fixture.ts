@@ -3,7 +3,7 @@
  * of replication (last writer wins), of failure detection, of DNS and of the CAs.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
-import { EventQueue } from "../../../../replica/sim/event-queue.ts";
+import { EventQueue } from "#replica/sim/event-queue.ts";
 import { EdgeRoster } from "./core/edge-roster.ts";
 import { OrderSchedule } from "./core/order-schedule.ts";
 import type {

@@ -1,8 +1,8 @@
 /** Reads from the database which hostnames need an automatic certificate, and what they have. */
 import { isLetsEncrypt, isPublicName } from "#base/net/public-names.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
-import type { Replica } from "../../../../replica/replica.ts";
-import { readHostname } from "../../../../routing/table/table-rows.ts";
+import type { Replica } from "#replica/replica.ts";
+import { readHostname } from "#routing/table/table-rows.ts";
 import {
   controlsZoneOf,
   obstacleOf,

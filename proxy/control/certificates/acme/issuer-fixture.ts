@@ -6,7 +6,7 @@ import { createServer as createTlsServer, createSecureContext } from "node:tls";
 import { callbackify } from "node:util";
 import { afterAll, afterEach, beforeAll } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { freePorts } from "../../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { memoryCertificateStore } from "../../../certificates/store-fixture.ts";
 import { acmeSection } from "../../../config/acme-section.ts";
 import { Challenges } from "./challenges.ts";

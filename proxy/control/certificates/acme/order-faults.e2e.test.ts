@@ -2,7 +2,7 @@
 import { Resolver } from "node:dns/promises";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { PatinaError } from "#base/errors.ts";
-import { needs } from "../../../../tests/support/peer-tests.ts";
+import { needs } from "#tests/support/peer-tests.ts";
 import { type Fault, type FaultProxy, startFaultProxy, STEPS } from "./fault-proxy-fixture.ts";
 import { useIssuers } from "./issuer-fixture.ts";
 import { type Pebble, startPebble } from "./pebble-fixture.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { roundsOf } from "../../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { DAY, failure, Fleet, HOUR, MINUTE } from "./fleet-fixture.ts";
 import { Rendezvous } from "./core/rendezvous.ts";
 

@@ -10,12 +10,12 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Agent, request } from "undici";
-import { freePorts } from "../../../../cli/demo/ports.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../../../replica/driver/certificates/certificates.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { until } from "#tests/support/request-fixture.ts";
 
 export const BINDING = { key_id: "platform", hmac_key: Buffer.alloc(32, 7).toString("base64url") };
 

@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { releaseTlsMode, writeTlsMode } from "../../../../replica/store/write/hostname-tls.ts";
-import type { SqlValue } from "../../../../replica/types.ts";
+import { releaseTlsMode, writeTlsMode } from "#replica/store/write/hostname-tls.ts";
+import type { SqlValue } from "#replica/types.ts";
 import { RecordReader } from "../../../certificates/record-reader.ts";
 import { memoryCertificateStore } from "../../../certificates/store-fixture.ts";
 import { RegionConsent } from "./region-consent.ts";

@@ -3,9 +3,9 @@
  * global cluster separately, so a missing record there does not prove that the default applies. The regional
  * cluster writes both in one transaction. An edge of the hostname's region therefore confirms the first order.
  */
-import type { Replica } from "../../../../replica/replica.ts";
-import type { ActorId } from "../../../../replica/types.ts";
-import { ownerOf } from "../../../../routing/regions/global-rows.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { ActorId } from "#replica/types.ts";
+import { ownerOf } from "#routing/regions/global-rows.ts";
 import { INTERNAL_CA_PREFIX, parseRecord } from "../../../certificates/records.ts";
 
 interface RegionConsentOptions {

@@ -7,7 +7,7 @@ import {
 } from "node:crypto";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
 import { errorText } from "#base/errors.ts";
-import { loadX509 } from "../../../../replica/driver/certificates/certificates.ts";
+import { loadX509 } from "#replica/driver/certificates/certificates.ts";
 import { unavailable, unusable } from "./acme-error.ts";
 import { generateKey } from "./jws.ts";
 

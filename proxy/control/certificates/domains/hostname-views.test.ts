@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { SqlValue, Statement } from "../../../../replica/types.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
 import { certificateBackendOf } from "../../../certificates/certificate-backend.ts";
 import { printRecord } from "../../../certificates/records.ts";
 import { memoryCertificateStore } from "../../../certificates/store-fixture.ts";

@@ -2,7 +2,7 @@
  * Describes hostnames to their owners. To the stored records it adds the DNS records to create, and the
  * state `pending`, which is not stored because it applies before any edge knows the hostname.
  */
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import type { CertificateBackend, HostnameView } from "../../../certificates/certificate-types.ts";
 import type { HostnamePage } from "../../../certificates/hostname-list.ts";
 import { LETS_ENCRYPT } from "../../../config/acme-section.ts";

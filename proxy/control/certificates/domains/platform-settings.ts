@@ -5,7 +5,7 @@
 import { isIP } from "node:net";
 import { z } from "zod";
 import { isLetsEncrypt } from "#base/net/public-names.ts";
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import type { AcmeConfig } from "../../../config/acme-section.ts";
 import { evenPauses, RequestChannel } from "../../request-channel.ts";
 import { jsonCodec, type RequestTopic } from "../../request-topic.ts";

@@ -5,7 +5,7 @@ import { connect, createServer } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import type { SqlValue, Statement } from "../../../../replica/types.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
 import { printRecord } from "../../../certificates/records.ts";
 import { memoryCertificateStore } from "../../../certificates/store-fixture.ts";
 import { generateKey } from "../acme/jws.ts";

@@ -15,7 +15,7 @@ import {
   type RenewalClock,
   type ValidityPeriod,
 } from "#base/net/renewal-rule.ts";
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import { internalObstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import type { CertificateStore, InternalRoot } from "../../../certificates/certificate-store.ts";
 import { INTERNAL_CA_PREFIX, parseRecord, type RecordKind } from "../../../certificates/records.ts";

@@ -3,7 +3,7 @@ import {
   authorityValidity,
   loadX509,
   validity,
-} from "../../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { INTERNAL_CA_NAME } from "../../../certificates/records.ts";
 import { generateKey } from "../acme/jws.ts";
 import { type KeyedChain, keyPairOf } from "../acme/x509.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { incompleteError } from "../../../../replica/store/errors.ts";
+import { incompleteError } from "#replica/store/errors.ts";
 import { CERTIFICATE_ROUTES } from "./certificate-routes.ts";
 
 test("deleting a missing certificate fails with STORE_INCOMPLETE on a host that has not synced", async () => {

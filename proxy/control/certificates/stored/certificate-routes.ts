@@ -16,12 +16,8 @@ import { limitOf } from "../../list-pages.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../../apps/objects/documents/hostname.ts";
-import {
-  pathParameter,
-  sendJson,
-  type ApiRequest,
-} from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { pathParameter, sendJson, type ApiRequest } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import type { HostnameViews } from "../domains/hostname-views.ts";
 

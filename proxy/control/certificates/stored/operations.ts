@@ -1,6 +1,6 @@
 /** Describes the certificate routes. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import {
   CertificateView,
   HostnameView,

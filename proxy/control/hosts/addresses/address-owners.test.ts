@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import type { Statement } from "../../../../replica/types.ts";
+import type { Statement } from "#replica/types.ts";
 import { recordOf } from "../enrollment/record-fixture.ts";
 import { LeaseBook } from "../uplink/core/leases.ts";
 import type { Member } from "../uplink/member/cluster-view.ts";

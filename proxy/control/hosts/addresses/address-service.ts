@@ -7,7 +7,7 @@ import { displacementProblem, displacementText } from "#model/rows/displacements
 import type { Displacements } from "#model/rows/displacements.ts";
 import { accessOf, addressBasis, parseGrant, parseIdentity } from "#model/rows/grants.ts";
 import { readStateFile } from "#base/state-file.ts";
-import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import { hasRoutingTable } from "../../../config/host-role.ts";
 import type { CheckRunner } from "../../apps/checks/check-runner.ts";
 import { readGrantRow, writeGrantRow } from "../grants/grant-rows.ts";

@@ -8,9 +8,9 @@ import { displacementsColumn, parseDisplacements } from "#model/rows/displacemen
 import type { Displacement, Displacements } from "#model/rows/displacements.ts";
 import { grantKeyOf, grantRowId, type GrantKey } from "#model/rows/grants.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
-import type { SqlValue } from "../../../../replica/types.ts";
-import { globalNodeOf } from "../../../../routing/regions/global-rows.ts";
-import { parseAddress } from "../../../../routing/table/table-rows.ts";
+import type { SqlValue } from "#replica/types.ts";
+import { globalNodeOf } from "#routing/regions/global-rows.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
 import { readIdentity } from "../enrollment/host-identity.ts";
 import { WITH_MACHINES } from "../expiry/host-writes.ts";
 import { readGrantRow, writeGrantRow, type GrantReplica } from "../grants/grant-rows.ts";

@@ -1,7 +1,7 @@
 /** Describes a host's new address, which a signer or member has observed or the operator has assigned. */
 import { join } from "node:path";
 import { z } from "zod";
-import { name } from "../../../../replica/config-fields.ts";
+import { name } from "#replica/config-fields.ts";
 
 const ip = z.union([z.ipv4(), z.ipv6()]);
 

@@ -1,8 +1,8 @@
 /** Passes the members' IP addresses and the hosts that have vanished to this host's routing table. */
 import { leadsToLoopback, splitHostPort } from "#base/net/host-port.ts";
 import { acceptsConnection } from "#base/net/tcp-probe.ts";
-import { parseAddress } from "../../../../routing/table/table-rows.ts";
-import type { Place } from "../../../../routing/types.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
+import type { Place } from "#routing/types.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import type { ControlContext } from "../../service.ts";
 import type { ClusterView } from "../uplink/member/cluster-view.ts";

@@ -1,5 +1,5 @@
 /** Takes the machines of earlier hosts out of routing when a newer host has their address. */
-import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
+import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { CHECKS_SERVICE } from "../../apps/checks/service.ts";
 import { PROBLEMS_SERVICE } from "../../monitoring/problems/service.ts";
 import type { ControlService } from "../../service.ts";

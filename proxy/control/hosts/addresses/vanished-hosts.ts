@@ -4,8 +4,8 @@
  * An address cannot change its owner without being unreachable for a while. The machines of a host that is
  * down are therefore probed until the first failure. A later response proves nothing.
  */
-import type { HostAddress } from "../../../../routing/table/candidates/host-addresses.ts";
-import type { Place } from "../../../../routing/types.ts";
+import type { HostAddress } from "#routing/table/candidates/host-addresses.ts";
+import type { Place } from "#routing/types.ts";
 import type { Absence } from "./address-owners.ts";
 
 interface VanishedHostsOptions {

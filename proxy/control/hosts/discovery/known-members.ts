@@ -8,7 +8,7 @@
 import { dirname, join } from "node:path";
 import { z } from "zod";
 import { readStateFile } from "#base/state-file.ts";
-import { ipPort } from "../../../../replica/config-fields.ts";
+import { ipPort } from "#replica/config-fields.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { Cluster } from "../../../config/host-role.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";

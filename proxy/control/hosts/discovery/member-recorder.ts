@@ -4,9 +4,9 @@
  */
 import { errorText } from "#base/errors.ts";
 import { serialTask } from "#base/serial-task.ts";
-import { ipPort } from "../../../../replica/config-fields.ts";
-import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
-import { STANDALONE_ADDRESS } from "../../../../replica/types.ts";
+import { ipPort } from "#replica/config-fields.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
+import { STANDALONE_ADDRESS } from "#replica/types.ts";
 import type { ControlContext } from "../../service.ts";
 import { replaceIfChanged } from "../enrollment/host/renewed-files.ts";
 import { KNOWN_MEMBERS_MAX, knownMembersFileOf } from "./known-members.ts";

@@ -4,9 +4,9 @@
  * that request, because `MemberDirectory` does the rest.
  */
 import { errorText } from "#base/errors.ts";
-import { resolveBootstrap } from "../../../../replica/bootstrap.ts";
-import { ipPort } from "../../../../replica/config-fields.ts";
-import { STANDALONE_ADDRESS } from "../../../../replica/types.ts";
+import { resolveBootstrap } from "#replica/bootstrap.ts";
+import { ipPort } from "#replica/config-fields.ts";
+import { STANDALONE_ADDRESS } from "#replica/types.ts";
 import type { ControlContext } from "../../service.ts";
 import { readListedMembers } from "../enrollment/host/renewed-files.ts";
 

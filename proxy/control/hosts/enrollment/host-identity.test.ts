@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import {
   certifyKey,
   createCertificateAuthority,
-} from "../../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { identityTextOf, ownRecordOf, signIdentity, verifyIdentity } from "./host-identity.ts";
 import type { HostRecord } from "./protocol.ts";
 

@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
-import { chooseHost } from "../../../../replica/driver/advertised-host.ts";
+import { chooseHost } from "#replica/driver/advertised-host.ts";
 import { Rejection } from "./protocol.ts";
 
 /** Rejects a new member that could gossip with no other. It may still try a signer's other addresses. */

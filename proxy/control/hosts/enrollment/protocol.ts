@@ -12,7 +12,7 @@
  */
 import { createPublicKey, type KeyObject, type X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { hostPort, ipPort, name } from "../../../../replica/config-fields.ts";
+import { hostPort, ipPort, name } from "#replica/config-fields.ts";
 import { SIGNERS_MAX } from "../../../config/enrollment-sections.ts";
 import { MEMBERS_MAX } from "../../../config/uplink-section.ts";
 import { parseRemoval } from "../../../removals/removal.ts";

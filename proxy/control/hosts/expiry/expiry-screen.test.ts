@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { EncodedChangeset } from "../../../../replica/core/wire/encoded-changeset.ts";
-import { packKey } from "../../../../replica/core/wire/packed-key.ts";
-import { type FullChangeset, SENTINEL } from "../../../../replica/types.ts";
+import { EncodedChangeset } from "#replica/core/wire/encoded-changeset.ts";
+import { packKey } from "#replica/core/wire/packed-key.ts";
+import { type FullChangeset, SENTINEL } from "#replica/types.ts";
 import { DEFERRED_TICKS, ExpiryScreen } from "./expiry-screen.ts";
 
 test("a member defers a live host's expiry for a limited time and only once, and requests a renewal", () => {

@@ -6,9 +6,9 @@
  * host's rows again, which supersedes the deletes, so the transaction has no effect when it is merged.
  */
 import { evictOldest } from "#base/bounded-map.ts";
-import { deletedNodesOf } from "../../../../replica/deleted-nodes.ts";
-import type { VersionName } from "../../../../replica/replica.ts";
-import type { ActorId, Changeset } from "../../../../replica/types.ts";
+import { deletedNodesOf } from "#replica/deleted-nodes.ts";
+import type { VersionName } from "#replica/replica.ts";
+import type { ActorId, Changeset } from "#replica/types.ts";
 
 interface ExpiryScreenOptions {
   readonly self: ActorId;

@@ -1,7 +1,7 @@
 import { afterEach, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { type Host, removeHosts, startHost } from "../../../../replica/replica-fixture.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { type Host, removeHosts, startHost } from "#replica/replica-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { HostExpiry, type HostExpiryOptions } from "./host-expiry.ts";
 
 const services: HostExpiry[] = [];

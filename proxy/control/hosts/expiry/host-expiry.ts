@@ -4,9 +4,9 @@
  */
 import { printDuration } from "#base/text/duration.ts";
 import type { Logger } from "#base/logger.ts";
-import type { Replica } from "../../../../replica/replica.ts";
-import { RETIRED_WRITER } from "../../../../replica/store/write/host-records.ts";
-import type { ActorId } from "../../../../replica/types.ts";
+import type { Replica } from "#replica/replica.ts";
+import { RETIRED_WRITER } from "#replica/store/write/host-records.ts";
+import type { ActorId } from "#replica/types.ts";
 import { RequestChannel } from "../../request-channel.ts";
 import { type Absence, Absences, OBSERVED_MS, type WatchedHost } from "./core/absences.ts";
 import {

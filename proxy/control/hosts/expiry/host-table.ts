@@ -2,10 +2,10 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
-import { idToRegistration } from "../../../../replica/core/change-stream/owner-rule.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { TableFollower } from "../../../../replica/store/thread/table-follower.ts";
-import type { ActorId, SqlValue } from "../../../../replica/types.ts";
+import { idToRegistration } from "#replica/core/change-stream/owner-rule.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { TableFollower } from "#replica/store/thread/table-follower.ts";
+import type { ActorId, SqlValue } from "#replica/types.ts";
 import { LeaseBook, parseLease } from "../uplink/core/leases.ts";
 import type { WatchedHost } from "./core/absences.ts";
 

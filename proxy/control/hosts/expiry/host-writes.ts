@@ -3,11 +3,11 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { grantRowId } from "#model/rows/grants.ts";
-import type { Replica } from "../../../../replica/replica.ts";
-import type { SavedRow } from "../../../../replica/store/collection/removed-row.ts";
-import { isStoreClosed } from "../../../../replica/store/errors.ts";
-import type { HostChange } from "../../../../replica/store/write/host-records.ts";
-import type { ActorId, LocalCommit } from "../../../../replica/types.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { SavedRow } from "#replica/store/collection/removed-row.ts";
+import { isStoreClosed } from "#replica/store/errors.ts";
+import type { HostChange } from "#replica/store/write/host-records.ts";
+import type { ActorId, LocalCommit } from "#replica/types.ts";
 import { writeGrantRow } from "../grants/grant-rows.ts";
 import type { WatchedHost } from "./core/absences.ts";
 

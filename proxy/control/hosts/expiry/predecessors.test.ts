@@ -3,8 +3,8 @@ import { expect, test } from "vitest";
 import {
   certifyKey,
   createCertificateAuthority,
-} from "../../../../replica/driver/certificates/certificates.ts";
-import { createPeerVerifier, HOST_REMOVED } from "../../../../replica/driver/quic/peer-identity.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { createPeerVerifier, HOST_REMOVED } from "#replica/driver/quic/peer-identity.ts";
 import { signIdentity } from "../enrollment/host-identity.ts";
 import { recordOf } from "../enrollment/record-fixture.ts";
 import { isPredecessor } from "./predecessors.ts";

@@ -4,7 +4,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { watchFiles } from "#base/file-watch.ts";
-import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../../../removals/peer-topics.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";

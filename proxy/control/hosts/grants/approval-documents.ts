@@ -3,7 +3,7 @@ import { z } from "zod";
 import { type ApprovalKey, approvalKeyOf } from "#model/rows/approvals.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { SETTINGS_LENGTH_MAX } from "#model/settings/settings-schema.ts";
-import type { JsonOf } from "../../../../replica/api/api-description.ts";
+import type { JsonOf } from "#replica/api/api-description.ts";
 
 const fields = {
   has_added_app: z.boolean().describe("Whether an approval has created the app's row."),

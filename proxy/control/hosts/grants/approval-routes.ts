@@ -5,12 +5,8 @@
 import { APPROVAL_PREFIX, approvalRowId } from "#model/rows/approvals.ts";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { SETTINGS_LENGTH_MAX } from "#model/settings/settings-schema.ts";
-import {
-  type ApiRequest,
-  pathParameter,
-  sendJson,
-} from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { type ApiRequest, pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { parse } from "../../apps/objects/documents/validation.ts";
 import type { ServiceRoute } from "../../service.ts";
 import { type Approval, approvalDocument, parseApproval } from "./approval-documents.ts";

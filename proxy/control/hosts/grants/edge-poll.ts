@@ -3,7 +3,7 @@
  * and earlier releases ignore it. The result is not stored, because an edge can be rolled back.
  */
 import { sharedResult } from "#base/shared-result.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { RequestChannel } from "../../request-channel.ts";
 import { pingTopic } from "../../request-topic.ts";
 

@@ -11,13 +11,9 @@
  */
 import { readNetwork } from "#base/net/network-set.ts";
 import { parseGrant, type Grant, type GrantKey } from "#model/rows/grants.ts";
-import { VERSION_HEADER, versionHeader } from "../../../../replica/api/routes/wait-route.ts";
-import {
-  pathParameter,
-  sendJson,
-  type ApiRequest,
-} from "../../../../replica/api/server/api-request.ts";
-import { name as nameField } from "../../../../replica/config-fields.ts";
+import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
+import { pathParameter, sendJson, type ApiRequest } from "#replica/api/server/api-request.ts";
+import { name as nameField } from "#replica/config-fields.ts";
 import { parse } from "../../apps/objects/documents/validation.ts";
 import type { ServiceRoute } from "../../service.ts";
 import { grantDocument } from "./grant-documents.ts";

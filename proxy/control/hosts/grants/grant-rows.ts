@@ -1,8 +1,8 @@
 /** Reads and writes the rows of `#model/rows/grants.ts`. They have no owner, so any member can change them. */
 import { type ApprovalKey, approvalRowId } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX, grantKeyOf, grantRowId, type GrantKey } from "#model/rows/grants.ts";
-import type { Replica } from "../../../../replica/replica.ts";
-import type { Statement } from "../../../../replica/types.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { Statement } from "#replica/types.ts";
 
 export type GrantReplica = Pick<Replica, "store" | "stamp" | "committed">;
 

@@ -17,8 +17,8 @@ import {
   type ParsedGrant,
   type RestrictedIdentity,
 } from "#model/rows/grants.ts";
-import type { Replica } from "../../../../replica/replica.ts";
-import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
+import type { Replica } from "#replica/replica.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import { readGrantRows, type GrantReplica } from "./grant-rows.ts";
 
 interface GrantViewOptions {

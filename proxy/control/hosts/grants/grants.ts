@@ -14,7 +14,7 @@ import {
   type GrantKey,
   type RestrictedIdentity,
 } from "#model/rows/grants.ts";
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import { readEdges } from "../../apps/objects/drain/machine-drains.ts";
 import { edgeNames, EdgePoll } from "./edge-poll.ts";
 import { readGrantRow, writeApprovalRow, writeGrantRow, type GrantReplica } from "./grant-rows.ts";

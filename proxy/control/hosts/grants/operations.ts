@@ -1,6 +1,6 @@
 /** Describes the routes that manage the grants of restricted hosts. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import {
   appFilter,
   optionalNext,

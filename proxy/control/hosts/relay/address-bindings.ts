@@ -5,8 +5,8 @@
 import { raiseCondition } from "#model/conditions/conditions.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
-import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
-import { parseAddress } from "../../../../routing/table/table-rows.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
 import { readIdentity } from "../enrollment/host-identity.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { ControlContext } from "../../service.ts";

@@ -3,12 +3,8 @@ import { restrictedMachineId } from "#model/rows/grants.ts";
 import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
 import { splitVia } from "#model/rows/service-via.ts";
 import { sourceChoiceOf, sourceIpOf } from "#model/rows/source-address.ts";
-import {
-  type RowKey,
-  TableFollower,
-  watchKeys,
-} from "../../../../replica/store/thread/table-follower.ts";
-import { parseTarget } from "../../../../routing/table/service-place.ts";
+import { type RowKey, TableFollower, watchKeys } from "#replica/store/thread/table-follower.ts";
+import { parseTarget } from "#routing/table/service-place.ts";
 import type { NamedService } from "../../../relay/protocol.ts";
 import { SERVICES_PUBLISHED, SERVICES_WANTED } from "../../../relay/topics.ts";
 import type { ThreadBus } from "../../../threads/thread-bus.ts";

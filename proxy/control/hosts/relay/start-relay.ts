@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
 import { placeText } from "#model/rows/service-via.ts";
-import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
+import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { endpointOf } from "../../../relay/host/local-targets.ts";
 import { assertRelayCertificate } from "../../../relay/relay-peers.ts";
 import {

@@ -1,5 +1,5 @@
 /** Ends the wait for a first sync on a joined host whose peers have all been removed. */
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import { blockedNamesOf, type RemovalStatement } from "../../../removals/removal.ts";
 
 /** A database that lacks data keeps waiting, because it does not know who the members are. */

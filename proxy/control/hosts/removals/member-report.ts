@@ -5,10 +5,10 @@
 import { SITE_PREFIX } from "#model/rows/site-records.ts";
 import { z } from "zod";
 import { parseObject } from "#model/settings/setting-values.ts";
-import { ipPort, name } from "../../../../replica/config-fields.ts";
-import { idToRegistration } from "../../../../replica/core/change-stream/owner-rule.ts";
-import type { Replica } from "../../../../replica/replica.ts";
-import { PAGE_ROWS } from "../../../../replica/store/thread/table-follower.ts";
+import { ipPort, name } from "#replica/config-fields.ts";
+import { idToRegistration } from "#replica/core/change-stream/owner-rule.ts";
+import type { Replica } from "#replica/replica.ts";
+import { PAGE_ROWS } from "#replica/store/thread/table-follower.ts";
 import { gossipSettings, removalList, signerList } from "../enrollment/protocol.ts";
 import { LeaseBook, parseLease } from "../uplink/core/leases.ts";
 

@@ -1,5 +1,5 @@
 /** Decides when a host forgets a removal. */
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import type { RemovalStore } from "../../../removals/removal-store.ts";
 import { isTakeover, type Removal } from "../../../removals/removal.ts";
 

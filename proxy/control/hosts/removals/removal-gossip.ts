@@ -10,7 +10,7 @@
  */
 import type { KeyObject } from "node:crypto";
 import type { Prng } from "#base/prng.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import {
   parseRemoval,
   statementIdOf,

@@ -3,7 +3,7 @@ import { mkdtempDisposableSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test } from "vitest";
-import { removeHosts, startHost } from "../../../../replica/replica-fixture.ts";
+import { removeHosts, startHost } from "#replica/replica-fixture.ts";
 import { createAuthority, statementOf } from "../../../removals/removal-fixture.ts";
 import { RemovalStore, storeRemovals } from "../../../removals/removal-store.ts";
 import { signRemoval } from "../../../removals/removal.ts";

@@ -4,7 +4,7 @@
  * import only their types.
  */
 import { z } from "zod";
-import type { JsonOf } from "../../../../replica/api/api-description.ts";
+import type { JsonOf } from "#replica/api/api-description.ts";
 import { FleetProblem } from "../../problem-schema.ts";
 import { AppRule, AppSetting, RouteView } from "../../../table-builder/views/view-schemas.ts";
 

@@ -5,12 +5,12 @@
 import { lazyImport } from "#base/lazy-import.ts";
 import { isIP } from "node:net";
 import { PatinaError } from "#base/errors.ts";
-import { scopeError } from "../../../../replica/api/server/route-access.ts";
-import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { scopeError } from "#replica/api/server/route-access.ts";
+import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { DashboardBackend, DashboardOptions } from "./dashboard-backend.ts";
 import type { Whoami } from "./api-schemas.ts";
-import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
+import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { limitOf, matches, pageOf, readFlag } from "../../list-pages.ts";
 

@@ -1,7 +1,7 @@
 /** Describes the routes that supply the dashboard's data. */
 import { z } from "zod";
 import { FleetProblem } from "../../problem-schema.ts";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import * as views from "../../../table-builder/views/view-schemas.ts";
 import * as bodies from "./api-schemas.ts";
 import {

@@ -3,7 +3,7 @@ import { Script } from "node:vm";
 import { gunzipSync } from "node:zlib";
 import { buffer } from "node:stream/consumers";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
 
 let open: ApiFixture;
 let guarded: ApiFixture;

@@ -5,8 +5,8 @@
  */
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
-import type { ApiMessage, ApiResponse } from "../../../../replica/api/server/http-exchange.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import type { ApiMessage, ApiResponse } from "#replica/api/server/http-exchange.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { PageFile } from "./page-files.ts";
 
 /** Responds to a request whose path is `/`, `/dashboard` or below `/dashboard/`. */

@@ -1,7 +1,7 @@
 /** Serves the dashboard's page and its data, and makes an edge report its state to other edges. */
 import { lazyImport } from "#base/lazy-import.ts";
-import { isApiOpen } from "../../../../replica/api/api-access.ts";
-import type { ApiHandlers } from "../../../../replica/api/server/api-server.ts";
+import { isApiOpen } from "#replica/api/api-access.ts";
+import type { ApiHandlers } from "#replica/api/server/api-server.ts";
 import type { HostSessions } from "./api-schemas.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../../service.ts";

@@ -1,6 +1,6 @@
 /** Suggests why an app has 4xx responses but no 2xx response. The edge counts these responses without recording them. */
-import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
-import { appRouteOf } from "../../../../routing/table/app-routes.ts";
+import type { DiagnosisQuery } from "#replica/admin/admin-commands.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
 import { type DiagnosedEdge, type Step, suspected } from "./steps.ts";
 

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { ClockSteps } from "../../../certificates/clock-steps.ts";
 import { RequestChannel } from "../../request-channel.ts";
 import { jsonCodec } from "../../request-topic.ts";

@@ -1,7 +1,7 @@
 /** Raises a condition for each host of the regional cluster that is down. */
 import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
-import type { HostView } from "../../../../routing/table/table-inspector.ts";
+import type { HostView } from "#routing/table/table-inspector.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 
 export class DownHosts {

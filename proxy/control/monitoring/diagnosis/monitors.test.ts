@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
-import type { DirectMessages } from "../../../../replica/types.ts";
+import type { DirectMessages } from "#replica/types.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
 import { ClockWatch } from "./clock-watch.ts";
 import { DownHosts } from "./down-hosts.ts";

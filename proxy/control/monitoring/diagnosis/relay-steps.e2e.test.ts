@@ -1,7 +1,7 @@
 /** Tests the probe of an HTTPS service behind a real relay. */
 import { createServer } from "node:tls";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Platform } from "../../../../tests/support/enrollment-fixture.ts";
+import { Platform } from "#tests/support/enrollment-fixture.ts";
 import { type RelaySetup, setUpRelay } from "../../../relay/relay-fixture.ts";
 import { TEST_SOCKETS } from "../../../testing/test-sockets.ts";
 import type { AppTls } from "../../../tls/upstream-tls.ts";

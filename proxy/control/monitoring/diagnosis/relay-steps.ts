@@ -1,7 +1,7 @@
 /** Tests the path to a machine on another host: first that host's relay, and then the service behind it. */
 import type { Duplex } from "node:stream";
 import { placeText } from "#model/rows/service-via.ts";
-import type { Via } from "../../../../routing/types.ts";
+import type { Via } from "#routing/types.ts";
 import { HOST_FAILURES, SERVICE_FAILURES } from "../../../relay/failures.ts";
 import { listHostSessions } from "../../../relay/outbound/hub-client.ts";
 import { RelayPeers } from "../../../relay/relay-peers.ts";

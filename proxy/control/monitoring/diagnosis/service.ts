@@ -2,7 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import { every } from "#base/periodic-task.ts";
-import type { DiagnosisQuery } from "../../../../replica/admin/admin-commands.ts";
+import type { DiagnosisQuery } from "#replica/admin/admin-commands.ts";
 import {
   FIND_HTTPS_STATE,
   FIND_SERVED_CHAIN,

@@ -1,7 +1,7 @@
 /** The inputs and results of the checks that `patina explain` makes along the path of a request. */
 import type { HttpsState } from "#base/net/https-state.ts";
 import type { Logger } from "#base/logger.ts";
-import type { Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";

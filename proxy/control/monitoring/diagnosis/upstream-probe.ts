@@ -6,7 +6,7 @@ import { errorText } from "#base/errors.ts";
 import { isLoopbackHost, joinHostPort } from "#base/net/host-port.ts";
 import { restrictedHostOf } from "#model/rows/grants.ts";
 import { isSocketPlace, placeText } from "#model/rows/service-via.ts";
-import { gatewaysBehindOf, gatewaysOf } from "../../../../routing/regions/global-rows.ts";
+import { gatewaysBehindOf, gatewaysOf } from "#routing/regions/global-rows.ts";
 import { loadGatewayTls } from "../../../tls/reloading-tls.ts";
 import {
   type AppTls,

@@ -8,11 +8,11 @@ import { joinHostPort, leadsToLoopback } from "#base/net/host-port.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
 import { httpProtocolOf } from "#model/rows/http-protocols.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import type { SqlValue } from "../../../../replica/types.ts";
-import { OwnBridges } from "../../../../routing/table/own-bridges.ts";
-import { parseAddress } from "../../../../routing/table/table-rows.ts";
-import type { OwnBridge } from "../../../../routing/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { SqlValue } from "#replica/types.ts";
+import { OwnBridges } from "#routing/table/own-bridges.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
+import type { OwnBridge } from "#routing/types.ts";
 import { ContainerBridges } from "../../../relay/host/container-bridges.ts";
 import type { Problem } from "../../problem.ts";
 

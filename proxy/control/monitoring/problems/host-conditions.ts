@@ -4,7 +4,7 @@ import { type ConditionView, conditionViews } from "#model/conditions/condition-
 import { firstItems } from "#model/conditions/conditions.ts";
 import { CONDITIONS } from "#model/conditions/declarations.ts";
 import { installationOf } from "#model/conditions/remedies.ts";
-import { processConditions } from "../../../../watchdog/process-conditions.ts";
+import { processConditions } from "#watchdog/process-conditions.ts";
 import type { Problem } from "../../problem.ts";
 
 /** It is detected at startup, because the list must be readable while the disk is stalled. */

@@ -4,8 +4,8 @@ import { LOOPBACK } from "#base/net/network-set.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
 import type { ConnectAs } from "#model/rows/source-address.ts";
 import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
-import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { parseTarget } from "../../../../routing/table/service-place.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { parseTarget } from "#routing/table/service-place.ts";
 import {
   type MachineListener,
   type OwnService,

@@ -3,7 +3,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { withinLimit } from "#base/time-limit.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import {
   countOfOtherApps,
   criticalFirst,

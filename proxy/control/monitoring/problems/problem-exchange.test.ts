@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import { firstProblems, type Problem } from "../../problem.ts";
 import { ANNOUNCE_MS, ProblemExchange, SENT_MAX } from "./problem-exchange.ts";
 

@@ -17,7 +17,7 @@
 import { hash } from "node:crypto";
 import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
-import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "#replica/types.ts";
 import { type Problem, shortened } from "../../problem.ts";
 
 interface ProblemExchangeOptions {

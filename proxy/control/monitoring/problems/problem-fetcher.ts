@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { sharedResult } from "#base/shared-result.ts";
 import { PROBLEM_KINDS } from "#model/conditions/problem-kinds.ts";
-import type { ActorId, DirectMessages } from "../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { DeflatedTopic, type Frame } from "../../large-responses.ts";
 import { firstProblems, type Problem } from "../../problem.ts";
 import { evenPauses, RequestChannel } from "../../request-channel.ts";

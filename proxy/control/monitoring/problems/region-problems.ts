@@ -1,6 +1,6 @@
 /** Lists the protections that differ between this edge's region and the rest of the platform. */
 import { errorText } from "#base/errors.ts";
-import type { RegionConflicts } from "../../../../routing/regions/region-conflicts.ts";
+import type { RegionConflicts } from "#routing/regions/region-conflicts.ts";
 import type { QueryOf } from "../../../table-builder/edge-query.ts";
 import type { Problem } from "../../problem.ts";
 

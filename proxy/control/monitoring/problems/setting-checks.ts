@@ -5,7 +5,7 @@ import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { readHostname } from "../../../../routing/table/table-rows.ts";
+import { readHostname } from "#routing/table/table-rows.ts";
 import type { CertificateAdvice } from "../../../certificates/certificate-advice.ts";
 import { parseRecord } from "../../../certificates/records.ts";
 import { withoutQueries } from "../../../certificates/status-reason.ts";

@@ -1,6 +1,6 @@
 /** Tests the warnings about settings that cannot work, on a real store and API. */
 import { expect, onTestFinished, test } from "vitest";
-import { mayCheck } from "../../../../routing/rules/app-consent.ts";
+import { mayCheck } from "#routing/rules/app-consent.ts";
 import { type AdviceConfig, CertificateAdvice } from "../../../certificates/certificate-advice.ts";
 import { printRecord } from "../../../certificates/records.ts";
 import { makeCustomCertificate } from "../../../testing/custom-certificates.ts";

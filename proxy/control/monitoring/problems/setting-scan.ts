@@ -4,7 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import { withinLimit } from "#base/time-limit.ts";
-import type { SqlValue, Statement } from "../../../../replica/types.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
 import {
   unusedRuleWarnings,
   type RuleBackend,

@@ -7,7 +7,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { withinLimit } from "#base/time-limit.ts";
-import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import { DependencyIndex } from "./dependency-index.ts";
 import type { Problem } from "../../problem.ts";
 import {

@@ -3,7 +3,7 @@ import { SITE_PREFIX } from "#model/rows/site-records.ts";
 import { LONG_ROW_KEY } from "#model/settings/long-settings.ts";
 import { hostname, network, syntaxWarnings, unchecked } from "#model/settings/foreign-syntax.ts";
 import { isAboutVariable } from "#model/settings/placeholders.ts";
-import type { SqlValue, Statement } from "../../../../replica/types.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
 import { APP_SETTINGS, SETTING_SYNTAX } from "../../../filters/settings.ts";
 import { describeUnusableRules } from "../../../filters/unusable-rules.ts";
 import { joinLongRow } from "./setting-checks.ts";

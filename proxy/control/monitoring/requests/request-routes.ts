@@ -1,9 +1,9 @@
 /** Serves `GET /v1/requests` and `GET /v1/requests/ID` from the edge's recent slow and failed requests. */
-import { pathParameter, sendJson } from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
+import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { REQUESTS_MAX, type RequestStore } from "./request-store.ts";
 import type { RecentRequests, RecordedRequest } from "../../../data-plane/request-types.ts";
-import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
+import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { pageOf } from "../../list-pages.ts";
 

@@ -1,6 +1,6 @@
 /** Describes the usage routes. */
 import { z } from "zod";
-import type { ApiDescription } from "../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 import { UsagePage, UsageTotals } from "../../../usage/usage-types.ts";
 import { after, limitParameter } from "../../shared-schemas.ts";
 import { APPS_MAX, LIMIT_DEFAULT, LIMIT_MAX } from "./usage-routes.ts";

@@ -11,9 +11,9 @@ import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import type { UsageBackend } from "../../../usage/usage-types.ts";
 import type { TokenInfo } from "../../token-info.ts";
-import { sendJson, writeText } from "../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../replica/api/server/http-problem.ts";
-import { allowAnyToken } from "../../../../replica/api/server/route-table.ts";
+import { sendJson, writeText } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
+import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { limitOf } from "../../list-pages.ts";
 

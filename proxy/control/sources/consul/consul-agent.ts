@@ -3,7 +3,7 @@ import { readStrictPem } from "#base/net/pem.ts";
 import { Agent, request } from "undici";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { ConsulConfig } from "../../../../replica/config.ts";
+import type { ConsulConfig } from "#replica/config.ts";
 import type { ResponseFlags } from "./deletion-policy.ts";
 
 /** An empty field can be missing or null, such as the address of a service on a Unix socket. */

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { ConsulSource } from "./consul-source.ts";
 
 const WEB = { ID: "web/1", Service: "web", Tags: ["patina"], Port: 80, Address: "" };

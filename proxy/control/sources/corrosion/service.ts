@@ -1,5 +1,5 @@
 /** Mirrors an existing Corrosion agent into the replica, if that agent is the host's data source. */
-import type { MirroredRow } from "../../../../replica/corrosion/corrosion-mirror.ts";
+import type { MirroredRow } from "#replica/corrosion/corrosion-mirror.ts";
 import type { ControlService } from "../../service.ts";
 
 export const CORROSION_SERVICE: ControlService = {
@@ -8,7 +8,7 @@ export const CORROSION_SERVICE: ControlService = {
     const { engine, corrosion } = config.replica;
     if (engine !== "corrosion" || corrosion === undefined) return null;
     // Imported lazily, because the mirror and its HTTP client use several MiB.
-    const { CorrosionMirror } = await import("../../../../replica/corrosion/corrosion-mirror.ts");
+    const { CorrosionMirror } = await import("#replica/corrosion/corrosion-mirror.ts");
     return await CorrosionMirror.start({
       corrosion,
       rowsOf: async (table) => {

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { probePort } from "./address-watch.ts";
 import type { Container } from "./docker-engine.ts";
 import type { DockerStandIn } from "./docker-fixture.ts";

@@ -5,7 +5,7 @@
 import { isIP } from "node:net";
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import type { Place } from "../../../../routing/types.ts";
+import type { Place } from "#routing/types.ts";
 import type { HostIdentity, Labels } from "../labels.ts";
 import type { Container, DockerEngine } from "./docker-engine.ts";
 import type { Addresses, RelayReach } from "./relay-reach.ts";

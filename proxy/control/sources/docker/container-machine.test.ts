@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { ROOT } from "../../../../tests/support/source-tree.ts";
+import { ROOT } from "#tests/support/source-tree.ts";
 import type { ContainerContext } from "./container-address.ts";
 import { declareContainer } from "./container-machine.ts";
 import { containerOf, type ContainerOptions } from "./docker-fixture.ts";

@@ -1,6 +1,6 @@
 /** Defines how the reconciler publishes what containers declare. It runs on the replica's thread. */
 import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
-import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { SourcePolicy } from "../source-policy.ts";
 import type { LabelApps } from "./label-apps.ts";

@@ -1,5 +1,5 @@
 /** Test fixture: the Docker source between a stand-in engine and a real store. It probes no real address. */
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import type { Reconciler } from "../reconciler.ts";
 import type { PortState } from "./address-watch.ts";

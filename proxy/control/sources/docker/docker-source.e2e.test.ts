@@ -4,7 +4,7 @@ import { rmSync, writeFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import type { Container } from "./docker-engine.ts";
 import type { ContainerOptions, DockerStandIn } from "./docker-fixture.ts";
 import { DockerSourceFixture } from "./docker-source-fixture.ts";

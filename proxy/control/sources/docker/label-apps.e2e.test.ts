@@ -1,6 +1,6 @@
 /** Tests that labels set an app's settings, and that no container serves without its access rules. */
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
 import type { Container } from "./docker-engine.ts";

@@ -14,11 +14,7 @@ import { errorText } from "#base/errors.ts";
 import { missingRules } from "#model/rows/route-guards.ts";
 import { patchSettingsColumn } from "#model/settings/settings-patch.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type {
-  AppDocument,
-  MachineDocument,
-  StoredObject,
-} from "../../../../replica/store/write/objects.ts";
+import type { AppDocument, MachineDocument, StoredObject } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";

@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { configFile } from "../../../config/config.ts";
 import type { HostNetwork } from "../../../relay/host/host-network.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";

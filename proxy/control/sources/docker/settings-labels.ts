@@ -13,7 +13,7 @@ import {
   readSettingPath,
 } from "#model/settings/settings-patch.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { listOrphanedOptions } from "../../../filters/auth-mistakes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare, readDeclaration } from "../declaration.ts";

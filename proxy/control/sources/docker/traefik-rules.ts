@@ -3,7 +3,7 @@
  * So does a label such as `patina.settings.auth_paths`. The app's other containers keep serving.
  */
 import { errorText } from "#base/errors.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { AUTH_RULES } from "../../../filters/auth-mistakes.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";

@@ -4,7 +4,7 @@
  * state, its cordon and its app's hostnames otherwise stay, so that a restored backup keeps its rows.
  */
 import { errorText } from "#base/errors.ts";
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { DIGEST_INTERIM } from "../../apps/objects/claim-digests.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { SourceState } from "../source-policy.ts";

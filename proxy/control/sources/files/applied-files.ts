@@ -4,7 +4,7 @@
  * and stop publishing its dashboard.
  */
 import { isDeepStrictEqual } from "node:util";
-import type { DocumentByKind } from "../../../../replica/store/write/objects.ts";
+import type { DocumentByKind } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { ACCESS_SETTINGS } from "../../../filters/unusable-rules.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";

@@ -6,7 +6,7 @@ import { closestName } from "#base/text/did-you-mean.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { describeOrphanedOptions, listOrphanedOptions } from "../../../filters/auth-mistakes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { listDenials } from "../../../filters/unusable-rules.ts";

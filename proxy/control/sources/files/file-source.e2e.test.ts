@@ -5,7 +5,7 @@ import { rootCertificates } from "node:tls";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import type { Reconciler } from "../reconciler.ts";
-import { IS_FULL } from "../../../../tests/support/rounds.ts";
+import { IS_FULL } from "#tests/support/rounds.ts";
 import { FileSource } from "./file-source.ts";
 
 let host: PublishingFixture;

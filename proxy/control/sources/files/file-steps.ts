@@ -1,5 +1,5 @@
 /** Adds the steps of the file source to each pass of its reconciler: the review of sites, and the audit. */
-import type { StoredObject } from "../../../../replica/store/write/objects.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import { unpublishedApp } from "../app-holds.ts";
 import { ObjectAudit } from "../object-audit.ts";

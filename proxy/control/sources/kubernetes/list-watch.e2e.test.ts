@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { ApiServerFixture, type Exchange } from "./api-server-fixture.ts";
 import { followKind } from "./list-watch.ts";
 

@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { hashSync } from "bcryptjs";
 import { afterEach, expect, onTestFinished, test } from "vitest";
-import { machineRows, rowOf, settingsRow } from "../../../../routing/rows-fixture.ts";
+import { machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { makeCustomCertificate } from "../../../testing/custom-certificates.ts";
 import { TestCertificates } from "../../../testing/test-certificates.ts";
 import { TestEdge } from "../../../testing/test-edge.ts";

@@ -19,7 +19,7 @@ import type {
   HostnameDocument,
   MachineDocument,
   StoredObject,
-} from "../../../../replica/store/write/objects.ts";
+} from "#replica/store/write/objects.ts";
 
 interface ObjectStoreOptions {
   readonly backend: Pick<ObjectBackend, "get" | "list" | "put" | "remove" | "awaitEdges">;

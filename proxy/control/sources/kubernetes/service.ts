@@ -1,6 +1,6 @@
 /** Publishes the routes of a Kubernetes cluster, if `[sources.kubernetes]` is configured. */
 import { splitHostPort } from "#base/net/host-port.ts";
-import { hasCopiedName } from "../../../../replica/database/copied-name.ts";
+import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { CERTIFICATES_SERVICE } from "../../certificates/stored/service.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import {

@@ -1,7 +1,7 @@
 /** Tests a session between a stand-in for the API server and a real store. */
 import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
-import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
-import { until } from "../../../../tests/support/request-fixture.ts";
+import { ApiFixture } from "#replica/api/api-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
 import { listPath, watchedKinds } from "./api-paths.ts";
 import { ApiServerFixture } from "./api-server-fixture.ts";
 import type { Kind } from "./core/resources.ts";

@@ -4,9 +4,9 @@
  */
 import { success } from "#base/result.ts";
 import { patternsCovering } from "#base/net/hostname-patterns.ts";
-import { AppRules, type RuleOutcome } from "../../../../routing/rules/app-rules.ts";
-import { RuleRequest } from "../../../../routing/rules/rule-request.ts";
-import { RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
+import { AppRules, type RuleOutcome } from "#routing/rules/app-rules.ts";
+import { RuleRequest } from "#routing/rules/rule-request.ts";
+import { RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
 import { kubernetesSection } from "../../../config/kubernetes-section.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { readDeclaration } from "../declaration.ts";

@@ -3,9 +3,9 @@
  * approved definition still routes the site's requests.
  */
 import { isObject } from "#model/settings/setting-values.ts";
-import type { AppDocument, MachineDocument } from "../../../../replica/store/write/objects.ts";
-import type { Rule } from "../../../../routing/rules/rule-settings.ts";
-import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
+import type { AppDocument, MachineDocument } from "#replica/store/write/objects.ts";
+import type { Rule } from "#routing/rules/rule-settings.ts";
+import { SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
 import type { ObjectBackend } from "../../apps/objects/object-backend.ts";
 import { DEFAULT_SERVICE, digestOfValue } from "../../hosts/uplink/app-comparison.ts";
 import { readSettings } from "../docker/label-settings.ts";

@@ -3,8 +3,8 @@ import type {
   AppDocument,
   HostnameDocument,
   MachineDocument,
-} from "../../../../replica/store/write/objects.ts";
-import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
+} from "#replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
 import { valuesByPath } from "../../../filters/settings.ts";
 import { printTarget } from "../../apps/objects/documents/hostname-target.ts";
 import {

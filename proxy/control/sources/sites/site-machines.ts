@@ -2,7 +2,7 @@
  * Matches the machines that sites declare with the published ones. A machine's ID follows from its address,
  * except that a machine which version 0.6 has numbered by its position keeps that ID.
  */
-import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { digestOf } from "../document-digest.ts";

@@ -2,8 +2,8 @@
 import { hash } from "node:crypto";
 import { isObject } from "#model/settings/setting-values.ts";
 import { rulePath } from "#model/settings/foreign-syntax.ts";
-import { SITE_PATH_SERVICE } from "../../../../routing/pick/service-choice.ts";
-import { RULE_PATH } from "../../../../routing/rules/rule-settings.ts";
+import { SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
+import { RULE_PATH } from "#routing/rules/rule-settings.ts";
 import { machinesOf, originHostOf, servicesOf } from "./site-backends.ts";
 import {
   MAIN_SERVICE,

@@ -3,7 +3,7 @@
  * invalid file, such an edit changes nothing, so later edits are compared with the last accepted copy.
  */
 import { siteRecordId } from "#model/rows/site-records.ts";
-import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import { staleFileError } from "../../apps/objects/claimed-rules.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";

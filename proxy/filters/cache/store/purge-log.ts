@@ -4,7 +4,7 @@
  *
  * A purge is two words: a hash, and a kind or the length of a prefix. A collision only purges more.
  */
-import { tagOf } from "../../../../routing/pick/steering.ts";
+import { tagOf } from "#routing/pick/steering.ts";
 import type { Purge } from "../purges.ts";
 import type { Eviction } from "./eviction.ts";
 import { BLOCK_BYTES, PARTITION, RECORD } from "./layout.ts";

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { IS_FULL, roundsOf } from "../../../../tests/support/rounds.ts";
+import { IS_FULL, roundsOf } from "#tests/support/rounds.ts";
 import { cacheMemory, shareCacheMemory } from "../shared-memory.ts";
 import { CacheStore } from "./cache-store.ts";
 import { BLOCK_BYTES } from "./layout.ts";

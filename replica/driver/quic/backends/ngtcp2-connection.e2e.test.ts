@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { http3AddonPath } from "../../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 import { loadTlsBackend } from "./backend-choice.ts";
 import { READING, WRITING, type EngineConnection } from "./engine.ts";
 import type { Ngtcp2Connection } from "./ngtcp2-connection.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
-import { http3AddonPath } from "../../../../scripts/setup/paths.js";
+import { http3AddonPath } from "#scripts/setup/paths.js";
 import { createTestCertificates, HAS_QUICHE } from "../transport-fixture.ts";
 import type { ThreadPlan, ThreadReport } from "./threads-fixture.ts";
 

@@ -15,7 +15,7 @@
  */
 import { DelayQueue } from "#base/delay-queue.ts";
 import type { StateMachine } from "#base/state-machine.ts";
-import type { CheckDefinition } from "../../../../../replica/store/write/check-definition.ts";
+import type { CheckDefinition } from "#replica/store/write/check-definition.ts";
 import { CheckSlots, type SlotLimits } from "./check-slots.ts";
 
 /** A check as it is stored in the database. */

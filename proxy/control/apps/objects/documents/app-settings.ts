@@ -13,9 +13,9 @@ import {
   SETTINGS_LENGTH_MAX,
   type SettingsSchema,
 } from "#model/settings/settings-schema.ts";
-import { appSettings } from "../../../../../replica/config-fields.ts";
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import { describeUnusableRules } from "../../../../filters/unusable-rules.ts";
+import { appSettings } from "#replica/config-fields.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
+import { describeUnusableRules } from "#proxy/filters/unusable-rules.ts";
 import { parse } from "./validation.ts";
 
 export interface UncheckedPatch {

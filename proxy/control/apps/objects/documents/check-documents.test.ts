@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
-import { parseJson } from "../../../../../replica/api/body/api-json.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
+import { parseJson } from "#replica/api/body/api-json.ts";
 import { readDocument } from "./documents.ts";
 import { printObject } from "./print-object.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";

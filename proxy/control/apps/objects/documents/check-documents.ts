@@ -7,11 +7,8 @@
  */
 import { z } from "zod";
 import { splitHostPort } from "#base/net/host-port.ts";
-import {
-  CHECK_TYPES,
-  type CheckDefinition,
-} from "../../../../../replica/store/write/check-definition.ts";
-import type { CheckDocument, ServiceDocument } from "../../../../../replica/store/write/objects.ts";
+import { CHECK_TYPES, type CheckDefinition } from "#replica/store/write/check-definition.ts";
+import type { CheckDocument, ServiceDocument } from "#replica/store/write/objects.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import { socketPathOf } from "#model/rows/service-via.ts";
 

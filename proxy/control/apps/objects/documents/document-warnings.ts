@@ -21,7 +21,7 @@ import type {
   MachineDocument,
   NodeDocument,
   ObjectKind,
-} from "../../../../../replica/store/write/objects.ts";
+} from "#replica/store/write/objects.ts";
 
 /** Returns the warnings for a document. Each starts with the path of the field. */
 export function documentWarnings<Kind extends ObjectKind>(

@@ -1,10 +1,10 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { HOST_MARKS } from "#base/net/host-port.ts";
-import { parseJson, printSqlValue } from "../../../../../replica/api/body/api-json.ts";
+import { parseJson, printSqlValue } from "#replica/api/body/api-json.ts";
 import { readDocument } from "./documents.ts";
 import { readHostname } from "./hostname.ts";
-import { readStatement, readStatements } from "../../../../../replica/api/body/statements.ts";
+import { readStatement, readStatements } from "#replica/api/body/statements.ts";
 
 /** Generates arbitrary JSON values as the API parses them, with integers as bigint. */
 const anyJson = fc.json({ maxDepth: 5 }).map((text) => {

@@ -15,7 +15,7 @@ import { isObject } from "#model/settings/setting-values.ts";
 import { isMarker } from "#model/settings/protected-settings.ts";
 import { CONNECT_AS } from "#model/rows/source-address.ts";
 import { TCP_MODES } from "#model/rows/tcp-claims.ts";
-import type { DocumentByKind, ObjectKind } from "../../../../../replica/store/write/objects.ts";
+import type { DocumentByKind, ObjectKind } from "#replica/store/write/objects.ts";
 import {
   checkSchema,
   ineffectiveFieldWarnings,

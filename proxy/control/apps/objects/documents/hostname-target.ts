@@ -6,7 +6,7 @@ import {
   isPortClaim,
   type TcpMode,
 } from "#model/rows/tcp-claims.ts";
-import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
+import type { HostnameDocument } from "#replica/store/write/objects.ts";
 
 interface HostnameBody {
   readonly app: string;

@@ -5,11 +5,7 @@
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { SettingsSchema } from "#model/settings/settings-schema.ts";
 import { printDuration } from "#base/text/duration.ts";
-import type {
-  CheckDocument,
-  ObjectKind,
-  StoredObject,
-} from "../../../../../replica/store/write/objects.ts";
+import type { CheckDocument, ObjectKind, StoredObject } from "#replica/store/write/objects.ts";
 import { printTarget } from "./hostname-target.ts";
 
 /** Converts a stored object to its API form: the document, its owner and its last update time. */

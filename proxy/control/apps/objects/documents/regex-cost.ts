@@ -1,8 +1,8 @@
 /** Checks, when an app is written, that its regular expressions can handle every request. */
 import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
-import { regexCostOf } from "../../../../../routing/rules/app-regexes.ts";
-import { regexesIn, sumRegexSizes } from "../../../../../routing/rules/rule-regex.ts";
-import type { Rule } from "../../../../../routing/rules/rule-settings.ts";
+import { regexCostOf } from "#routing/rules/app-regexes.ts";
+import { regexesIn, sumRegexSizes } from "#routing/rules/rule-regex.ts";
+import type { Rule } from "#routing/rules/rule-settings.ts";
 import { assertWithinBudgets, REGEX_SIZE_MAX } from "../../tokens/setting-budgets.ts";
 
 export interface SettingsWrite {

@@ -1,8 +1,8 @@
 /** Determines which machines an app's settings send requests to. */
 import { isObject } from "#model/settings/setting-values.ts";
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
-import { APP_SETTINGS } from "../../../../filters/settings.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 
 /**
  * - `named`: a rule, the split or the default service names the service.

@@ -12,8 +12,8 @@ import type {
   HostnameDocument,
   MachineDocument,
   ObjectKind,
-} from "../../../../../replica/store/write/objects.ts";
-import { groupOfService, SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
+} from "#replica/store/write/objects.ts";
+import { groupOfService, SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "../object-backend.ts";
 import { isHttpService } from "./document-warnings.ts";
 

@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { LruCache } from "#base/lru-cache.ts";
-import type { Replica } from "../../../../../replica/replica.ts";
+import type { Replica } from "#replica/replica.ts";
 import type { ControlContext } from "../../../service.ts";
 import { type Poll, type Report, SAVING } from "./drain-message.ts";
 

@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import type { DirectMessages } from "../../../../../replica/types.ts";
-import type { RoutingObstacle } from "../../../../../routing/pick/explanation.ts";
+import type { DirectMessages } from "#replica/types.ts";
+import type { RoutingObstacle } from "#routing/pick/explanation.ts";
 import { DRAIN_TOPIC, type Poll } from "./drain-message.ts";
 import { EdgeReports } from "./edge-reports.ts";
 import { type DrainResult, MachineDrains, type MachineDrainsOptions } from "./machine-drains.ts";

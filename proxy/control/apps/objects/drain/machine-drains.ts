@@ -9,9 +9,9 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
 import { pollUntil } from "../../../polling.ts";
 import { type OpenRequest, RequestChannel } from "../../../request-channel.ts";
 import {

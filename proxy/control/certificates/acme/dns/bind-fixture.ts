@@ -9,9 +9,9 @@ import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { freePorts } from "../../../../../cli/demo/ports.ts";
-import { until } from "../../../../../tests/support/request-fixture.ts";
-import type { DnsProviderConfig } from "../../../../config/acme-section.ts";
+import { freePorts } from "#cli/demo/ports.ts";
+import { until } from "#tests/support/request-fixture.ts";
+import type { DnsProviderConfig } from "#proxy/config/acme-section.ts";
 
 export interface Bind {
   /** The server's address and port. Pass it to `startPebble` as `dnsServer`. */

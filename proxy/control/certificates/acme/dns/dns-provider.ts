@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import { errorText } from "#base/errors.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
-import type { DnsProviderConfig } from "../../../../config/acme-section.ts";
+import type { DnsProviderConfig } from "#proxy/config/acme-section.ts";
 
 /** One value of a TXT record. The name has no final dot. */
 export interface TxtRecord {

@@ -1,5 +1,5 @@
 /** Creates the client for an entry of `acme.dns_providers`. */
-import type { DnsProviderConfig } from "../../../../config/acme-section.ts";
+import type { DnsProviderConfig } from "#proxy/config/acme-section.ts";
 import { Cloudflare } from "./cloudflare.ts";
 import { type DnsProvider, readSecret } from "./dns-provider.ts";
 import { Rfc2136 } from "./rfc2136.ts";

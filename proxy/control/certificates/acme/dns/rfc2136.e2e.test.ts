@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import timers, { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import { needs } from "../../../../../tests/support/peer-tests.ts";
+import { needs } from "#tests/support/peer-tests.ts";
 import { useIssuers } from "../issuer-fixture.ts";
 import { type Pebble, startPebble } from "../pebble-fixture.ts";
 import { type Bind, startBind } from "./bind-fixture.ts";

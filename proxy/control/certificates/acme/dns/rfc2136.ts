@@ -6,7 +6,7 @@ import { createHmac, randomInt } from "node:crypto";
 import type { DecodedPacket } from "dns-packet";
 import { errorText } from "#base/errors.ts";
 import { isWithin } from "#base/net/public-names.ts";
-import { type DnsProviderConfig, TSIG_ALGORITHMS } from "../../../../config/acme-section.ts";
+import { type DnsProviderConfig, TSIG_ALGORITHMS } from "#proxy/config/acme-section.ts";
 import {
   type DnsServer,
   encodeQuery,

@@ -15,13 +15,13 @@ import { assert, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { RenewalClock } from "#base/net/renewal-rule.ts";
 import { readStateFile } from "#base/state-file.ts";
-import type { GossipConfig } from "../../../../../replica/config.ts";
-import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
-import type { PatinaConfig } from "../../../../config/config.ts";
-import type { UplinkConfig } from "../../../../config/uplink-section.ts";
-import { OwnRemoval } from "../../../../removals/own-removal.ts";
-import { storeRemovals } from "../../../../removals/removal-store.ts";
-import { certificatesIn } from "../../../../tls/pem-files.ts";
+import type { GossipConfig } from "#replica/config.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import type { UplinkConfig } from "#proxy/config/uplink-section.ts";
+import { OwnRemoval } from "#proxy/removals/own-removal.ts";
+import { storeRemovals } from "#proxy/removals/removal-store.ts";
+import { certificatesIn } from "#proxy/tls/pem-files.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
 import { ownRecordOf } from "../host-identity.ts";
 import {
@@ -43,7 +43,7 @@ import {
   replaceIfChanged,
   membersFileOf,
 } from "./renewed-files.ts";
-import { voucherOf } from "../../../../tls/restricted-claim.ts";
+import { voucherOf } from "#proxy/tls/restricted-claim.ts";
 import { installRestricted } from "./restricted-renewal.ts";
 import { callSigner, statusesOf, trySigners } from "../signer-client.ts";
 

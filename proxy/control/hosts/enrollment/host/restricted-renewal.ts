@@ -3,7 +3,7 @@ import { X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
 import type { RenewalClock } from "#base/net/renewal-rule.ts";
-import type { UplinkConfig } from "../../../../config/uplink-section.ts";
+import type { UplinkConfig } from "#proxy/config/uplink-section.ts";
 import { type RestrictedRenewal } from "../protocol.ts";
 import {
   hasNewIdentity,
@@ -13,7 +13,7 @@ import {
   membersFileOf,
   readListedMembers,
 } from "./renewed-files.ts";
-import { voucherOf } from "../../../../tls/restricted-claim.ts";
+import { voucherOf } from "#proxy/tls/restricted-claim.ts";
 
 /** Returns the files that it replaced. It changes nothing unless the new certificate is usable. */
 export async function installRestricted(

@@ -19,8 +19,8 @@ import { readStateFile } from "#base/state-file.ts";
 import {
   createCertificateAuthority,
   type CertificatePems,
-} from "../../../../../replica/driver/certificates/certificates.ts";
-import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { inheritedKeys, secretName, secureDefaults, type SecureDefaults } from "../protocol.ts";
 import { listIfPresent, readIfPresent, readRecord, writePrivately } from "../record-files.ts";
 import {
@@ -28,7 +28,7 @@ import {
   privatePem,
   publicPem,
   readEdgeKeys,
-} from "../../../../certificates/edge-keys.ts";
+} from "#proxy/certificates/edge-keys.ts";
 
 export interface Authority extends CertificatePems {
   readonly certificate: X509Certificate;

@@ -8,7 +8,7 @@ import { randomInt } from "node:crypto";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { createPrng } from "#base/prng.ts";
 import { serialTask } from "#base/serial-task.ts";
-import { statementIdOf, verifyRemoval } from "../../../../removals/removal.ts";
+import { statementIdOf, verifyRemoval } from "#proxy/removals/removal.ts";
 import type { MemberReport, ReportedHost, Survey } from "../../removals/member-report.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
 import { verifyIdentity } from "../host-identity.ts";

@@ -1,14 +1,9 @@
 /** Reconstructs the record of a host from its certificates, for a signer that has lost or deleted it. */
 import { X509Certificate } from "node:crypto";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
-import {
-  claimedHostOf,
-  type Host,
-  HOST_POLICIES,
-  identifyHost,
-} from "../../../../tls/host-verifier.ts";
-import { claimedIdentityOf } from "../../../../tls/restricted-claim.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
+import { claimedHostOf, type Host, HOST_POLICIES, identifyHost } from "#proxy/tls/host-verifier.ts";
+import { claimedIdentityOf } from "#proxy/tls/restricted-claim.ts";
 import { certificatesOf, type CaDirectory, type ClusterAuthorities } from "./ca-directory.ts";
 import { identityTextOf, verifyIdentity } from "../host-identity.ts";
 import { hostRecord, Rejection, type HostRecord, type RenewRequest } from "../protocol.ts";

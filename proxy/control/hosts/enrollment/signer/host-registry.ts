@@ -15,7 +15,7 @@ import {
   isTakeover,
   statementIdOf,
   type RemovalStatement,
-} from "../../../../removals/removal.ts";
+} from "#proxy/removals/removal.ts";
 import {
   addressedAtMsOf,
   hostId,

@@ -17,7 +17,7 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
 import { isOutboundOnly } from "#model/rows/grants.ts";
-import { hostPort, name } from "../../../../../replica/config-fields.ts";
+import { hostPort, name } from "#replica/config-fields.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
 import { isRestricted, role, tokenId } from "../protocol.ts";
 import { listIfPresent, parseJson, readRecord, writePrivately } from "../record-files.ts";

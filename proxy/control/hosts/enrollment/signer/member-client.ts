@@ -1,10 +1,7 @@
 /** Sends a signer's surveys and removals to the gossip ports of members. */
-import {
-  deliverRemovals,
-  queryMembers,
-} from "../../../../../replica/driver/certificates/removal-delivery.ts";
-import type { BackendOptions } from "../../../../../replica/driver/quic/options.ts";
-import type { Removal } from "../../../../removals/removal.ts";
+import { deliverRemovals, queryMembers } from "#replica/driver/certificates/removal-delivery.ts";
+import type { BackendOptions } from "#replica/driver/quic/options.ts";
+import type { Removal } from "#proxy/removals/removal.ts";
 import { memberReport, type MemberReport, type Survey } from "../../removals/member-report.ts";
 import type { CaDirectory } from "./ca-directory.ts";
 import { parseJson } from "../record-files.ts";

@@ -5,7 +5,7 @@
  * its region, after a grace period, and with that host's reusable token or a token for the name.
  */
 import { printDuration } from "#base/text/duration.ts";
-import { blockedNamesOf, type RemovalStatement } from "../../../../removals/removal.ts";
+import { blockedNamesOf, type RemovalStatement } from "#proxy/removals/removal.ts";
 import type { Census } from "./census.ts";
 import type { TokenRecord } from "./join-tokens.ts";
 import { Rejection, STATUS_RETRY, type HostRecord } from "../protocol.ts";

@@ -5,7 +5,7 @@
  */
 import { createPrivateKey } from "node:crypto";
 import { DAY_MS } from "#base/text/duration.ts";
-import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import {
   isAboutHost,
   isTakeover,
@@ -13,7 +13,7 @@ import {
   statementIdOf,
   type Removal,
   type RemovalStatement,
-} from "../../../../removals/removal.ts";
+} from "#proxy/removals/removal.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
 import type { HostRegistry } from "./host-registry.ts";
 import { publicKeyOf, type HostRecord } from "../protocol.ts";

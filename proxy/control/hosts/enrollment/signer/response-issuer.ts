@@ -1,9 +1,9 @@
 /** Builds a signer's responses from a host's record, the only source of its certificates' contents. */
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { certifyKey } from "../../../../../replica/driver/certificates/certificates.ts";
-import type { SignerConfig } from "../../../../config/enrollment-sections.ts";
-import { MEMBERS_MAX } from "../../../../config/uplink-section.ts";
+import { certifyKey } from "#replica/driver/certificates/certificates.ts";
+import type { SignerConfig } from "#proxy/config/enrollment-sections.ts";
+import { MEMBERS_MAX } from "#proxy/config/uplink-section.ts";
 import type { CaDirectory, ClusterAuthorities } from "./ca-directory.ts";
 import { sample, type Census } from "./census.ts";
 import { ipOfHost } from "./certified-record.ts";

@@ -17,9 +17,9 @@ import {
   certifyKey,
   createCertificateAuthority,
   type CertificatePems,
-} from "../../../../../replica/driver/certificates/certificates.ts";
-import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
-import { P1363, signedBytes } from "../../../../tls/restricted-claim.ts";
+} from "#replica/driver/certificates/certificates.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
+import { P1363, signedBytes } from "#proxy/tls/restricted-claim.ts";
 
 /** Returns a certificate in PEM format. `authority` is the cluster's CA. */
 export async function issueRestrictedCertificate(

@@ -1,7 +1,7 @@
 /** Issues the credentials of restricted hosts in tests and benchmarks. */
 import { generateKeyPairSync } from "node:crypto";
 import type { RestrictedIdentity } from "#model/rows/grants.ts";
-import type { CertificatePems } from "../../../../../replica/driver/certificates/certificates.ts";
+import type { CertificatePems } from "#replica/driver/certificates/certificates.ts";
 import { issueRestrictedCertificate } from "./restricted-certificate.ts";
 
 /** Creates a key and its certificate without a signer. */

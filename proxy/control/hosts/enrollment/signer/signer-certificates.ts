@@ -4,12 +4,9 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { createSecureContext, type SecureContext } from "node:tls";
-import {
-  issueLeaf,
-  type CertificatePems,
-} from "../../../../../replica/driver/certificates/certificates.ts";
+import { issueLeaf, type CertificatePems } from "#replica/driver/certificates/certificates.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
-import { signerNameOf } from "../../../../tls/host-verifier.ts";
+import { signerNameOf } from "#proxy/tls/host-verifier.ts";
 
 export class SignerCertificates {
   readonly #directory: CaDirectory;

@@ -17,10 +17,10 @@ import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
-import type { SignerConfig } from "../../../../config/enrollment-sections.ts";
-import { clientAddress } from "../../../../sockets/core/client-address.ts";
-import { ConnectionGate } from "../../../../sockets/core/connection-gate.ts";
-import { signerNameOf } from "../../../../tls/host-verifier.ts";
+import type { SignerConfig } from "#proxy/config/enrollment-sections.ts";
+import { clientAddress } from "#proxy/sockets/core/client-address.ts";
+import { ConnectionGate } from "#proxy/sockets/core/connection-gate.ts";
+import { signerNameOf } from "#proxy/tls/host-verifier.ts";
 import { readBody } from "../message-body.ts";
 import {
   encodeHostList,

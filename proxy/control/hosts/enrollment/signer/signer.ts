@@ -11,17 +11,17 @@ import { LruCache } from "#base/lru-cache.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { serialQueue } from "#base/serial-task.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
-import { keyOfSigningRequest } from "../../../../../replica/driver/certificates/certificates.ts";
-import { pinOf } from "../../../../../replica/driver/certificates/key-pin.ts";
-import { SIGNERS_MAX, type SignerConfig } from "../../../../config/enrollment-sections.ts";
-import { takeoverOf, type RemovalStatement } from "../../../../removals/removal.ts";
+import { keyOfSigningRequest } from "#replica/driver/certificates/certificates.ts";
+import { pinOf } from "#replica/driver/certificates/key-pin.ts";
+import { SIGNERS_MAX, type SignerConfig } from "#proxy/config/enrollment-sections.ts";
+import { takeoverOf, type RemovalStatement } from "#proxy/removals/removal.ts";
 import {
   checkHost,
   HOST_POLICIES,
   type IdentifiedHost,
   identifyHost,
   verifyHost,
-} from "../../../../tls/host-verifier.ts";
+} from "#proxy/tls/host-verifier.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
 import { CaDirectory, certificatesOf } from "./ca-directory.ts";
 import { Census, type CensusOptions } from "./census.ts";

@@ -7,7 +7,7 @@
  *     _confirmed.TIME    the operator or a surviving member has cancelled that statement
  */
 import { DAY_MS } from "#base/text/duration.ts";
-import type { RemovalStatement } from "../../../../removals/removal.ts";
+import type { RemovalStatement } from "#proxy/removals/removal.ts";
 
 /** Maximum lifetime of a reusable token, which equals that of a new CA. */
 export const REUSABLE_TTL_MAX_MS = 1_825 * DAY_MS;

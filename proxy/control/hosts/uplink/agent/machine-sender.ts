@@ -8,10 +8,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { StoredMachine } from "../../../../../replica/replica.ts";
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import { watchKeys } from "../../../../../replica/store/thread/table-follower.ts";
-import { parseAddress } from "../../../../../routing/table/table-rows.ts";
+import type { StoredMachine } from "#replica/replica.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
 import type { UpdateResult } from "../core/machine-mirror.ts";
 import { FRAME_BYTES_MAX } from "../frame-socket.ts";
 import { isId, printMachine } from "../messages.ts";

@@ -7,7 +7,7 @@ import type { TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
 import { createPrng } from "#base/prng.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import { MachineLoop } from "../../../../../watchdog/machine-loop.ts";
+import { MachineLoop } from "#watchdog/machine-loop.ts";
 import { CopyDetector } from "../core/copy-detector.ts";
 import {
   type ChoiceInput,

@@ -2,7 +2,7 @@
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { REMOVED_TEXT } from "../../../../removals/own-removal.ts";
+import { REMOVED_TEXT } from "#proxy/removals/own-removal.ts";
 import type { Problem } from "../../../problem.ts";
 import type { MachineSender } from "./machine-sender.ts";
 import { type Link, type LinkFailure, STALLED_REASON } from "./member-links.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { roundsOf } from "../../../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { HOST, SimHost, type SimMember, World } from "./switch-fixture.ts";
 
 test.each([

@@ -1,7 +1,7 @@
 /** Responds to the queries of `../app-comparison.ts`. A response depends only on a granted app's own rows. */
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
-import { APP_SETTINGS, valuesByPath } from "../../../../filters/settings.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { HostnameDocument } from "#replica/store/write/objects.ts";
+import { APP_SETTINGS, valuesByPath } from "#proxy/filters/settings.ts";
 import { printTarget } from "../../../apps/objects/documents/hostname-target.ts";
 import { runSettingsTask } from "../../../apps/objects/settings-runner.ts";
 import {

@@ -9,7 +9,7 @@ import { NO_ADDRESS } from "#model/rows/grants.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
-} from "../../../../../replica/driver/certificates/certificates.ts";
+} from "#replica/driver/certificates/certificates.ts";
 import { createRestrictedCredentials } from "../../enrollment/signer/restricted-credentials-fixture.ts";
 import { LeaseBook } from "../core/leases.ts";
 import { SimulatedHost } from "../host-fixture.ts";

@@ -6,8 +6,8 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { failure, type Result } from "#base/result.ts";
 import { Repeats } from "#base/repeats.ts";
 import { isOutboundOnly, restrictedHostOf } from "#model/rows/grants.ts";
-import { type RowKey, watchKeys } from "../../../../../replica/store/thread/table-follower.ts";
-import type { CertifiedHost } from "../../../../tls/restricted-claim.ts";
+import { type RowKey, watchKeys } from "#replica/store/thread/table-follower.ts";
+import type { CertifiedHost } from "#proxy/tls/restricted-claim.ts";
 import type { Grants } from "../../grants/grants.ts";
 import type { Problem } from "../../../problem.ts";
 import { FrameSocket } from "../frame-socket.ts";
@@ -21,7 +21,7 @@ import { CarriedHost, type CarrierParts } from "./carried-host.ts";
 import { type ClientEvidence, verifyRestrictedClient } from "./client-verifier.ts";
 import { type Member, membersFor } from "./cluster-view.ts";
 import { type Connection, type HostSession, isAtCertifiedAddress, reject } from "./host-session.ts";
-import { isAboutHost, type Removal } from "../../../../removals/removal.ts";
+import { isAboutHost, type Removal } from "#proxy/removals/removal.ts";
 
 export interface CarrierOptions extends CarrierParts, ClientEvidence {
   readonly self: { readonly node: string; readonly region: string };

@@ -2,15 +2,15 @@
 import type { X509Certificate } from "node:crypto";
 import { assert } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/result.ts";
-import { REMOVED_TEXT } from "../../../../removals/own-removal.ts";
+import { REMOVED_TEXT } from "#proxy/removals/own-removal.ts";
 import {
   HOST_POLICIES,
   type HostPolicy,
   type IdentifiedHost,
   type Revocations,
   verifyHost,
-} from "../../../../tls/host-verifier.ts";
-import { type CertifiedHost, claimedIdentityOf } from "../../../../tls/restricted-claim.ts";
+} from "#proxy/tls/host-verifier.ts";
+import { type CertifiedHost, claimedIdentityOf } from "#proxy/tls/restricted-claim.ts";
 
 export interface ClientEvidence extends Revocations {
   /** Returns the CAs that this member currently trusts. */

@@ -3,10 +3,10 @@ import { createHash } from "node:crypto";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
-import { idToRegistration } from "../../../../../replica/core/change-stream/owner-rule.ts";
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import { TableFollower } from "../../../../../replica/store/thread/table-follower.ts";
-import type { ActorId, SqlValue } from "../../../../../replica/types.ts";
+import { idToRegistration } from "#replica/core/change-stream/owner-rule.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { TableFollower } from "#replica/store/thread/table-follower.ts";
+import type { ActorId, SqlValue } from "#replica/types.ts";
 import { LeaseBook, parseLease } from "../core/leases.ts";
 import type { MemberAddress } from "../core/member-choice.ts";
 

@@ -3,8 +3,8 @@
  * its peers reject its connections, so its pings get no response.
  */
 import { serialTask } from "#base/serial-task.ts";
-import type { Replica } from "../../../../../replica/replica.ts";
-import type { ActorId } from "../../../../../replica/types.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { ActorId } from "#replica/types.ts";
 
 /**
  * Returns a function that resolves with true if the member has peers, and none responds to a ping after the

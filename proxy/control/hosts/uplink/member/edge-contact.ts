@@ -4,7 +4,7 @@
  *
  * The member sends one edge a direct message every second, and tries others while none responds.
  */
-import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { RequestChannel } from "../../../request-channel.ts";
 import { pingTopic } from "../../../request-topic.ts";
 

@@ -1,7 +1,7 @@
 /** Describes the route that fetches a restricted host's requests. */
 import { z } from "zod";
 import { GAPS } from "../app-requests.ts";
-import type { ApiDescription } from "../../../../../replica/api/api-description.ts";
+import type { ApiDescription } from "#replica/api/api-description.ts";
 
 const field = z.string().optional();
 const names = z.array(z.string());

@@ -5,13 +5,13 @@
 import { PatinaError } from "#base/errors.ts";
 import { acceptsConnection } from "#base/net/tcp-probe.ts";
 import { displacementProblem, parseDisplacements } from "#model/rows/displacements.ts";
-import { listHostSessions, probeHost } from "../../../../relay/outbound/hub-client.ts";
-import { machineHostTest } from "../../../../table-builder/routing-guards.ts";
+import { listHostSessions, probeHost } from "#proxy/relay/outbound/hub-client.ts";
+import { machineHostTest } from "#proxy/table-builder/routing-guards.ts";
 import { readGrantRow } from "../../grants/grant-rows.ts";
 import type { ControlContext } from "../../../service.ts";
 import { HostPresence, type MemberView } from "../core/host-presence.ts";
 import { actorOfHost, type ClusterView } from "./cluster-view.ts";
-import { parseServicePlace } from "../../../../../routing/table/service-place.ts";
+import { parseServicePlace } from "#routing/table/service-place.ts";
 
 type PresenceContext = Pick<
   ControlContext,

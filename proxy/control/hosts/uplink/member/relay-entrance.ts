@@ -4,8 +4,8 @@
  */
 import { randomUUID, timingSafeEqual } from "node:crypto";
 import type { Socket } from "node:net";
-import { UPLINK_ENTRANCE } from "../../../../relay/topics.ts";
-import { ThreadBus } from "../../../../threads/thread-bus.ts";
+import { UPLINK_ENTRANCE } from "#proxy/relay/topics.ts";
+import { ThreadBus } from "#proxy/threads/thread-bus.ts";
 
 export class RelayEntrance {
   readonly path = `\0patina-uplink-${randomUUID()}`;

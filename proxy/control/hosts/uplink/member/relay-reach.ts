@@ -3,8 +3,8 @@
  * `?` and the relay's address, and the response has `+` or `-` instead.
  */
 import { acceptsConnection } from "#base/net/tcp-probe.ts";
-import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
-import { parseAddress } from "../../../../../routing/table/table-rows.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
+import { parseAddress } from "#routing/table/table-rows.ts";
 import { RequestChannel } from "../../../request-channel.ts";
 import type { Codec, RequestTopic } from "../../../request-topic.ts";
 

@@ -10,7 +10,7 @@ import { evictOldest } from "#base/bounded-map.ts";
 import { failure, type Result } from "#base/result.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import { splitBytes } from "../../../large-responses.ts";
 import { evenPauses, RequestChannel } from "../../../request-channel.ts";
 import { jsonCodec } from "../../../request-topic.ts";

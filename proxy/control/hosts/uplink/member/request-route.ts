@@ -1,7 +1,7 @@
 /** Serves `GET /v1/grants/hosts/{name}/requests`. It needs an admin token, because settings can be secret. */
 import { OBJECT_ID } from "#model/rows/object-id.ts";
-import { pathParameter, sendJson } from "../../../../../replica/api/server/api-request.ts";
-import { HttpProblem } from "../../../../../replica/api/server/http-problem.ts";
+import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { ServiceRoute } from "../../../service.ts";
 import type { RestrictedHosts } from "./restricted-hosts.ts";
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "../../../../../replica/types.ts";
+import { DIRECT_PAYLOAD_BYTES_MAX, type DirectMessages } from "#replica/types.ts";
 import { SessionPoll } from "./session-poll.ts";
 
 test("a poll reports each edge's sessions despite a lost query, and distinguishes an edge that is down", async () => {

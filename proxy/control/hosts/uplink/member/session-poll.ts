@@ -7,7 +7,7 @@
 import { hash, randomInt } from "node:crypto";
 import { z } from "zod";
 import { sharedResult } from "#base/shared-result.ts";
-import type { ActorId, DirectMessages } from "../../../../../replica/types.ts";
+import type { ActorId, DirectMessages } from "#replica/types.ts";
 import type { HostSessions } from "../../../monitoring/dashboard/api-schemas.ts";
 import { RequestChannel } from "../../../request-channel.ts";
 import { jsonTopic } from "../../../request-topic.ts";

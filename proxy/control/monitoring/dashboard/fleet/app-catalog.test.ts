@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";
-import type { SqlValue } from "../../../../../replica/types.ts";
+import type { SqlValue } from "#replica/types.ts";
 import { AppCatalog } from "./app-catalog.ts";
 import type { Query } from "./app-search.ts";
 

@@ -6,7 +6,7 @@ import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { SearchQuery } from "../dashboard-backend.ts";
 import type { AppDetail, AppMatch, AppSearch } from "../api-schemas.ts";
-import { readHostname } from "../../../../../routing/table/table-rows.ts";
+import { readHostname } from "#routing/table/table-rows.ts";
 import {
   type Database,
   findByPrefix,

@@ -1,8 +1,8 @@
 /** Finds the IDs of apps in one database. An app exists if it has a row, a hostname or a machine in any region. */
 import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
-import { reservedName } from "../../../../../replica/store/schema/own-tables.ts";
-import type { SqlValue, Statement } from "../../../../../replica/types.ts";
-import { REGION_APPS, ROOM } from "../../../../../routing/regions/global-rows.ts";
+import { reservedName } from "#replica/store/schema/own-tables.ts";
+import type { SqlValue, Statement } from "#replica/types.ts";
+import { REGION_APPS, ROOM } from "#routing/regions/global-rows.ts";
 import type { SearchQuery } from "../dashboard-backend.ts";
 
 export type Query = (statement: Statement) => Promise<readonly (readonly SqlValue[])[]>;

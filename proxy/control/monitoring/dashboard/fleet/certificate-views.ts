@@ -1,7 +1,7 @@
 /** Describes stored certificates for the dashboard. */
 import type { AppHostname } from "../api-schemas.ts";
-import { certificateBackendOf } from "../../../../certificates/certificate-backend.ts";
-import { CertificateStore } from "../../../../certificates/certificate-store.ts";
+import { certificateBackendOf } from "#proxy/certificates/certificate-backend.ts";
+import { CertificateStore } from "#proxy/certificates/certificate-store.ts";
 import type { AppRecord } from "./app-catalog.ts";
 import type { Query } from "./app-search.ts";
 

@@ -5,12 +5,12 @@ import type {
   HistoryQuery,
   MachinesQuery,
   TypedRequest,
-} from "../../../../table-builder/views/view-queries.ts";
-import type * as Views from "../../../../table-builder/views/view-schemas.ts";
+} from "#proxy/table-builder/views/view-queries.ts";
+import type * as Views from "#proxy/table-builder/views/view-schemas.ts";
 import type * as Api from "../api-schemas.ts";
-import type { EdgeQuery, ResultOf } from "../../../../table-builder/edge-query.ts";
-import { readRequest } from "../../../../table-builder/views/typed-request.ts";
-import { UsageReader } from "../../../../usage/usage-reader.ts";
+import type { EdgeQuery, ResultOf } from "#proxy/table-builder/edge-query.ts";
+import { readRequest } from "#proxy/table-builder/views/typed-request.ts";
+import { UsageReader } from "#proxy/usage/usage-reader.ts";
 import type { Problem } from "../../../problem.ts";
 import {
   APP,
@@ -18,7 +18,7 @@ import {
   requestsOf,
   STATUS_CLASSES,
   CACHE_RESULTS,
-} from "../../../../usage/usage-counters.ts";
+} from "#proxy/usage/usage-counters.ts";
 import { AppCatalog } from "./app-catalog.ts";
 import type { Query } from "./app-search.ts";
 import { withCertificates } from "./certificate-views.ts";

@@ -1,15 +1,15 @@
 /** The parts of an edge from which the dashboard's backend reads. */
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots } from "#base/shared-memory/metric-slots.ts";
-import type { Replica } from "../../../../../replica/replica.ts";
-import type { PatinaConfig } from "../../../../config/config.ts";
-import type { UsagePlan } from "../../../../usage/usage-layout.ts";
+import type { Replica } from "#replica/replica.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
+import type { UsagePlan } from "#proxy/usage/usage-layout.ts";
 import type { ProblemBoard } from "../../problems/problem-board.ts";
 import type { Peer } from "./report-exchange.ts";
-import type { QueryEdge } from "../../../../table-builder/edge-query.ts";
+import type { QueryEdge } from "#proxy/table-builder/edge-query.ts";
 import type { HostSessions } from "../api-schemas.ts";
 import type { Step } from "../../diagnosis/steps.ts";
-import type { ThreadBus } from "../../../../threads/thread-bus.ts";
+import type { ThreadBus } from "#proxy/threads/thread-bus.ts";
 import type { TrafficSampler } from "./traffic-sampler.ts";
 
 export interface FleetMemberOptions {

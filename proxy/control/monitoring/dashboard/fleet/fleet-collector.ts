@@ -1,8 +1,8 @@
 /** Reads this edge's state, collects the reports of the other edges, and caches the overview. */
 import { sharedResult } from "#base/shared-result.ts";
 import type { Fleet } from "../api-schemas.ts";
-import type { HostView } from "../../../../../routing/table/table-inspector.ts";
-import { truncate } from "../../../../table-builder/views/setting-text.ts";
+import type { HostView } from "#routing/table/table-inspector.ts";
+import { truncate } from "#proxy/table-builder/views/setting-text.ts";
 import { firstProblems, type Problem, shortened, withoutApp } from "../../../problem.ts";
 import { DECLARED_LENGTH_MAX, TEXT_LENGTH_MAX, type EdgeReport } from "./edge-report.ts";
 import type { EdgeParts } from "./edge-parts.ts";

@@ -6,11 +6,11 @@
 import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { DashboardBackend } from "../dashboard-backend.ts";
-import type { Replica } from "../../../../../replica/replica.ts";
-import { ThreadBus } from "../../../../threads/thread-bus.ts";
-import type { PatinaConfig } from "../../../../config/config.ts";
+import type { Replica } from "#replica/replica.ts";
+import { ThreadBus } from "#proxy/threads/thread-bus.ts";
+import type { PatinaConfig } from "#proxy/config/config.ts";
 import type { Problem } from "../../../problem.ts";
-import { REGION_FLOWS } from "../../../../data-plane/region-flows.ts";
+import { REGION_FLOWS } from "#proxy/data-plane/region-flows.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
 import type { EdgeParts, FleetMemberOptions } from "./edge-parts.ts";

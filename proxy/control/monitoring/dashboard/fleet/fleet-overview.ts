@@ -1,7 +1,7 @@
 /** Combines the reports of all edges into the response of `GET /v1/fleet`. */
 import type { Fleet, FleetEdge, FleetRegion, RegionLink, TrafficFigures } from "../api-schemas.ts";
 import type { FleetProblem } from "../../../problem-schema.ts";
-import type { HostView } from "../../../../../routing/table/table-inspector.ts";
+import type { HostView } from "#routing/table/table-inspector.ts";
 import { locateRegion } from "./region-locations.ts";
 import { type Problem, withoutApp } from "../../../problem.ts";
 import type { ReceivedReport } from "./report-exchange.ts";

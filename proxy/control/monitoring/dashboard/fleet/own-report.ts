@@ -1,7 +1,7 @@
 /** Creates this edge's report: its traffic, its distances, and the problems that it can see. */
 import type { ConditionView } from "#model/conditions/condition-views.ts";
-import type { HostView } from "../../../../../routing/table/table-inspector.ts";
-import { truncate } from "../../../../table-builder/views/setting-text.ts";
+import type { HostView } from "#routing/table/table-inspector.ts";
+import { truncate } from "#proxy/table-builder/views/setting-text.ts";
 import { REPORT_ITEMS_MAX, TEXT_LENGTH_MAX, type EdgeReport } from "./edge-report.ts";
 import type { TrafficSampler } from "./traffic-sampler.ts";
 import { conditionProblem } from "../../problems/host-conditions.ts";

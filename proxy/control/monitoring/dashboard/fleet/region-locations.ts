@@ -2,7 +2,7 @@
  * Approximate locations of common region names, for the dashboard's map. They are used only for a
  * region in which no host sets `replica.latitude` and `replica.longitude`, and do not affect routing.
  */
-import type { Coordinates } from "../../../../../routing/types.ts";
+import type { Coordinates } from "#routing/types.ts";
 
 /** Looks up a lower-case name. A numbered site or zone, such as `fra1`, is located at its airport. */
 export function locateRegion(region: string): Coordinates | null {

@@ -4,10 +4,10 @@
  */
 import { isObject } from "#model/settings/setting-values.ts";
 import type { QuarantineEntry, Stall } from "../api-schemas.ts";
-import type { Hold, OriginHold } from "../../../../../routing/quarantine/quarantine.ts";
-import type { QuarantineListing } from "../../../../table-builder/edge-query.ts";
-import { listStalls, readStall } from "../../../../../watchdog/stall-files.ts";
-import type { StallReport } from "../../../../../watchdog/types.ts";
+import type { Hold, OriginHold } from "#routing/quarantine/quarantine.ts";
+import type { QuarantineListing } from "#proxy/table-builder/edge-query.ts";
+import { listStalls, readStall } from "#watchdog/stall-files.ts";
+import type { StallReport } from "#watchdog/types.ts";
 
 /** Reads all stall reports. A damaged one is skipped here, and the quarantine logs and renames it. */
 export function readStalls(stateFolder: string): Stall[] {

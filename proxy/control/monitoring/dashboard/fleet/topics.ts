@@ -1,6 +1,6 @@
 /** The dashboard's messages between the threads of an edge's regional and global replicas. */
-import type { ActorId, SqlValue, Statement } from "../../../../../replica/types.ts";
-import { callTopic, eventTopic } from "../../../../threads/thread-bus.ts";
+import type { ActorId, SqlValue, Statement } from "#replica/types.ts";
+import { callTopic, eventTopic } from "#proxy/threads/thread-bus.ts";
 
 interface FleetMessage {
   readonly peer: ActorId;

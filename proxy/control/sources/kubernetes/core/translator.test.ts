@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { roundsOf } from "../../../../../tests/support/rounds.ts";
+import { roundsOf } from "#tests/support/rounds.ts";
 import { CONTROLLER, grant, ruleTo, settingsOf, TranslatorFixture } from "../translator-fixture.ts";
 
 const POOL = { address_pool: ["192.0.2.1", "192.0.2.2", "192.0.2.3"] };

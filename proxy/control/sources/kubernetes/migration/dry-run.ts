@@ -1,7 +1,7 @@
 /** Runs the real translator on a cluster's Ingresses, with stand-ins for the objects that the input lacks. */
 import { rootCertificates } from "node:tls";
 import { success } from "#base/result.ts";
-import type { KubernetesConfig } from "../../../../config/kubernetes-section.ts";
+import type { KubernetesConfig } from "#proxy/config/kubernetes-section.ts";
 import { reduceObject } from "../api-paths.ts";
 import { parseAuthUrl, serviceOf } from "../core/auth-destinations.ts";
 import { externalNameOf } from "../core/external-names.ts";

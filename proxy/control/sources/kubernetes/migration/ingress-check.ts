@@ -3,7 +3,7 @@
  * ingress-nginx.
  */
 import { PatinaError } from "#base/errors.ts";
-import { kubernetesSection } from "../../../../config/kubernetes-section.ts";
+import { kubernetesSection } from "#proxy/config/kubernetes-section.ts";
 import { entryForAuthUrl, parseAuthUrl } from "../core/auth-destinations.ts";
 import { externalNameOf } from "../core/external-names.ts";
 import { coveringNames } from "../core/hostnames.ts";

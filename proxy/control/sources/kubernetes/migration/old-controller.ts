@@ -1,5 +1,5 @@
 /** Converts ingress-nginx's arguments, ConfigMap and Service to values of Patina's chart. */
-import { APP_SETTINGS } from "../../../../filters/settings.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { keyOf } from "../core/resources.ts";
 import type { ClusterObjects } from "./cluster-objects.ts";
 

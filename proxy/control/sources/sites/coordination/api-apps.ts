@@ -1,5 +1,5 @@
 /** Keeps a new site from replacing an app that was configured through the API of the same host. */
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { readSettings, unmetSettings } from "../../docker/label-settings.ts";

@@ -2,11 +2,11 @@
 import type { LostRule } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf, missingRules, ruleRowId } from "#model/rows/route-guards.ts";
 import { siteRecordId } from "#model/rows/site-records.ts";
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { hasDigest } from "../../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
-import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
+import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
 import { HELD } from "./held-rules.ts";
 import type { SiteDefinition, SiteState } from "./site-states.ts";
 

@@ -3,8 +3,8 @@
  * one is gone. Without a default, that backend would receive requests for every path, so it could neither
  * precede nor outlast the rule that leads to it.
  */
-import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
-import { SITE_PATH_SERVICE } from "../../../../../routing/pick/service-choice.ts";
+import type { AppDocument, MachineDocument } from "#replica/store/write/objects.ts";
+import { SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
 import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";

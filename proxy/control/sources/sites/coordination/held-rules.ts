@@ -2,9 +2,9 @@
  * Keeps a shared site's stricter access rule if one edit weakens it and replaces a backend, because the other
  * hosts' old backends still depend on the rule. The site's owner weakens it once every host has made the edit.
  */
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import type { Wanted } from "../../source-update.ts";

@@ -2,13 +2,9 @@
  * Finds the machines that this host no longer declares, but that a site's published definition still needs.
  * That definition can outlive its file, and the other hosts' copies may lack its paths or its auth server.
  */
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type {
-  AppDocument,
-  MachineDocument,
-  StoredObject,
-} from "../../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { AppDocument, MachineDocument, StoredObject } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import { type ServiceUse, useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";

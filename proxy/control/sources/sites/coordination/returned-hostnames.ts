@@ -4,9 +4,9 @@
  * rules. Otherwise the deleted site stays, because deleting a file must not restore an old password.
  */
 import { encodeSiteRecord, siteRecordId } from "#model/rows/site-records.ts";
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { HostnameDocument } from "../../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { HostnameDocument } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";

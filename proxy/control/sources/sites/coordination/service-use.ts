@@ -1,6 +1,6 @@
 /** Relates a site's app to the app of its auth server. */
 import { isObject } from "#model/settings/setting-values.ts";
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { settingsOf } from "../../../apps/objects/documents/service-use.ts";
 import { authAppOf } from "../../../apps/objects/auth-app.ts";
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
-import type { StoredObject } from "../../../../../replica/store/write/objects.ts";
+import type { StoredObject } from "#replica/store/write/objects.ts";
 import { PublishingFixture } from "../../../apps/objects/publishing-fixture.ts";
 import { FileSource } from "../../files/file-source.ts";
 import { describeHandover } from "../../handover-state.ts";

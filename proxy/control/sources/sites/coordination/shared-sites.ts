@@ -16,13 +16,13 @@ import {
   siteRecordId,
   type SiteRecord,
 } from "#model/rows/site-records.ts";
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { AppDocument, StoredObject } from "../../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { AppDocument, StoredObject } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import { DIGEST_INTERIM, DIGEST_PENDING } from "../../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
-import { protectionDigestsOf } from "../../../../filters/protection-changes.ts";
+import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
 import { isRestricted, lackedRules } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";

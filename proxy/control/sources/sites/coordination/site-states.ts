@@ -7,8 +7,8 @@ import {
   type SiteRecord,
 } from "#model/rows/site-records.ts";
 import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
-import type { StoreClient } from "../../../../../replica/store/thread/store-client.ts";
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import { appDigestOf } from "../../document-digest.ts";
 import type { Wanted } from "../../source-update.ts";

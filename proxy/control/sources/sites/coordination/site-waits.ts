@@ -1,5 +1,5 @@
 /** Keeps the waits of changed sites between the passes of the reconciler. A wait ends when a pass does not use it. */
-import type { MachineDocument } from "../../../../../replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { EdgeWatch } from "../../../deploys/edge-watch.ts";
 import { Handover } from "../../../deploys/handover.ts";
 import type { SourceContext } from "../../source-policy.ts";

@@ -3,8 +3,8 @@
  * machines are published first, which is safe because the published definition sends no requests to them.
  * The part of a change that tightens access is not delayed.
  */
-import type { AppDocument, MachineDocument } from "../../../../../replica/store/write/objects.ts";
-import type { Origin } from "../../../../../replica/store/write/origins.ts";
+import type { AppDocument, MachineDocument } from "#replica/store/write/objects.ts";
+import type { Origin } from "#replica/store/write/origins.ts";
 import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
 import { useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";

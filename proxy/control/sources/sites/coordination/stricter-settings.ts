@@ -1,6 +1,6 @@
 /** Combines two versions of an app, so that one part of an edit can be applied while the rest waits. */
-import type { AppDocument } from "../../../../../replica/store/write/objects.ts";
-import { APP_SETTINGS } from "../../../../filters/settings.ts";
+import type { AppDocument } from "#replica/store/write/objects.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { checkApp } from "../../../apps/objects/documents/app-settings.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 

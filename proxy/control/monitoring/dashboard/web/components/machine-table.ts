@@ -1,6 +1,6 @@
 /** Lists machines, each with the reason why it does or does not get traffic. */
 import { h, type ComponentChildren } from "preact";
-import type { AppMachine, AppMachines } from "../../../../../table-builder/views/view-schemas.ts";
+import type { AppMachine, AppMachines } from "#proxy/table-builder/views/view-schemas.ts";
 import { capitalize, formatDuration, formatPercent } from "../data/format.ts";
 import { badge, emptyState, muted, withDetail, type Tone } from "./elements.ts";
 import { table, type Column } from "./table.ts";

@@ -1,6 +1,6 @@
 /** A list of problems, each with its severity and its kind. */
 import { h, type ComponentChild } from "preact";
-import type { FleetProblem } from "../../../../problem-schema.ts";
+import type { FleetProblem } from "#proxy/control/problem-schema.ts";
 import { hrefOf } from "../data/location.ts";
 import { icon } from "./icons.ts";
 

@@ -1,10 +1,6 @@
 /** One app: its traffic, machines, hostnames, certificates, rules and settings. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
-import type {
-  AppMachines,
-  AppRule,
-  AppSetting,
-} from "../../../../../table-builder/views/view-schemas.ts";
+import type { AppMachines, AppRule, AppSetting } from "#proxy/table-builder/views/view-schemas.ts";
 import type { AppDetail, AppHostname } from "../../api-schemas.ts";
 import {
   badge,

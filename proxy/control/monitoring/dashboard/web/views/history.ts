@@ -1,6 +1,6 @@
 /** The log of routing changes, with the host that wrote each one. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
-import type { History, HistoryEntry } from "../../../../../table-builder/views/view-schemas.ts";
+import type { History, HistoryEntry } from "#proxy/table-builder/views/view-schemas.ts";
 import {
   appLink,
   badge,

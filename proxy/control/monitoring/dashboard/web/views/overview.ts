@@ -1,7 +1,7 @@
 /** The overview of the fleet: problems first, then traffic, regions and edges. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
 import type { Fleet, FleetEdge, RegionLink } from "../../api-schemas.ts";
-import type { FleetProblem } from "../../../../problem-schema.ts";
+import type { FleetProblem } from "#proxy/control/problem-schema.ts";
 import { sparkline } from "../components/chart.ts";
 import {
   badge,

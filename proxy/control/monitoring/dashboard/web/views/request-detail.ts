@@ -4,7 +4,7 @@ import type {
   AttemptOutcomeName,
   RecordedAttempt,
   RecordedRequest,
-} from "../../../../../data-plane/request-types.ts";
+} from "#proxy/data-plane/request-types.ts";
 import {
   appLink,
   badge,

@@ -1,6 +1,6 @@
 /** The edge's recent slow and failed requests. */
 import { h, type ComponentChild, type ComponentChildren } from "preact";
-import type { RecentRequests, RecordedRequest } from "../../../../../data-plane/request-types.ts";
+import type { RecentRequests, RecordedRequest } from "#proxy/data-plane/request-types.ts";
 import {
   appLink,
   badge,

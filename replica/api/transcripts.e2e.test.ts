@@ -37,7 +37,7 @@ interface Deviation {
  * `3899c6b8`, since which a client's error gets 400 instead of 500.
  */
 const DEVIATIONS: ReadonlyMap<string, Deviation> = new Map<string, Deviation>([
-  ["named parameters without the colon", refusal("Invalid parameter name: id")],
+  ["named parameters without the colon", { ...refusal("Invalid parameter name: id"), status: 500 }],
   [
     "two statements, second fails: nothing is written",
     { ...refusal("no such table: nope", "statement 2"), status: 500 },
@@ -63,13 +63,6 @@ const DEVIATIONS: ReadonlyMap<string, Deviation> = new Map<string, Deviation>([
   ["not an array", wrongShape("invalid type: map, expected a sequence")],
   // The syntax error is worded by V8, not by serde.
   ["broken JSON", { body: "Failed to parse the request body as JSON: ", isContained: true }],
-  [
-    "query wrong number of parameters",
-    {
-      status: 400,
-      body: '{"error":"Wrong number of parameters passed to query. Got 2, needed 1"}',
-    },
-  ],
   // better-sqlite3 does not report the error's offset.
   ["query syntax error", { body: '{"error":"near \\"SELEC\\": syntax error"}' }],
   // Subscription errors also lack the offset.

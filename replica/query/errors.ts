@@ -15,7 +15,8 @@ export const QUERY_ERRORS = {
     meaning: "the supplied parameters do not match the statement's placeholders",
     effect: "none",
     retryable: false,
-    httpStatus: 400,
+    // Clients rely on this status, which comes from Corrosion's versions before commit `3899c6b8`.
+    httpStatus: 500,
   },
   QUERY_EMPTY: {
     meaning: "the SQL contains no statement",

@@ -1,6 +1,6 @@
 /**
  * Extracts an earlier commit into a temporary directory, so that tests can run it next to the
- * current code. It shares this repository's `node_modules`.
+ * current code. It shares this repository's `node_modules`, which has `ansis` only for such commits.
  */
 import { execFile } from "node:child_process";
 import { mkdtempSync, rmSync, symlinkSync } from "node:fs";

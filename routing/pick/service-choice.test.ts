@@ -57,6 +57,8 @@ test("a machine's only HTTP service receives requests regardless of its name", (
 test.each([
   ["web", "admin"],
   ["web", "api"],
+  ["frontend", "adminPanel"],
+  ["site", "emailWorker"],
   ["server", "jobs"],
   ["app", "console"],
   ["worker", "metrics"],

@@ -37,9 +37,8 @@ export function compareServices(left: string, right: string): number {
 
 /** Returns 0 for a public name, 2 for a private name, and 1 for any other. */
 export function rankOfService(name: string): number {
-  const lower = name.toLowerCase();
-  if (PRIVATE.test(lower)) return 2;
-  return PUBLIC.test(lower) ? 0 : 1;
+  if (hasWord(name, PRIVATE)) return 2;
+  return PUBLIC.test(name.toLowerCase()) ? 0 : 1;
 }
 
 /**
@@ -48,9 +47,10 @@ export function rankOfService(name: string): number {
  */
 export function groupOfService(name: string): string {
   // A name that is only a number is a port.
-  const stem = /^\d+$/.test(name) ? name : name.toLowerCase().replace(VERSION_SUFFIX, "");
-  if (PRIVATE.test(stem)) return `${TIER.private}${stem}`;
-  if (BACKGROUND.test(stem)) return `${TIER.background}${stem}`;
+  const unversioned = /^\d+$/.test(name) ? name : name.replace(VERSION_SUFFIX, "");
+  const stem = unversioned.toLowerCase();
+  if (hasWord(unversioned, PRIVATE)) return `${TIER.private}${stem}`;
+  if (hasWord(unversioned, BACKGROUND)) return `${TIER.background}${stem}`;
   return PUBLIC.test(stem) ? TIER.public : `${TIER.other}${stem}`;
 }
 
@@ -71,9 +71,15 @@ export function chooseGroup(
   return sorted.find((group) => mayReplaceBest(group) && isServing(group)) ?? best;
 }
 
+/** Also finds a word in a name such as `adminPanel`. */
+function hasWord(name: string, words: RegExp): boolean {
+  const separated = name.replaceAll(/(?<=[a-z])(?=[A-Z])/g, "-");
+  return words.test(name.toLowerCase()) || words.test(separated.toLowerCase());
+}
+
 /** The first character of a group's key. */
 const TIER = { public: "0", other: "1", background: "2", private: "3" } as const;
-const VERSION_SUFFIX = /(?:(?:^|[-_.])v|[-_.])?(?<!\d)\d+$/;
+const VERSION_SUFFIX = /(?:(?:^|[-_.])v|[-_.])?(?<!\d)\d+$/i;
 const BACKGROUND =
   /(?<![a-z0-9])(?:background|celery|consumer|cron|job|queue|runner|scheduler|sidecar|sidekiq|task|worker)s?(?![a-z0-9])/;
 const PUBLIC = /(?<![a-z0-9])(?:web|www|https?)(?![a-z0-9])/;

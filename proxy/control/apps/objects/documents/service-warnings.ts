@@ -93,7 +93,7 @@ async function warningsOf(
   const { id, names } = unclear ?? { id: `the app ${appId}`, names: all };
   const text = `${id} has several HTTP services (${names.join(", ")})`;
   return [
-    `${field}: ${text}, and none is selected to receive requests: set "default_service" on` +
+    `${field}: ${text}, so the edge chooses one by name, which may not be the public one: set "default_service" on` +
       ` the app ${appId}, or "service" on each hostname; "patina explain" shows which service` +
       " is in use",
   ];

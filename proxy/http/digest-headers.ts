@@ -2,7 +2,7 @@
 
 /**
  * Returns whether clients may compare a header with the bytes that they receive, so that a range must not inherit
- * it. Besides the standard headers, these are the checksums of S3, DynamoDB and Google Cloud Storage.
+ * it. Besides the standard headers, these are the checksums of S3, DynamoDB, Google Cloud Storage and Azure.
  */
 export function isContentDigest(name: string): boolean {
   return CONTENT_DIGESTS.includes(name) || name.startsWith("x-amz-checksum-");
@@ -13,4 +13,10 @@ export function isDigest(name: string): boolean {
   return isContentDigest(name) || name === "repr-digest" || name === "digest";
 }
 
-const CONTENT_DIGESTS = ["content-md5", "content-digest", "x-amz-crc32", "x-goog-hash"];
+const CONTENT_DIGESTS = [
+  "content-md5",
+  "content-digest",
+  "x-amz-crc32",
+  "x-goog-hash",
+  "x-ms-content-crc64",
+];

@@ -318,6 +318,7 @@ test("a cached range has only the digest that is defined for the complete repres
     "x-amz-checksum-crc64nvme",
     "x-amz-checksum-type",
     "x-goog-hash",
+    "x-ms-content-crc64",
   ];
   const checksums = Object.fromEntries(names.map((name) => [name, "1"]));
   const app = await startCachedApp(stack, (_request, response) =>

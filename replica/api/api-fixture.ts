@@ -149,6 +149,10 @@ export class ApiFixture {
     return this.#port;
   }
 
+  get databasePath(): string {
+    return this.#folder.options("here").path;
+  }
+
   /** Starts the store, the threads and the server. */
   static async start(options: ApiFixtureOptions = {}): Promise<ApiFixture> {
     const folder = new StoreFolder();

@@ -96,6 +96,14 @@ const DECLARATIONS = {
     remedy: "Repair the app, or correct the check's path and port",
     subject: "check",
   },
+  "dns-loopback-rejected": {
+    severity: "warning",
+    label: "DNS",
+    kind: "traffic",
+    meaning:
+      "A backend's public name now resolves to loopback, so the backend keeps its last address",
+    remedy: "Correct the DNS record, or publish the backend with an IP address",
+  },
   "gateway-unreachable": {
     severity: "problem",
     label: "GATEWAY",

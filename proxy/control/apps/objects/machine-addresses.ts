@@ -9,6 +9,7 @@
 import { isIP } from "node:net";
 import type { Logger } from "#base/logger.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { firstItems, setCondition } from "#model/conditions/conditions.ts";
 import { joinVia, socketPathOf } from "#model/rows/service-via.ts";
 import { storeError } from "#replica/store/errors.ts";
 import type {
@@ -22,6 +23,7 @@ import type { NamedService, Origin } from "#replica/store/write/origins.ts";
 import type { Statement } from "#replica/types.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { LocalServices, ServiceRecords } from "./local-services.ts";
+import type { LoopbackNames } from "./loopback-names.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 import type { OriginRecords } from "./origin-records.ts";
@@ -34,6 +36,7 @@ export interface MachineAddressesOptions {
   readonly write: (statements: readonly Statement[]) => Promise<void>;
   readonly nodeId: string;
   readonly resolver: NameResolver;
+  readonly loopbackNames: LoopbackNames;
   readonly local?: LocalServices;
   readonly log: Logger;
 }
@@ -55,8 +58,7 @@ export class MachineAddresses {
     return Promise.all(
       namesIn(machine).map(async (name) => {
         const resolved = await this.#options.resolver.resolve(name.host);
-        const isPublic = (): boolean => this.#publicHosts().has(name.host);
-        const answer = withoutLoopback(name.host, resolved, isPublic);
+        const answer = await this.#restrict(name.host, resolved, () => this.#publicHosts());
         const current = known.find(({ host }) => host === name.host);
         if (answer.ok) {
           const ip = await chooseAddress(answer.value, { ...name, ip: current?.ip });
@@ -129,12 +131,18 @@ export class MachineAddresses {
     const publicHosts = this.#publicHosts();
     const answers = new Map<string, Answer>();
     for (const [host, answer] of resolved)
-      answers.set(
-        host,
-        withoutLoopback(host, answer, () => publicHosts.has(host)),
-      );
-    this.#logFailures(answers, resolved);
+      answers.set(host, await this.#restrict(host, answer, () => publicHosts));
+    this.#reportFailures(answers, resolved);
     for (const origin of named) await this.#follow(origin, answers);
+  }
+
+  /** Removes the loopback addresses from the answer for a public name, and records that name. */
+  async #restrict(host: string, answer: Answer, publicHosts: () => Set<string>): Promise<Answer> {
+    const { loopbackNames } = this.#options;
+    const isPublic = (): boolean => loopbackNames.has(host) || publicHosts().has(host);
+    const allowed = withoutLoopback(host, answer, isPublic);
+    if (allowed !== answer) await loopbackNames.add(host);
+    return allowed;
   }
 
   /** Returns the names that have had a public address for any machine, because a deploy creates a new one. */
@@ -170,11 +178,16 @@ export class MachineAddresses {
     }
   }
 
-  #logFailures(answers: ReadonlyMap<string, Answer>, resolved: ReadonlyMap<string, Answer>): void {
+  #reportFailures(
+    answers: ReadonlyMap<string, Answer>,
+    resolved: ReadonlyMap<string, Answer>,
+  ): void {
     const failing = new Set<string>();
+    const rejected: string[] = [];
     for (const [host, answer] of answers) {
       if (answer.ok) continue;
       const isLoopback = resolved.get(host)?.ok === true;
+      if (isLoopback) rejected.push(host);
       const key = `${host} ${isLoopback}`;
       failing.add(key);
       if (this.#failing.has(key)) continue;
@@ -183,6 +196,8 @@ export class MachineAddresses {
       else this.#options.log.warn?.("dns-unresolved", text, { host });
     }
     this.#failing = failing;
+    const summary = `these backends keep their last address, because their public names now resolve to loopback: ${firstItems(rejected)}`;
+    setCondition(this.#options.log, "dns-loopback-rejected", rejected.length > 0 ? summary : null);
   }
 
   /** See `LocalServices.mark`. */

@@ -40,6 +40,23 @@ test("a public name does not reach loopback by a private address, a restart, a n
   expect([status, JSON.stringify(body)]).toEqual([422, expect.stringContaining("loopback")]);
 });
 
+test("a rejected name stays rejected after its last machine is deleted and the host restarts", async () => {
+  await using host = await startAt(PUBLIC);
+  await moveTo(host, "127.0.0.1");
+  expect((await host.api.json("DELETE", "/v1/machines/m")).status).toBe(200);
+  await host.restart();
+  const { status, body } = await host.api.json("PUT", "/v1/machines/renamed", MACHINE);
+  expect([status, JSON.stringify(body)]).toEqual([422, expect.stringContaining("loopback")]);
+});
+
+test("a move to loopback is a condition until the name is public again", async () => {
+  await using host = await startAt(PUBLIC);
+  await moveTo(host, "127.0.0.1");
+  expect(host.conditions.messages()).toEqual([expect.stringMatching(/loopback: web\.test$/)]);
+  expect(await moveTo(host, "192.0.2.6")).toBe("192.0.2.6:80");
+  expect(host.conditions.codes()).toEqual([]);
+});
+
 test("a public name follows the other addresses in an answer that has a loopback address", async () => {
   await using host = await startAt(PUBLIC);
   expect(await moveTo(host, "127.0.0.1", "192.0.2.6")).toBe("192.0.2.6:80");

@@ -1,7 +1,9 @@
 /** Test fixture: a publisher on a real store, behind a real API, with DNS answers that tests set. */
 import { createLogger } from "#base/logger.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { ApiFixture } from "#replica/api/api-fixture.ts";
 import type { StoredObject } from "#replica/store/write/objects.ts";
+import { LoopbackNames } from "./loopback-names.ts";
 import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../../sources/app-holds.ts";
@@ -36,7 +38,9 @@ export class PublishingFixture implements AsyncDisposable {
   publisher!: Publisher;
   api!: ApiFixture;
   #holds!: AppHolds;
+  readonly conditions = new ConditionsFixture();
   readonly #log = createLogger({
+    conditions: this.conditions.log.conditions,
     level: "info",
     nowMs: () => 0,
     write: (line) => void this.logged.push(JSON.parse(line) as { event: string; msg: string }),
@@ -168,6 +172,7 @@ export class PublishingFixture implements AsyncDisposable {
       hasEdgeDefault: (names) =>
         Promise.resolve(names.some((name) => this.edgeDefaults.includes(name))),
       resolver,
+      loopbackNames: await LoopbackNames.open(`${this.base.databasePath}.loopback-names`),
       log: this.#log,
     });
     this.#holds = new AppHolds(this.publisher.backend, {

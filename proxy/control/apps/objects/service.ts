@@ -30,6 +30,7 @@ import { createObjectBackend, type ObjectBackend } from "./object-backend.ts";
 import type { ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
 import type { MachineListener } from "./own-services.ts";
+import { LoopbackNames } from "./loopback-names.ts";
 import { Publisher } from "./publisher.ts";
 import { closeSettingsThreads } from "./settings-runner.ts";
 import { withSuccession } from "./succession.ts";
@@ -96,6 +97,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
         isMachineHost: machineHostTest(routing),
         cacheMs: dns.interval_ms,
       }),
+      loopbackNames: await LoopbackNames.open(`${config.db.path}.loopback-names`),
       write: async (statements) => {
         const { commit } = await store.transact(statements, replica.stamp());
         if (commit) replica.committed(commit);

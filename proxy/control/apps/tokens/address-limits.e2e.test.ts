@@ -6,6 +6,7 @@ import { until } from "#tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../../config/config.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { toCheck } from "../objects/documents/check-documents.ts";
+import { LoopbackNames } from "../objects/loopback-names.ts";
 import { Publisher } from "../objects/publisher.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
 import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.ts";
@@ -104,6 +105,7 @@ test("the condition of a machine whose address was reused ends when it is uncord
     nodeId,
     resolver,
     expiredHosts,
+    loopbackNames: await LoopbackNames.open(`${host.base.databasePath}.loopback-names`),
     log: conditions.log,
     backend: host.base.backend,
     store: host.base.store,

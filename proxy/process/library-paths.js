@@ -9,9 +9,13 @@ import { createHash } from "node:crypto";
 import { existsSync, readFileSync, readdirSync } from "node:fs";
 import { homedir } from "node:os";
 import { join, resolve } from "node:path";
+import { fileURLToPath } from "node:url";
 
-/** The directory that contains package.json. */
-export const rootFolder = resolve(import.meta.dirname, "..", "..");
+/**
+ * The directory that contains package.json. An outdated Node must get as far as setup's version check, and may
+ * lack `import.meta.dirname`.
+ */
+export const rootFolder = resolve(fileURLToPath(import.meta.url), "..", "..", "..");
 
 /** Returns the platform name used in npm package names, such as `linux-x64`. */
 export function platformName() {

@@ -208,7 +208,9 @@ describe("config errors", () => {
 
   test("a UTF-16 file is reported as having the wrong encoding", () => {
     writeFileSync(file, VALID, "utf16le");
-    expect(errorsOf()).toEqual([`${file}: the file is encoded as UTF-16; save it as UTF-8`]);
+    expect(errorsOf()).toEqual([
+      `${file}: the file is encoded as UTF-16 or UTF-32; save it as UTF-8`,
+    ]);
   });
 
   test("a missing file fails with CONFIG_UNREADABLE and suggests --config", () => {

@@ -36,6 +36,6 @@ test("readSchemaFolder rejects a UTF-16 file with its path and the reason", () =
   const path = join(folder, "wide.sql");
   writeFileSync(path, "\uFEFF-- shop", "utf16le");
   expect(() => readSchemaFolder(folder)).toThrow(
-    `${path}: the file is encoded as UTF-16; save it as UTF-8`,
+    `${path}: the file is encoded as UTF-16 or UTF-32; save it as UTF-8`,
   );
 });

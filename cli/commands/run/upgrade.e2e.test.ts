@@ -9,7 +9,7 @@ import { claimStateFolder } from "#watchdog/supervisor/state-folder.ts";
 import { withAdminToken } from "../../config/admin-token.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
 import { requireUpgradePath } from "./upgrade-path.ts";
-import { replaceProcess } from "./upgrade.ts";
+import { replaceProcess, upgrade } from "./upgrade.ts";
 
 test("replaceProcess rejects when the supervisor exits without reporting a result", async () => {
   using directory = mkdtempDisposableSync(join(tmpdir(), "patina-upgrade-"));
@@ -35,6 +35,24 @@ test("replaceProcess rejects when the supervisor exits without reporting a resul
     code: "SUPERVISOR_UNREACHABLE",
     message: expect.stringContaining("the supervisor exited"),
   });
+});
+
+test("a dry run of the upgrade names a schema file that the new process could not read", async () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-upgrade-"));
+  const file = join(directory.path, "patina.toml");
+  const db = '[db]\npath = "patina.db"\nschema_paths = ["notes.sql"]\n';
+  writeFileSync(file, `${db}[gossip]\nstandalone = true\n`, { mode: 0o600 });
+  writeFileSync(join(directory.path, "notes.sql"), "-- Köln\n", "latin1");
+  const loaded = loadConfig({ file, mode: "agent" });
+  const stateFolder = stateFolderOf(loaded.config);
+  claimStateFolder(stateFolder);
+  const paths = { stateFolder, extensionPath: "/nowhere", deadlinePath: "/nowhere" };
+  const config = withAdminToken(loaded.config);
+  writeEffectiveConfig({ ...loaded, ...paths, config, mode: "agent" });
+
+  await expect(upgrade({ config: file, dryRun: true })).rejects.toThrow(
+    /notes\.sql: line 1 .*not UTF-8/,
+  );
 });
 
 test("requireUpgradePath accepts a supervisor of 0.8 or later, and rejects an older one", () => {

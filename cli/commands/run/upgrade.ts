@@ -62,6 +62,9 @@ export async function upgrade(
   const loaded = loadConfig({ file: options.config, overrides, mode, ...resourcesOf(inForce) });
   if (options.dryRun === true) {
     checkReplacement(inForce, loaded);
+    const { readSchemaFiles } = await import("#proxy/process/replicas/schema-sources.ts");
+    const { db, global } = loaded.config;
+    readSchemaFiles([...db.schema_paths, ...(global?.db.schema_paths ?? [])]);
     return print("the config allows the upgrade; nothing was changed");
   }
   const report = await replaceProcess({ ...inForce, overrides }, loaded, upgradeId);

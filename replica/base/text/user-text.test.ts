@@ -18,7 +18,9 @@ test("decodeUserText rejects UTF-16 by name, with or without a byte order mark",
     bytes("\uFEFF{}", "utf16le"),
     bytes("\uFEFFö", "utf16le"),
   ]) {
-    expect(() => decodeUserText(file)).toThrow("the file is encoded as UTF-16; save it as UTF-8");
+    expect(() => decodeUserText(file)).toThrow(
+      "the file is encoded as UTF-16 or UTF-32; save it as UTF-8",
+    );
   }
 });
 

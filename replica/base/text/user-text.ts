@@ -8,7 +8,7 @@ export function decodeUserText(bytes: Uint8Array, file?: string): string {
   const place = file === undefined ? "" : `${file}: `;
   // Without a byte order mark, ASCII text in UTF-16 is valid UTF-8 that has zero bytes.
   if (bytes.subarray(0, 2).some((byte) => byte === 0 || byte === 0xff))
-    throw new Error(`${place}the file is encoded as UTF-16; save it as UTF-8`);
+    throw new Error(`${place}the file is encoded as UTF-16 or UTF-32; save it as UTF-8`);
   try {
     return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
   } catch (cause) {

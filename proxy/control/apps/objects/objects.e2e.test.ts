@@ -126,7 +126,7 @@ test("a UTF-8 byte-order mark is accepted, and a UTF-16 body gets an error that 
   expect((await put(Buffer.from('\uFEFF{"name": "Marked"}'))).status).toBe(200);
   expect(await put(Buffer.from('\uFEFF{"name": "Marked"}', "utf16le"))).toMatchObject({
     status: 400,
-    text: expect.stringContaining("the file is encoded as UTF-16; save it as UTF-8"),
+    text: expect.stringContaining("the file is encoded as UTF-16 or UTF-32; save it as UTF-8"),
   });
 });
 

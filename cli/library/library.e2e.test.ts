@@ -213,7 +213,8 @@ function installPackage(target: string): void {
   );
   symlinkSync(join(ROOT, "node_modules"), join(target, "node_modules"));
   const description = { name: "patina", type: "module", exports: "./cli/library/library.js" };
-  writeFileSync(join(target, "package.json"), JSON.stringify(description));
+  const imports = { "#watchdog/*": "./watchdog/*" };
+  writeFileSync(join(target, "package.json"), JSON.stringify({ ...description, imports }));
 }
 
 const LIBRARY = [

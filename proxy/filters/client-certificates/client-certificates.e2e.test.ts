@@ -182,7 +182,10 @@ test.each(VERSIONS)(
       return session;
     };
     const earlier = await sessionOf({});
-    expect((await open(edge, { session: earlier, maxVersion })).isSessionReused()).toBe(true);
+    // Sessions of TLS 1.2 are not resumed for any hostname.
+    expect((await open(edge, { session: earlier, maxVersion })).isSessionReused()).toBe(
+      maxVersion === "TLSv1.3",
+    );
     edge.apply([settingsRow({ client_certificates: ROOT.pem })]);
     for (const session of [earlier, await sessionOf(keysOf(ADA))]) {
       const socket = await open(edge, { session, maxVersion });

@@ -2,13 +2,11 @@
  * Declares every lasting condition of a host. `patina status`, the dashboard, the alerts, the gauge
  * `patina_conditions` and the runbook's index are derived from this list. Use `conditions.ts` to raise one.
  */
+import { CERTIFICATE_DECLARATIONS } from "./certificate-declarations.ts";
 import type { ConditionDeclaration } from "./declaration-format.ts";
 
 /** Time for which an incident stays listed, so that an operator who was paged can still find it. */
 export const RECENT_MS = 15 * 60_000;
-
-const FILE_REMEDY =
-  "A joined host renews its own certificates, so follow the fix for RENEWAL. Replace any other file, which Patina reloads automatically";
 
 const DECLARATIONS = {
   // Traffic
@@ -201,103 +199,7 @@ const DECLARATIONS = {
     subject: "address",
   },
 
-  // Certificates
-  "certificate-missing": {
-    severity: "problem",
-    label: "TLS",
-    kind: "certificate",
-    meaning: "Handshakes fail because a published hostname has no certificate",
-    remedy:
-      "Run `patina explain https://HOSTNAME/` for the cause, or upload a certificate with `patina certs add`",
-  },
-  "stored-certificates-expired": {
-    severity: "problem",
-    label: "EXPIRED",
-    kind: "certificate",
-    meaning: "Stored certificates have expired",
-    remedy:
-      "Run `patina explain https://HOSTNAME/` for the state of the order, or replace or remove the certificate with `patina certs`",
-  },
-  "stored-certificates-expire": {
-    severity: "warning",
-    label: "EXPIRES",
-    kind: "certificate",
-    meaning: "Stored certificates are overdue for renewal",
-    remedy:
-      "Run `patina explain https://HOSTNAME/` for the state of the order, or upload a new certificate with `patina certs add`",
-  },
-  "stored-certificates-early": {
-    severity: "problem",
-    label: "EARLY",
-    kind: "certificate",
-    meaning: "Stored certificates are not valid yet",
-    remedy:
-      "Correct the clocks of all hosts. The edges then replace the certificates of the internal CA",
-  },
-  "certificate-early": {
-    severity: "problem",
-    label: "EARLY",
-    kind: "certificate",
-    meaning: "A host's certificate or CA is not valid yet",
-    remedy:
-      "Correct the clocks of all hosts. A joined host then renews its certificates. Replace any other file",
-    subject: "file",
-  },
-  "certificate-due": {
-    severity: "warning",
-    label: "EXPIRES",
-    kind: "certificate",
-    meaning: "A certificate file expires within 30 days",
-    remedy: FILE_REMEDY,
-    subject: "file",
-  },
-  "certificate-expires": {
-    severity: "error",
-    label: "EXPIRES",
-    kind: "certificate",
-    meaning: "A certificate file expires within a week",
-    remedy: FILE_REMEDY,
-    subject: "file",
-  },
-  "certificate-expired": {
-    severity: "error",
-    label: "EXPIRED",
-    kind: "certificate",
-    meaning: "A certificate file has expired",
-    remedy: FILE_REMEDY,
-    subject: "file",
-  },
-  "certificate-unreadable": {
-    severity: "warning",
-    label: "UNREAD",
-    kind: "certificate",
-    meaning: "A changed certificate file cannot be loaded, so the previous one stays in use",
-    remedy: "Make the certificate and its matching key readable for Patina's user",
-    subject: "file",
-  },
-  "signer-unreachable": {
-    severity: "warning",
-    label: "RENEWAL",
-    kind: "certificate",
-    meaning: "A renewal of the host's certificates would fail, but is not due yet",
-    remedy: "Start a signer or make it reachable, and run `patina tls renew`",
-  },
-  "certificate-renewal-failed": {
-    severity: "error",
-    label: "RENEWAL",
-    kind: "certificate",
-    meaning: "The host's certificates are due, and no signer renews them",
-    remedy:
-      "Start a signer or make it reachable, and run `patina tls renew`. If the signer rejects this host, run `patina join` with a new token for its name and role",
-  },
-  "signer-failed": {
-    severity: "error",
-    label: "SIGNER",
-    kind: "certificate",
-    meaning: "The signer cannot listen, or cannot read its files",
-    remedy: "Free the port of `signer.addr`, or restore the signer's files",
-  },
-
+  ...CERTIFICATE_DECLARATIONS,
   // Cluster
   "host-down": {
     severity: "problem",

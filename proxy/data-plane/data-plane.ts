@@ -136,6 +136,7 @@ export class DataPlane {
   /** Whether an upgrade has handed over to another process, which accepts the new connections. */
   #hasSuccessor = false;
   #isDraining = false;
+  #endSyncWait: (() => void) | undefined;
   /** Set once the supervisor is stopping. See `LastDrainUpdate`. */
   #passed: readonly string[] | null = null;
   readonly #stale: MetricGauge;
@@ -294,6 +295,11 @@ export class DataPlane {
     if (update.kind === "bound") return this.#own.bound(update);
     if (update.kind === "tookOver") return this.#http3?.takeOver();
     if (update.kind === "caughtUp") return this.#relays?.expectHostsSoon();
+    if (update.kind === "firstSync") {
+      if (update.isAwaited) this.#endSyncWait = this.#engine.awaitFirstSync();
+      else this.#endSyncWait?.();
+      return;
+    }
     if (update.kind === "lastDrain") return void (this.#passed = update.passed);
     if (update.kind === "keepIdle") {
       this.#hasSuccessor = update.keepsIdle;

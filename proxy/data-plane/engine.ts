@@ -255,6 +255,16 @@ export class Engine implements ListenerEngine {
     this.pool.relieve();
   }
 
+  /** Makes requests that reach no machine wait. The returned function routes them again, and ends the waiting. */
+  awaitFirstSync(): () => void {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#parts.firstSync = promise;
+    return () => {
+      this.#parts.firstSync = null;
+      resolve();
+    };
+  }
+
   /** Retries the queued requests now instead of at the next tick. */
   serveQueue(): void {
     this.#parts.queue.serve();

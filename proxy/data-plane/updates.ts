@@ -92,6 +92,12 @@ interface CaughtUpUpdate {
   readonly kind: "caughtUp";
 }
 
+/** Whether requests that reach no machine wait for a restarted edge's first sync. */
+interface FirstSyncUpdate {
+  readonly kind: "firstSync";
+  readonly isAwaited: boolean;
+}
+
 /** Reports that the routing table has marked apps or hostnames as outdated. See `save-follower.ts`. */
 export interface OutdatedRoutes {
   /** Whether any other app may be outdated too. */
@@ -107,4 +113,5 @@ export type PlaneUpdate =
   | KeepIdleUpdate
   | TookOverUpdate
   | CaughtUpUpdate
+  | FirstSyncUpdate
   | LastDrainUpdate;

@@ -102,6 +102,8 @@ export class EngineParts {
   isClosing = false;
   /** Exempts idle HTTP/1.1 connections from `isClosing`. */
   keepsIdle = false;
+  /** Resolves when a restarted edge has synced, or no longer expects to. It is null at all other times. */
+  firstSync: Promise<void> | null = null;
 
   constructor(settings: EngineSettings) {
     this.settings = settings;

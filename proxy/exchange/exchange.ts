@@ -22,6 +22,7 @@ import type { UpstreamLink } from "../upstream/upstream-link.ts";
 import { RequestMeter } from "../usage/request-meter.ts";
 import { type AttemptFailure, clientFailure } from "./attempts/attempt-failures.ts";
 import { Attempts } from "./attempts/attempts.ts";
+import { FIRST_SYNC_WAIT_MS, mayWaitForSync } from "./attempts/first-sync-wait.ts";
 import { Hedge } from "./attempts/hedge.ts";
 import { commitRequest } from "./request/compose-request.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
@@ -142,7 +143,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   /** A gRPC call is never buffered, because it may wait for a response before it sends more. */
   #shouldBuffer(): boolean {
-    return !this.#upload.isBuffered && !this.client.isGrpc;
+    return !this.#upload.isBuffered && !this.client.isGrpc && this.#upload.bodySent === "none";
   }
 
   get forwarder(): ResponseForwarder {
@@ -442,7 +443,12 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   }
 
   #fail(code: ProxyErrorCode): void {
-    this.#failWith(PROXY_ERRORS[code], "");
+    const { firstSync } = this.parts;
+    if (firstSync === null || !this.#upload.canResend || !mayWaitForSync(this, code))
+      return this.#failWith(PROXY_ERRORS[code], "");
+    this.#attempts.leaveQueue();
+    this.#upload.rewind();
+    this.#obey(this.#pipeline.startOverAfter(firstSync, FIRST_SYNC_WAIT_MS, PROXY_ERRORS[code]));
   }
 
   /** Sends an error response or, if a response has already begun, aborts the request. */

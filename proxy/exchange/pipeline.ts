@@ -44,6 +44,8 @@ export class Pipeline {
   readonly #context: ExchangeContext;
   readonly #received: ReceivedHead;
   #visitedApps: string[] | null = null;
+  /** The app of a waiting request that will start over, or null. */
+  #startsOverFrom: string | null = null;
 
   constructor(context: ExchangeContext, upload: RequestUpload) {
     this.#context = context;
@@ -90,9 +92,16 @@ export class Pipeline {
   /** Runs the remaining request filters, after the event that one of them has waited for. */
   resume(): RouteVerdict {
     this.request.event = null;
-    const verdict = this.#filterRequest();
+    const app = this.#startsOverFrom;
+    const verdict = app === null ? this.#filterRequest() : this.#startOver(app);
     this.rewriteHead();
     return verdict;
+  }
+
+  /** Makes a request that no machine has received wait, and then pass all filters again like a new one. */
+  startOverAfter(event: Promise<unknown>, timeoutMs: number, error: ProxyError): RequestVerdict {
+    this.#startsOverFrom = this.request.hostApp;
+    return this.request.wait(event, timeoutMs, error);
   }
 
   /** Writes the upstream head again, with the same request ID and any body bytes that followed it. */
@@ -168,7 +177,23 @@ export class Pipeline {
     this.#received.releaseParser();
     this.#received.clear();
     this.request.clear();
-    this.#visitedApps = null;
+    this.#visitedApps = this.#startsOverFrom = null;
+  }
+
+  /** The hostname's app, its access rules and its routing rules may all have changed. */
+  #startOver(previousApp: string): RouteVerdict {
+    const { request } = this;
+    request.endObserver();
+    request.clear();
+    this.#context.record.clearRouting();
+    this.#visitedApps = this.#startsOverFrom = null;
+    this.#identifyClient();
+    this.#findAuthSession();
+    this.#route(this.#firstRoute());
+    // The app's rate limits have already counted the request.
+    request.isFirstVisit = request.app !== previousApp;
+    const verdict = admit(this.#context, request, this.#received);
+    return verdict === CONTINUE ? this.#filterRequest() : verdict;
   }
 
   #beginCopy(copy: RequestCopy): RouteVerdict {

@@ -229,6 +229,8 @@ export class App {
         return components.createDataPlane();
       case "markStale":
         return plane?.setStale(true);
+      case "holdUnroutedRequests":
+        return void status.holdUnroutedRequests();
       case "enableRouting":
         planes.send({ kind: "ready" });
         return plane?.setReady();

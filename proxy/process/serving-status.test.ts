@@ -57,11 +57,15 @@ test("the data planes of all threads learn when the routing table has caught up"
     onFailure: saved.reject,
   });
   status.startupFinished();
-  expect(handleUpdate).not.toHaveBeenCalled();
-  status.handleReplicaEvent({ kind: "synced" });
-  await saved.promise;
+  const holding = status.holdUnroutedRequests();
   for (const receiver of [handleUpdate, send])
+    expect(receiver.mock.calls).toEqual([[{ kind: "firstSync", isAwaited: true }]]);
+  status.handleReplicaEvent({ kind: "synced" });
+  await Promise.all([saved.promise, holding]);
+  for (const receiver of [handleUpdate, send]) {
     expect(receiver).toHaveBeenCalledWith({ kind: "caughtUp" });
+    expect(receiver).toHaveBeenCalledWith({ kind: "firstSync", isAwaited: false });
+  }
 });
 
 test.each([

@@ -3,9 +3,10 @@
  * to `/readyz`, the proxy threads, and the regional and global clusters.
  *
  * A restarted edge serves as soon as it has loaded its last known routing table, which it reports as
- * stale. It passes `/readyz` after a bounded wait for its first sync. A new edge has no such table. It
- * listens and becomes ready when it has caught up with a peer, or has found that there is no peer. A
- * returning edge (one that has been off for long) listens after a short wait for its first sync.
+ * stale. `/readyz` and the requests that reach no machine wait for its first sync, for a bounded time. A new
+ * edge has no such table. It listens and becomes ready when it has caught up with a peer, or has found that
+ * there is no peer. A returning edge (one that has been off for long) listens after a short wait for its
+ * first sync.
  */
 import { setCondition } from "#model/conditions/conditions.ts";
 import { PatinaError } from "#base/errors.ts";
@@ -123,12 +124,27 @@ export class ServingStatus {
   /** Reports that a returning edge does not accept visitors, and resolves when it must start to. */
   async awaitFirstSync(): Promise<void> {
     this.#reportWait(WAITS.returning);
+    await this.#awaitSyncBriefly();
+    this.#endWait();
+  }
+
+  /** Makes requests that reach no machine wait, because the edge may have missed a deploy while it was off. */
+  async holdUnroutedRequests(): Promise<void> {
+    const send = (isAwaited: boolean): void => {
+      this.#subscribers.plane?.handleUpdate({ kind: "firstSync", isAwaited });
+      this.#subscribers.planes.send({ kind: "firstSync", isAwaited });
+    };
+    send(true);
+    await this.#awaitSyncBriefly();
+    send(false);
+  }
+
+  async #awaitSyncBriefly(): Promise<void> {
     const limits = { ...RETURN_LIMITS, hasDiskFault: () => Boolean(DiskState.ofProcess()?.fault) };
     await Promise.all([
       Promise.race([this.#synced.promise, this.#firstSync.wait(limits)]),
       this.#subscribers.global?.firstSync.wait(limits),
     ]);
-    this.#endWait();
   }
 
   #endWait(): void {

@@ -257,6 +257,15 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.#host.clear();
   }
 
+  /** Discards the results of the filters and the last failure, before the request starts over. */
+  clearRouting(): void {
+    this.retrySkipped = this.cause = this.cacheResult = "";
+    this.upstreamTarget = this.gatewayRoute = "";
+    this.isRouteCached = false;
+    this.excluded = NOTHING;
+    this.reachByMs = Infinity;
+  }
+
   /**
    * Resets the record for a rejected head, with a new request ID and whatever could be read of the
    * head.

@@ -107,6 +107,7 @@ test("a restarted edge serves from its saved routing table before it opens the d
     "createDataPlane",
     "updateQuarantine",
     "loadFirstTable",
+    "holdUnroutedRequests",
     "listen",
     "reportFirstTable",
     "startDataPlaneThreads",

@@ -50,6 +50,7 @@ export type LifecycleStep =
   // Data planes
   | "createDataPlane"
   | "markStale"
+  | "holdUnroutedRequests"
   | "enableRouting"
   | "listen"
   | "listenForHttp3"
@@ -222,6 +223,7 @@ export class Lifecycle {
       if (this.#isStopping) return;
       if (this.#isNew) return yield* this.#join();
       if (this.#isReturning) return yield* this.#rejoin();
+      yield "holdUnroutedRequests";
       if (from !== "covering" && !listensLast) yield "listen";
       // A covering process shares its UDP sockets with the stalled one, so it has not read them yet.
       if (!listensLast) yield this.#isSubstitute ? "reclaimHttp3" : "listenForHttp3";

@@ -74,6 +74,7 @@ async function main(data: DataPlaneThreadData): Promise<void> {
       case "keepIdle":
       case "tookOver":
       case "caughtUp":
+      case "firstSync":
       case "lastDrain":
         return plane.handleUpdate(command);
       case "http3":

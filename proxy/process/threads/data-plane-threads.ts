@@ -15,7 +15,6 @@ import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
 import type { Watchdog } from "#watchdog/watchdog.ts";
 import type { ListenFds } from "../../data-plane/data-plane.ts";
 import type { Http3Socket } from "../../data-plane/http3-service.ts";
-import type { ListenerBound } from "../../listeners/own-listeners.ts";
 import type { RestartPolicy } from "../../threads/core/restart-state.ts";
 import type { AppUsed, HostMoved, PlaneUpdate } from "../../data-plane/updates.ts";
 import {
@@ -64,7 +63,7 @@ interface DataPlaneThreadsOptions {
 export class DataPlaneThreads {
   readonly #options: DataPlaneThreadsOptions;
   readonly #threads: DataPlaneThread[] = [];
-  readonly #state: InitialState = { isReady: false, boundByName: new Map() };
+  readonly #state: InitialState = { isReady: false, updates: new Map() };
 
   constructor(options: DataPlaneThreadsOptions) {
     this.#options = options;
@@ -78,9 +77,10 @@ export class DataPlaneThreads {
     else if (plan.fds.http3) running.serveHttp3(plan.fds.http3);
   }
 
-  /** Sends a command to all threads. Threads that start later also receive `bound` and `ready`. */
+  /** Sends a command to all threads. Threads that start later also receive `bound`, `firstSync` and `ready`. */
   send(command: PlaneUpdate | { readonly kind: "ready" }): void {
-    if (command.kind === "bound") this.#state.boundByName.set(command.name, command);
+    if (command.kind === "bound") this.#state.updates.set(`bound ${command.name}`, command);
+    else if (command.kind === "firstSync") this.#state.updates.set(command.kind, command);
     else if (command.kind === "ready") this.#state.isReady = true;
     for (const thread of this.#threads) thread.send(command);
   }
@@ -119,7 +119,8 @@ export async function stopThread(
 /** The effect of earlier commands, which every new thread receives. */
 interface InitialState {
   isReady: boolean;
-  readonly boundByName: Map<string, ListenerBound>;
+  /** The latest update of each subject. */
+  readonly updates: Map<string, PlaneUpdate>;
 }
 
 /** One run of an HTTP proxy thread. */
@@ -233,7 +234,7 @@ class DataPlaneThread {
       ended.resolve(code);
       this.#fail("crash");
     });
-    for (const update of this.#state.boundByName.values()) worker.postMessage(update);
+    for (const update of this.#state.updates.values()) worker.postMessage(update);
     return { worker, ended: ended.promise, listening: listening.promise, hasFailed: false };
   }
 

@@ -1,0 +1,135 @@
+/** Tests the requests that reach no machine while a restarted edge waits for its first sync. */
+import type { RequestListener } from "node:http";
+import { text } from "node:stream/consumers";
+import { afterEach, expect, test, vi } from "vitest";
+import { freePorts } from "#cli/demo/ports.ts";
+import { hostnameRow, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
+import { until } from "#tests/support/request-fixture.ts";
+import { Pipeline } from "../exchange/pipeline.ts";
+import { answererOf, TestEdge } from "../testing/test-edge.ts";
+import { TestStack } from "../testing/test-stack.ts";
+import { claimRow, dialPeer, ONE_PORT, tcpMachine, tcpPortOf } from "../testing/test-tcp.ts";
+
+const stack = new TestStack();
+afterEach(() => stack.close());
+afterEach(() => void vi.restoreAllMocks());
+
+const REMOVE_OLD = [rowOf("machines", ["old"], null), rowOf("services", ["old", "web"], null)];
+
+test.each([
+  ["GET", undefined, {}],
+  ["POST", "order 1", {}],
+  ["POST", "order 1", { buffer_bytes_max: 1024 }],
+])(
+  "a %s with the body %j and the settings %j is sent to the machine that the sync brings",
+  async (method, body, settings) => {
+    const { edge, waitFor, finishSync } = await startRestartedEdge(settings);
+    const response = edge.ask("/cart", { method, ...(body && { body }) });
+    await waitFor(1);
+    const received: string[] = [];
+    await edge.machine("new", recordInto(received));
+    edge.apply(REMOVE_OLD);
+    finishSync();
+    expect(answererOf(await response)).toBe("new");
+    expect(received).toEqual([`${method} /cart ${body ?? ""}`]);
+  },
+);
+
+test("a request for an unknown hostname gets the rules of the app that the sync brings", async () => {
+  const { edge, waitFor, finishSync } = await startRestartedEdge();
+  const responses = ["/", "/admin"].map((path) => edge.ask(path, { host: "b.test" }));
+  await waitFor(2);
+  const routes = [{ match: { path_prefix: "/admin" }, respond: { status: 451 } }];
+  edge.apply([settingsRow({ routes }, "b")]);
+  await edge.machine("b1", (_, response) => response.end(), { app: "b" });
+  finishSync();
+  expect((await Promise.all(responses)).map(({ status }) => status)).toEqual([200, 451]);
+});
+
+test("a request that the old rule has admitted is denied by the rule that the sync brings", async () => {
+  const { edge, waitFor, finishSync } = await startRestartedEdge({ ip_allow: ["127.0.0.1"] });
+  const response = edge.ask();
+  await waitFor(1);
+  edge.apply([settingsRow({ ip_allow: ["192.0.2.1"] })]);
+  await edge.machine("new", (_, one) => one.end());
+  finishSync();
+  expect(answererOf(await response)).toBe("IP_DENIED");
+});
+
+test("a request that starts over is rewritten once, and counts once against a rate limit", async () => {
+  const { edge, waitFor, finishSync } = await startRestartedEdge({
+    routes: [{ match: { path_prefix: "/api" }, strip_prefix: true }],
+    rate_limits: [{ requests: 1, window_ms: 3_600_000 }],
+  });
+  const response = edge.ask("/api/api/users");
+  await waitFor(1);
+  const received: string[] = [];
+  await edge.machine("new", recordInto(received));
+  finishSync();
+  expect(answererOf(await response)).toBe("new");
+  expect(received).toEqual(["GET /api/users "]);
+  expect((await edge.ask()).status).toBe(429);
+});
+
+test("a request fails if the sync brings no machine, and later requests do not wait", async () => {
+  const { edge, waits, waitFor, finishSync } = await startRestartedEdge();
+  const response = edge.ask();
+  await waitFor(1);
+  finishSync();
+  expect((await response).status).toBeGreaterThanOrEqual(502);
+  expect(await edge.answerers(1, { host: "b.test" })).toEqual(["ROUTE_NO_APP"]);
+  expect(waits).toHaveBeenCalledOnce();
+});
+
+test("a request gets its original error if the sync does not finish", async () => {
+  const { edge, waits } = await startRestartedEdge();
+  expect(await edge.answerers(1)).toEqual(["UPSTREAM_CONNECT"]);
+  expect(waits).toHaveBeenCalledOnce();
+}, 30_000);
+
+test("a request that a machine has received and lost does not wait", async () => {
+  const { edge, waits } = await startRestartedEdge();
+  let count = 0;
+  await edge.machine("crashing", ({ socket }) => void (count++, socket.destroy()), { app: "b" });
+  const [port] = await freePorts(1);
+  edge.apply(machineRows("dead", { app: "b", port: port!, region: "syd" }));
+  expect((await edge.ask("/", { host: "b.test" })).status).toBe(502);
+  expect([count, waits.mock.calls.length]).toEqual([1, 0]);
+});
+
+test("a TCP connection waits with its first bytes for the machine that the sync brings", async () => {
+  const { edge, waitFor, finishSync } = await startRestartedEdge({}, ONE_PORT);
+  const port = tcpPortOf(edge);
+  const [deadPort] = await freePorts(1);
+  edge.apply([claimRow(`:${port}`), ...machineRows("old", { port: deadPort!, protocol: "tcp" })]);
+  const client = dialPeer(stack, port);
+  client.socket.end("hello");
+  await waitFor(1);
+  const received = Promise.withResolvers<string>();
+  edge.apply(await tcpMachine(stack, "new", (socket) => received.resolve(text(socket))));
+  edge.apply(REMOVE_OLD);
+  finishSync();
+  expect(await received.promise).toBe("hello");
+});
+
+/** Starts an edge whose only machine of the app `a` has stopped. */
+async function startRestartedEdge(settings = {}, proxy = {}) {
+  const waits = vi.spyOn(Pipeline.prototype, "startOverAfter");
+  const edge = await TestEdge.start(stack, proxy);
+  const [port] = await freePorts(1);
+  edge.apply([settingsRow(settings), hostnameRow(), ...machineRows("old", { port: port! })]);
+  edge.plane.handleUpdate({ kind: "firstSync", isAwaited: true });
+  return {
+    edge,
+    waits,
+    waitFor: (count: number) => until("the requests wait", () => waits.mock.calls.length === count),
+    finishSync: () => edge.plane.handleUpdate({ kind: "firstSync", isAwaited: false }),
+  };
+}
+
+function recordInto(received: string[]): RequestListener {
+  return async (request, response) => {
+    received.push(`${request.method} ${request.url} ${await text(request)}`);
+    response.end();
+  };
+}

@@ -4,13 +4,11 @@
  * When the log is full, it normally drops its oldest entry. An app or an import that occupies more
  * than its share loses its own oldest entry instead, so that it cannot displace everything else.
  */
-import type { HistoryQuery } from "../views/view-queries.ts";
-import type { History, HistoryEntry } from "../views/view-schemas.ts";
+import type { HistoryPart, HistoryQuery } from "../views/view-queries.ts";
+import type { HistoryEntry } from "../views/view-schemas.ts";
+import { changeKeyOf, positionOf } from "./change-order.ts";
 
-export interface NewEntry extends Omit<HistoryEntry, "id"> {
-  /** Identifies the transaction, as `ACTOR:VERSION`. */
-  readonly write: string;
-}
+export type NewEntry = Omit<HistoryEntry, "id">;
 
 interface Stored {
   readonly id: number;
@@ -21,6 +19,8 @@ interface Stored {
   readonly group: string;
   /** The `NewEntry` as JSON, which takes much less memory than objects do. */
   json: string;
+  /** The result of `changeKeyOf`, once a query has needed it. */
+  key?: string;
 }
 
 export class HistoryLog {
@@ -62,17 +62,17 @@ export class HistoryLog {
     return true;
   }
 
-  query({ app, includesBulk, sinceMs, beforeMs, cursor, limit }: HistoryQuery): History {
-    const matches = [...this.#entries.values()].filter((one) => {
-      if (one.id >= cursor || one.time < sinceMs || one.time >= beforeMs) return false;
+  query(query: HistoryQuery): HistoryPart {
+    const { app, includesBulk, sinceMs, beforeMs, cursor, limit } = query;
+    const selected = [...this.#entries.values()].filter((one) => {
+      if (one.time >= beforeMs) return false;
       return app === null || one.app === app || (includesBulk && one.isBulk && one.app === "");
     });
+    if (typeof cursor === "string") return partOf(selected, cursor, query);
+    const matches = selected.filter(({ id, time }) => id < cursor && time >= sinceMs);
     const page = matches.slice(-limit).toReversed();
-    const changes = page.map(({ id, json }) => {
-      const { write: _write, ...entry } = JSON.parse(json) as NewEntry;
-      return { id, ...entry };
-    });
-    return { changes, next: matches.length > limit ? (page.at(-1)?.id ?? null) : null };
+    const next = matches.length > limit ? (page.at(-1)?.id ?? null) : null;
+    return { changes: page.map(entryOf), next };
   }
 
   /** Returns the entries as a JSON array of `[id, entry]` pairs, oldest first. */
@@ -116,6 +116,31 @@ export class HistoryLog {
 /** Separates an app's settings and hostnames from its machines, which change far more often. */
 export function topicOf({ app, kind }: Pick<NewEntry, "app" | "kind">): string {
   return `${kind === "app" || kind === "hostname" ? "config" : "machines"} ${app}`;
+}
+
+function partOf(
+  selected: readonly Stored[],
+  cursor: string,
+  { sinceMs, limit }: HistoryQuery,
+): HistoryPart {
+  const rest = selected
+    .map((stored) => {
+      const key = (stored.key ??= changeKeyOf(entryOf(stored)));
+      return { stored, key, position: positionOf(stored.time, key) };
+    })
+    .filter(({ position }) => cursor === "" || position < cursor)
+    .sort((one, other) => (one.position < other.position ? 1 : -1));
+  const matches = rest.filter(({ stored }) => stored.time >= sinceMs);
+  const page = matches.slice(0, limit);
+  return {
+    changes: page.map(({ stored }) => entryOf(stored)),
+    next: matches.length > limit ? (page.at(-1)?.position ?? null) : null,
+    earlier: rest.slice(page.length).map(({ key }) => key),
+  };
+}
+
+function entryOf({ id, json }: Stored): HistoryEntry {
+  return { id, ...(JSON.parse(json) as NewEntry) };
 }
 
 function groupOf(entry: NewEntry): string {

@@ -1,4 +1,5 @@
 /** Arguments of the table thread's views. */
+import type { History } from "./view-schemas.ts";
 
 export interface MachinesQuery {
   readonly app: string;
@@ -22,7 +23,16 @@ export interface HistoryQuery {
   readonly sinceMs: number;
   /** Exclusive. */
   readonly beforeMs: number;
-  /** Only entries with a lower ID are returned. */
-  readonly cursor: number;
+  /**
+   * With a number, only entries with a lower ID are returned. With a string, the result is a `HistoryPart`, whose
+   * entries precede that position in the order of all edges. The empty string selects the first page.
+   */
+  readonly cursor: number | string;
   readonly limit: number;
+}
+
+/** One edge's contribution to a page of the history of all edges. */
+export interface HistoryPart extends History {
+  /** The `changeKeyOf` of each entry that is older than the page, even if it is older than `sinceMs`. */
+  readonly earlier?: readonly string[];
 }

@@ -4,6 +4,7 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "#replica/api/api-description.ts";
+import { missingEdges } from "#replica/api/missing-edges.ts";
 
 export const AppRule = z.object({
   name: z.string().nullable(),
@@ -141,11 +142,22 @@ export const HistoryEntry = z.object({
     .describe(
       "The name of the host that wrote the change, or its actor ID if the name is unknown.",
     ),
+  write: z.string().describe("Identifies the transaction, as `ACTOR:VERSION`."),
+  node: z
+    .string()
+    .optional()
+    .describe(
+      "With a cluster token, the edge that applied the change first. `id` and `time` are its own.",
+    ),
 });
 export type HistoryEntry = JsonOf<typeof HistoryEntry>;
 
 export const History = z.object({
   changes: z.array(HistoryEntry),
-  next: z.int().nullable().describe("The value of `cursor` for the next page, or null."),
+  next: z
+    .union([z.int(), z.string()])
+    .nullable()
+    .describe("The value of `cursor` for the next page, or null. A cluster token gets a string."),
+  missing_edges: missingEdges,
 });
 export type History = JsonOf<typeof History>;

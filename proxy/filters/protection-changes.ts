@@ -7,6 +7,7 @@
  */
 import { hash } from "node:crypto";
 import { NetworkSet } from "#base/net/network-set.ts";
+import { ACCESS_SETTINGS } from "#model/settings/access-settings.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { listsApp } from "#routing/rules/app-consent.ts";
 import { findOpenings } from "#routing/rules/opened-rules.ts";
@@ -71,14 +72,14 @@ export function coversRules(settings: AppSettings, rules: AppSettings, appId: st
 /** Returns digests of the parts of an app's rules. They identify a copy without storing its password hashes. */
 export function protectionDigestsOf(version: AppVersion, defaults: AppSettings = {}): string[] {
   const { settings } = read(decode(version), defaults);
-  return COMPARED.filter((name) => name in settings).flatMap((name) => {
+  return ACCESS_SETTINGS.filter((name) => name in settings).flatMap((name) => {
     const items = name === "routes" ? (settings.routes ?? []).map(gistOf) : [settings[name]].flat();
     return [null, settings[name], ...items].map((part) => digestOf(name, part));
   });
 }
 
 type Settings = ReturnType<typeof APP_SETTINGS.readColumn>["settings"];
-type Name = (typeof COMPARED)[number];
+type Name = (typeof ACCESS_SETTINGS)[number];
 
 interface Protection {
   readonly settings: Settings;
@@ -94,7 +95,7 @@ function decode(version: AppVersion): { stored: AppSettings; rules: readonly str
   const column = typeof version === "string" ? version : JSON.stringify(version ?? {});
   const { stored, rules } = APP_SETTINGS.decodeColumn(column);
   const isCompared = (typed: string): boolean =>
-    COMPARED.includes(APP_SETTINGS.nameOf(typed) as Name);
+    ACCESS_SETTINGS.includes(APP_SETTINGS.nameOf(typed) as Name);
   return {
     stored: Object.fromEntries(Object.entries(stored ?? {}).filter(([typed]) => isCompared(typed))),
     // An unknown name is a rule of a later version.
@@ -214,20 +215,6 @@ function digestOf(name: string, part: unknown): string {
 }
 
 const AUTH_RULES = ["basic_auth", "forward_auth"] as const;
-const COMPARED = [
-  ...AUTH_RULES,
-  "auth_paths",
-  "auth_public_paths",
-  "auth_skip_networks",
-  "client_certificates",
-  "ip_allow",
-  "ip_deny",
-  "route_from",
-  "replay_from",
-  "auth_from",
-  "routes",
-  "split",
-] as const;
 const EVERY_NETWORK = ["0.0.0.0/0", "::/0"];
 /** Keeps the comparison of two lists of apps linear. */
 const PATTERNS_MAX = 16;

@@ -184,7 +184,8 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
   }
 }
 
-function lettersOf(name: string): string {
+/** Returns a name without the letter case, dashes and underscores that users may vary. */
+export function lettersOf(name: string): string {
   return name.toLowerCase().replaceAll(/[-_]/g, "");
 }
 

@@ -8,7 +8,7 @@ import { ReplicaDriver } from "./driver/replica-driver.ts";
 import { openZstd, urgentColumnsOf } from "./gossip-options.ts";
 import type { Snapshots } from "./snapshots/snapshots.ts";
 import type { StoreClient } from "./store/thread/store-client.ts";
-import type { Changeset, ReplicaEvents } from "./types.ts";
+import type { BiStream, Changeset, ReplicaEvents } from "./types.ts";
 
 export interface DriverOptions extends CoreOptions {
   readonly events: ReplicaEvents;
@@ -21,6 +21,7 @@ interface DriverParts {
   readonly store: StoreClient;
   readonly metrics: ReplicaMetrics;
   readonly snapshots: () => Snapshots | null;
+  readonly onApiStream: (stream: BiStream) => void;
   /** Publishes this host's `nodes` row in the background. */
   readonly publishNode: () => void;
   /** Called just before changesets from other replicas are handled. */
@@ -45,6 +46,7 @@ export function createDriver(options: DriverOptions, parts: DriverParts): Replic
       hosts.handleRtt(address, rttMs);
     },
     snapshots,
+    onApiStream: parts.onApiStream,
     onComplete: () => {
       events.synced();
       publishNode();

@@ -6,6 +6,7 @@ import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { sendAdminRequest } from "./admin/admin-client.ts";
+import type { ApiHandlers } from "./api/server/api-server.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
@@ -38,6 +39,8 @@ export async function startHost(
     /** Further tables. */
     readonly schema?: string;
     readonly held?: readonly VersionName[];
+    /** Returns further routes and hooks for the API, which then requires a token. */
+    readonly handlers?: (replica: Replica) => ApiHandlers;
     readonly beforeJoin?: (replica: Replica, metrics: MetricSlots) => unknown;
   },
 ) {
@@ -55,6 +58,9 @@ export async function startHost(
   });
   const { events, record, waitFor } = createEventLog();
   const adminSocket = { path: `${path}.sock` };
+  const authz = options.handlers
+    ? { "bearer-token": "admin-token-of-the-host" }
+    : { required: false };
   const metrics = MetricSlots.allocate(REPLICA_METRICS, 1);
   const replica = await startReplica({
     db: dbSection.parse({ path }),
@@ -65,7 +71,7 @@ export async function startHost(
       plaintext: true,
       ...options.gossip,
     }),
-    api: apiSection.parse({ addr: "127.0.0.1:0", authz: { required: false } }),
+    api: apiSection.parse({ addr: "127.0.0.1:0", authz }),
     perf: perfSection.parse({}),
     identity: replicaSection.parse({ node: nodeId, region: "here" }),
     kind: "worker",
@@ -101,7 +107,7 @@ export async function startHost(
     throw error;
   });
   await options.beforeJoin?.(replica, metrics);
-  await replica.listen();
+  await replica.listen(options.handlers?.(replica));
   const client = await StoreClient.connect(store.connect());
   let isStopped = false;
   const stop = async ({ leave = true } = {}): Promise<void> => {

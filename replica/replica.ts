@@ -7,8 +7,9 @@
  * cluster. Until then, the replica handles nothing from its peers. The caller also starts the store,
  * because other threads read its change stream too.
  */
-import type { RequestListener } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import type { X509Certificate } from "node:crypto";
+import { type Duplex, duplexPair } from "node:stream";
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
@@ -24,9 +25,10 @@ import type { AdminServer } from "./admin/admin-server.ts";
 import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
 import { withExternalAddress } from "./driver/advertised-host.ts";
 import type { ApiRequest } from "./api/server/api-request.ts";
-import type { ApiHandlers } from "./api/server/api-server.ts";
+import type { ApiHandlers, Entrance } from "./api/server/api-server.ts";
 import type { ApiBackend } from "./api/api-types.ts";
 import { ReplicaApi, type ApiOptions } from "./api/replica-api.ts";
+import { ApiStreams } from "./driver/api-streams.ts";
 import type { CertificateWatch } from "./driver/certificates/certificate-watch.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
 import { renewIfCloned } from "./driver/clone-probe.ts";
@@ -119,7 +121,15 @@ export interface Replica {
    */
   listen(handlers?: ApiHandlers): Promise<void>;
   /** See `ApiServer.serve`. Responds with 503 before `listen` has been called. */
-  readonly serveApi: RequestListener;
+  readonly serveApi: (
+    request: IncomingMessage,
+    response: ServerResponse,
+    entrance?: Entrance,
+  ) => void;
+  /** Opens HTTP/2 connections to the APIs of other members. */
+  readonly apiStreams: Pick<ApiStreams, "connect" | "isUp">;
+  /** Opens an HTTP/2 connection to this replica's API, without a socket. */
+  connectToOwnApi(): Duplex;
   /** Returns a new NTP64 timestamp from the hybrid logical clock. */
   stamp(): bigint;
   /** Records and broadcasts a local commit. Commits must be passed in version order. */
@@ -199,6 +209,7 @@ class RunningReplica implements Replica {
   #transport: MeteredTransport | null = null;
   #node: OwnNode | null = null;
   #api: ReplicaApi | null = null;
+  #apiStreams: ApiStreams | null = null;
   #admin: AdminServer | null = null;
   #freshness: FreshnessWatch | null = null;
   #snapshots: Snapshots | null = null;
@@ -278,6 +289,8 @@ class RunningReplica implements Replica {
     this.#driver = driver;
     const parts = { core, transport, store: this.#store, run: driver.run.bind(driver) };
     this.#snapshots = new Snapshots({ ...this.#options, ...parts }, this.#options.snapshotJoin);
+    const serve = (connection: Duplex): void => this.#serveConnection(connection, "member");
+    this.#apiStreams = new ApiStreams({ ...this.#options, swim: core.swim, transport, serve });
     driver.attach(transport);
     if (!standalone) await renewIfCloned({ ...this.#options, ...parts, ...history });
     const isCopy = hasCopiedName({ db: this.#options.db, replica: this.#options.identity });
@@ -285,10 +298,28 @@ class RunningReplica implements Replica {
     this.#api = await this.#openApi(core, driver);
   }
 
-  readonly serveApi: RequestListener = (request, response) => {
-    if (this.#api?.server) this.#api.server.serve(request, response);
+  readonly serveApi: Replica["serveApi"] = (request, response, entrance) => {
+    if (this.#api?.server) this.#api.server.serve(request, response, entrance);
     else response.writeHead(503).end();
   };
+
+  get apiStreams(): ApiStreams {
+    assert(this.#apiStreams !== null, "the replica has not been started");
+    return this.#apiStreams;
+  }
+
+  connectToOwnApi(): Duplex {
+    const [client, server] = duplexPair();
+    client.once("close", () => server.destroy());
+    server.once("close", () => client.destroy());
+    this.#serveConnection(server, "self");
+    return client;
+  }
+
+  #serveConnection(connection: Duplex, entrance: "self" | "member"): void {
+    if (this.#api?.server) this.#api.server.serveConnection(connection, entrance);
+    else connection.destroy();
+  }
 
   async listen(handlers: ApiHandlers = { routes: [] }): Promise<void> {
     const core = this.#core;
@@ -481,6 +512,7 @@ class RunningReplica implements Replica {
       store: this.#store,
       metrics: this.#metrics,
       snapshots: () => this.#snapshots,
+      onApiStream: (stream) => this.apiStreams.accept(stream),
       publishNode: () => void logFailure(this.#node?.publish(), "own-node-not-published", log),
       onChangesets: (changesets) => {
         this.#options.onChangesets?.(changesets);

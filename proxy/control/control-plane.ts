@@ -4,6 +4,8 @@ import type { ApiHandlers } from "#replica/api/server/api-server.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { ApiRoute } from "#replica/api/server/route-table.ts";
 import { awaitMissingRows } from "./completeness-gate.ts";
+import type { Members } from "./member-api.ts";
+import { MEMBERS_SERVICE } from "./members/service.ts";
 import type {
   ControlContext,
   ControlService,
@@ -81,9 +83,18 @@ export function apiHandlersOf(
   isRestricted = false,
   replica?: ControlContext["replica"],
 ): ApiHandlers {
+  const members = instances.get(MEMBERS_SERVICE) as Members | null | undefined;
   const routes = [...instances].flatMap(([service, instance]) =>
     (service.routes ?? []).map((route): ApiRoute => ({
       ...route,
+      async forward(request) {
+        if (!members || instance === null || route.forwardTo === undefined) return false;
+        const authenticated = request as ServiceRequest;
+        const host = await route.forwardTo(authenticated, instance, members);
+        if (host === null || host === members.self) return false;
+        await members.forward(authenticated, host);
+        return true;
+      },
       handle: (request) => {
         if (isRestricted && service.needsMembership === true) throw machinesOnlyError();
         if (instance === null) throw new HttpProblem(404, "");

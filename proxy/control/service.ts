@@ -19,6 +19,7 @@ import type { HostUpdate } from "../data-plane/updates.ts";
 import type { InFlight } from "#routing/routing-table.ts";
 import type { QueryEdge } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
+import type { Members } from "./member-api.ts";
 import type { TokenInfo } from "./token-info.ts";
 
 /** `State` is the service's running instance, which its routes and later services receive. */
@@ -60,12 +61,21 @@ export interface ServiceHooks extends Omit<ApiHandlers, "routes"> {
   stop?(options: { readonly leave: boolean }): Promise<void> | void;
 }
 
-export interface ServiceRoute<State> extends Omit<ApiRoute, "handle"> {
+export interface ServiceRoute<State> extends Omit<ApiRoute, "handle" | "forward"> {
   /**
    * By default, any request except a `PUT` waits while this host lacks the cluster's rows. With a kind of
    * object, it waits only if the object `{id}` is missing. With `false`, it never waits.
    */
   readonly needsRows?: ObjectKind | false;
+  /**
+   * Returns the host that must serve a request with a cluster token. With null or this host's name, `handle`
+   * serves it. The receiver calls this function again.
+   */
+  forwardTo?(
+    request: ServiceRequest,
+    state: State,
+    members: Members,
+  ): Promise<string | null> | string | null;
   handle(request: ServiceRequest, state: State): Promise<void> | void;
 }
 

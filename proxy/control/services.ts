@@ -12,6 +12,7 @@ import { CORROSION_DECLARATIONS } from "./sources/corrosion/declarations.ts";
 import { DEPLOYS_DECLARATIONS } from "./deploys/declarations.ts";
 import { ENROLLMENT_DECLARATIONS } from "./hosts/enrollment/declarations.ts";
 import { GRANTS_DECLARATIONS } from "./hosts/grants/declarations.ts";
+import { MEMBERS_DECLARATIONS } from "./members/declarations.ts";
 import { OBJECTS_DECLARATIONS } from "./apps/objects/declarations.ts";
 import { PURGES_DECLARATIONS } from "./apps/purges/declarations.ts";
 import { SOURCES_DECLARATIONS } from "./sources/declarations.ts";
@@ -30,6 +31,10 @@ interface ServiceEntry extends ServiceDeclarations {
  * need, come first.
  */
 export const SERVICES: readonly ServiceEntry[] = [
+  {
+    ...MEMBERS_DECLARATIONS,
+    load: async () => (await import("./members/service.ts")).MEMBERS_SERVICE,
+  },
   {
     ...UPLINK_DECLARATIONS,
     load: async () => (await import("./hosts/uplink/agent/service.ts")).UPLINK_SERVICE,

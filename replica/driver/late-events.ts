@@ -9,6 +9,7 @@
  * Streams are dropped, and sync fetches their changes.
  */
 import type { TransportEvents } from "../types.ts";
+import { rejectEarlyStream } from "./api-streams.ts";
 import type { ReplicaDriver } from "./replica-driver.ts";
 
 type Receiver = Pick<ReplicaDriver, "transportEvents" | "run">;
@@ -26,7 +27,7 @@ export class LateEvents {
     },
     uniFrames: (...stream) => this.#driver?.transportEvents.uniFrames(...stream),
     biStream: (stream) =>
-      this.#driver ? this.#driver.transportEvents.biStream(stream) : stream.abort(),
+      this.#driver ? this.#driver.transportEvents.biStream(stream) : rejectEarlyStream(stream),
     rtt: (...sample) => this.#driver?.transportEvents.rtt(...sample),
     connection: (...edge) => this.#driver?.transportEvents.connection(...edge),
     refused: (...peer) => this.#driver?.transportEvents.refused?.(...peer),

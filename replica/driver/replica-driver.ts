@@ -58,6 +58,7 @@ export interface ReplicaDriverOptions {
   readonly onRtt: (address: Address, rttMs: number) => void;
   /** Returns the component that sends and fetches snapshots, once it exists. */
   readonly snapshots?: () => Pick<Snapshots, "accept" | "sessionEnded"> | null;
+  readonly onApiStream?: SyncStreamEvents["api"];
   /** Called once, when the replica first becomes complete or finds that it is alone. */
   readonly onComplete: () => void;
   /**
@@ -173,10 +174,7 @@ export class ReplicaDriver {
   readonly transportEvents: TransportEvents = {
     datagram: (bytes, _remote, actorId = null) => this.#onDatagram(bytes, actorId),
     uniFrames: (frames, _remote, isCorrosion = false) => this.#onFrames(frames, isCorrosion),
-    biStream: (stream: BiStream) => {
-      if (this.#streams) this.#streams.accept(stream);
-      else stream.abort();
-    },
+    biStream: (stream: BiStream) => (this.#streams ? this.#streams.accept(stream) : stream.abort()),
     rtt: (address, rttMs) => {
       this.#options.onRtt(address, rttMs);
       this.run({ kind: "rtt", address, rttMs });
@@ -201,6 +199,7 @@ export class ReplicaDriver {
       client: (input) => this.run({ kind: "syncClient", input }),
       server: (input) => this.run({ kind: "syncServer", input }),
       snapshot: (stream, frame) => this.#options.snapshots?.()?.accept(stream, frame),
+      api: this.#options.onApiStream,
     };
     this.#streams = new SyncStreams(transport, events, {
       zstd: this.#options.zstd,

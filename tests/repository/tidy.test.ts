@@ -537,6 +537,7 @@ const PROXY_ORDER: readonly string[] = [
 /** The layers of `proxy/control/`. Each may import only from those before it, even for types. */
 const CONTROL_ORDER: readonly string[] = [
   "shared files",
+  "members",
   "apps",
   "certificates",
   "monitoring",

@@ -17,6 +17,7 @@ export class BodyReader {
   readonly #bytesMax: number;
   readonly #tasks = new BodyTasks();
   readonly #threads = new BodyThreads();
+  readonly #buffered = new WeakMap<ApiMessage, Promise<Buffer>>();
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
@@ -34,10 +35,22 @@ export class BodyReader {
     if (!/^application\/(?:json|[^;]+\+json)\s*(?:;|$)/i.test(type)) {
       throw new HttpProblem(415, "Expected request with `Content-Type: application/json`");
     }
-    const body = await collectBody(message, bytesMaxOf(task) ?? this.#bytesMax);
+    const bytesMax = bytesMaxOf(task) ?? this.#bytesMax;
+    const buffered = this.#buffered.get(message);
+    const body = buffered
+      ? copyBody(await buffered, bytesMax)
+      : await collectBody(message, bytesMax);
     // The casts are safe because each task returns the result type of its kind.
     if (Buffer.isBuffer(body)) return (await this.#tasks.run(task, body)) as BodyByKind[Kind];
     return (await this.#threads.read(task, body)) as BodyByKind[Kind];
+  }
+
+  /** Receives a body of at most 16 MiB without parsing it. `read` can then be called any number of times. */
+  async buffer(message: ApiMessage): Promise<Buffer> {
+    return await this.#buffered.getOrInsertComputed(message, async () => {
+      const body = await collectBody(message, Math.min(this.#bytesMax, BUFFERED_BYTES_MAX));
+      return Buffer.isBuffer(body) ? body : Buffer.from(new Uint8Array(body));
+    });
   }
 
   /** Terminates the worker threads. */
@@ -78,6 +91,13 @@ function collectBody(message: ApiMessage, bytesMax: number): Promise<Buffer | Ar
     if (!stream.readableEnded) reject(prematureCloseError());
   });
   return promise;
+}
+
+/** Returns a buffered body in the form of `collectBody`. A worker thread takes ownership of a large one. */
+function copyBody(bytes: Buffer, bytesMax: number): Buffer | ArrayBuffer {
+  const body = new GrowingBody(bytesMax);
+  body.add(bytes);
+  return body.whole();
 }
 
 /** Accumulates a body's chunks. A large body goes into a buffer that is resized in place. */
@@ -133,4 +153,6 @@ function prematureCloseError(): Error {
  * it to a worker.
  */
 const SMALL_BYTES_MAX = 64 * 1024;
+/** The size of the longest block list. */
+const BUFFERED_BYTES_MAX = 16 * 1024 * 1024;
 const TABLES_BYTES_MAX = 1024 * 1024;

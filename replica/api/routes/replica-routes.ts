@@ -6,8 +6,9 @@ import { STREAM_ROUTES } from "./stream-routes.ts";
 import { WAIT_ROUTE } from "./wait-route.ts";
 
 export const REPLICA_ROUTES: readonly ApiRoute[] = [
-  ...STATEMENT_ROUTES,
-  ...STREAM_ROUTES,
-  ...STATE_ROUTES,
+  ...[...STATEMENT_ROUTES, ...STREAM_ROUTES, ...STATE_ROUTES].map((route) => ({
+    ...route,
+    isCorrosion: route.path !== "/v1/status",
+  })),
   WAIT_ROUTE,
 ];

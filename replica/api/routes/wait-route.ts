@@ -57,7 +57,7 @@ export function versionHeader(
  * Parses `ACTOR:N`. A bare number is rejected, because assuming the local actor could confirm an
  * unrelated write.
  */
-function readVersion(text: string): VersionName {
+export function readVersion(text: string): VersionName {
   const [, actor = "", version] = /^([\da-f-]+):(\d{1,15})$/i.exec(text.trim()) ?? [];
   const hex = actor.replaceAll("-", "");
   if (hex.length !== 32) {

@@ -17,6 +17,8 @@ export interface ApiRequest {
   readonly segments: Readonly<Record<string, string>>;
   /** The request's scoped token, or null if it has full access without one. */
   readonly token: ApiToken | null;
+  /** The members that have passed this request on, in order. It is empty for a client's own request. */
+  readonly via: readonly string[];
   readonly backend: ApiBackend;
   readonly limits: ApiLimits;
   readonly bodies: BodyReader;
@@ -57,6 +59,14 @@ export interface ApiLimits {
   readonly drainMsMax: number;
   /** How long the remaining body of a rejected request is read and discarded, in milliseconds. */
   readonly lingerMs: number;
+}
+
+/** The header in which a member lists `ApiRequest.via`, as percent-encoded names with commas between them. */
+export const VIA_HEADER = "patina-via";
+
+/** Returns whether every member of the cluster accepts the token. */
+export function isClusterToken(token: ApiToken | null): boolean {
+  return token !== null && "cluster" in token && token.cluster === true;
 }
 
 /** Reads a query parameter in whole seconds and returns milliseconds. Throws a 400 if invalid. */

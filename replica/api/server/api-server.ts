@@ -10,6 +10,8 @@ import { timingSafeEqual } from "node:crypto";
 import type { RequestListener, Server } from "node:http";
 import { createServer as createSecureServer, type Server as SecureServer } from "node:https";
 import { Server as NetServer, type AddressInfo } from "node:net";
+import { unescape } from "node:querystring";
+import type { Duplex } from "node:stream";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
@@ -23,15 +25,17 @@ import { HostValidator } from "./host-validator.ts";
 import type { ApiMessage, ApiResponse } from "./http-exchange.ts";
 import { Http2Connections } from "./http2-connections.ts";
 import {
+  isClusterToken,
   sendJson,
   sendRejection,
   type ApiLimits,
   type ApiRequest,
   type ApiStats,
   type ApiToken,
+  VIA_HEADER,
 } from "./api-request.ts";
 import { HttpProblem } from "./http-problem.ts";
-import { assertRouteAllowed, withoutDatabase } from "./route-access.ts";
+import { assertClusterRequest, assertRouteAllowed, withoutDatabase } from "./route-access.ts";
 import { RouteTable, type ApiRoute, type PathMatch } from "./route-table.ts";
 
 interface ApiAddress {
@@ -79,6 +83,12 @@ export interface ApiServerOptions extends ApiHandlers {
   readonly limits?: Partial<ApiLimits>;
 }
 
+/**
+ * The way on which a request has arrived: at `api.addr` or the dashboard's site, at a site with `backends: api`,
+ * from another member, or from a route of this host.
+ */
+export type Entrance = "listener" | "site" | "member" | "self";
+
 interface RequestTarget {
   readonly text: string;
   /** Shared between requests, so it must not be modified. */
@@ -98,6 +108,9 @@ export class ApiServer {
   readonly #servers: Server[] = [];
   /** The HTTP/2 connections of each server. */
   readonly #http2: Http2Connections[] = [];
+  /** The servers of `serveConnection`, and a promise for the end of each of their connections. */
+  readonly #internalServers = new Map<Entrance, Http2Connections>();
+  readonly #internalEnds = new Set<Promise<void>>();
   #isClosing = false;
   readonly #drops = new Repeats();
   /** Requests in progress by pool of routes, or by app for app tokens. */
@@ -138,9 +151,27 @@ export class ApiServer {
   }
 
   /** Handles a request that another listener has accepted. Such a listener lacks the checks for an API without a token. */
-  serve(message: ApiMessage, response: ApiResponse): void {
+  serve(message: ApiMessage, response: ApiResponse, entrance: Entrance = "listener"): void {
     assert(this.#options.bearerToken !== null, "only an API with a token may have other listeners");
-    void this.#serve(message, response, null);
+    void this.#serve(message, response, null, entrance);
+  }
+
+  /** Serves HTTP/2 on a connection from a member or from this host. */
+  serveConnection(connection: Duplex, entrance: "member" | "self"): void {
+    if (this.#isClosing) return void connection.destroy();
+    const ended = new Promise<void>((resolve) => void connection.once("close", resolve));
+    this.#internalEnds.add(ended);
+    void ended.then(() => this.#internalEnds.delete(ended));
+    const server = this.#internalServers.getOrInsertComputed(entrance, () => {
+      const created = new Http2Connections(
+        http.createServer(),
+        (request, response) => this.#serve(request, response, null, entrance),
+        INTERNAL_STREAMS_MAX,
+      );
+      this.#http2.push(created);
+      return created;
+    });
+    server.accept(connection);
   }
 
   /** Reloads the certificate if its files have changed, and uses it for new handshakes. */
@@ -176,7 +207,7 @@ export class ApiServer {
       for (const server of servers) server.closeAllConnections();
       for (const connections of this.#http2) connections.destroy();
     }, CLOSE_LIMIT_MS);
-    await closed;
+    await Promise.all([closed, ...this.#internalEnds]);
     clearInterval(sweep);
     clearTimeout(deadline);
     this.#bodies.close();
@@ -245,12 +276,13 @@ export class ApiServer {
     message: ApiMessage,
     response: ApiResponse,
     validator: HostValidator | null,
+    entrance: Entrance = "listener",
   ): Promise<void> {
     this.stats.requests++;
     let pool: string | null = null;
     let durable: DurableResponse | null = null;
     try {
-      const page = this.#options.findPage?.(message);
+      const page = entrance === "listener" && this.#options.findPage?.(message);
       if (page) {
         validator?.check(message);
         return await page(response);
@@ -261,27 +293,32 @@ export class ApiServer {
       validator?.check(message);
       const method = message.method ?? "";
       const route = match?.routes.find((one) => one.method === method);
+      if (entrance === "site" || entrance === "member") assertClusterRequest(token, route);
       if (token !== null) assertRouteAllowed(token.scope, route, { method, url });
       if (match === null) throw new HttpProblem(404, "");
       if (route === undefined) {
         throw new HttpProblem(405, "", { allow: match.routes.map((one) => one.method).join(",") });
       }
-      pool = this.#admit(route, token);
+      const via = entrance === "member" || entrance === "self" ? viaOf(message) : NO_MEMBERS;
+      pool = this.#admit(route, token, via.length);
       const isAppToken = token?.scope === "app";
-      if (this.#options.backend.isIncomplete?.()) response.setHeader(INCOMPLETE_HEADER, "true");
-      if (isWriteRoute(route)) durable = this.#awaitingFsync(response);
-      await route.handle({
+      const request: ApiRequest = {
         message,
-        response: durable ?? response,
+        response,
         url,
         segments: match.segments,
         token,
+        via,
         backend: isAppToken ? this.#appBackend : this.#options.backend,
         bodies: isAppToken ? this.#appBodies : this.#bodies,
         limits: this.#limits,
         stats: this.stats,
         onQuery: this.#options.onQuery ?? (() => undefined),
-      });
+      };
+      if (isClusterToken(token) && (await route.forward?.(request)) === true) return;
+      if (this.#options.backend.isIncomplete?.()) response.setHeader(INCOMPLETE_HEADER, "true");
+      if (isWriteRoute(route)) durable = this.#awaitingFsync(response);
+      await route.handle(durable === null ? request : { ...request, response: durable });
       // A write keeps its slot during the fsync, which bounds those that wait for a stalled disk.
       await durable?.settle();
     } catch (error) {
@@ -300,15 +337,17 @@ export class ApiServer {
   }
 
   /** Counts a request against its concurrency limit and returns the counter's key. Throws a 503. */
-  #admit(route: ApiRoute, token: ApiToken | null): string {
+  #admit(route: ApiRoute, token: ApiToken | null, hops: number): string {
     const routePool = POOL_BY_ROUTE.getOrInsertComputed(route, poolOf);
     // Each app has its own limits, so that it cannot lock out the operator or other apps. Its reads and
     // its settings may be waiting for their turn, and must not block the writes of its machines.
     const kind = route.method === "GET" ? "reads" : `writes to ${routePool}`;
-    const [pool, activeMax] =
+    const [name, activeMax] =
       token?.scope === "app"
         ? [`${kind} by the tokens of app ${token.app}`, CONCURRENT_MAX_PER_APP]
         : [routePool, route.concurrentMax ?? CONCURRENT_MAX];
+    // A forwarded request can return to a member on which it already has a slot.
+    const pool = hops === 0 ? name : `${name} at hop ${hops}`;
     const active = this.#activeByPool.get(pool) ?? 0;
     if (active >= activeMax) {
       this.stats.shed++;
@@ -382,6 +421,12 @@ function isClientDisconnect(error: unknown): boolean {
   return error instanceof Error && "code" in error && DISCONNECT_CODES.has(error.code);
 }
 
+function viaOf({ headers }: ApiMessage): string[] {
+  return String(headers[VIA_HEADER] ?? "")
+    .split(",")
+    .map((name) => unescape(name));
+}
+
 function poolOf({ pool, path }: ApiRoute): string {
   return pool ?? path.split("/")[2] ?? "";
 }
@@ -407,6 +452,9 @@ const ENDPOINT_NAME = "x-corrosion-requested-endpoint-name";
 const CONCURRENT_MAX = 128;
 const CONCURRENT_MAX_PER_APP = 32;
 const APP_BODY_BYTES_MAX = 1024 * 1024;
+/** One connection carries the requests of all of a member's clients, including their long drains. */
+const INTERNAL_STREAMS_MAX = 4_096;
+const NO_MEMBERS: readonly string[] = [];
 const CLOSE_LIMIT_MS = 2_000;
 /** Grace period at shutdown for requests that were already in transit. */
 const GRACE_MS = 250;

@@ -12,6 +12,7 @@ import {
   type ServerHttp2Session,
 } from "node:http2";
 import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
 import { Server as TlsServer, type TLSSocket } from "node:tls";
 import { Http2Response } from "./http-exchange.ts";
 
@@ -26,10 +27,10 @@ export class Http2Connections {
   readonly #undecided = new Set<Socket>();
 
   /** Intercepts every connection that `server` accepts from this point on. */
-  constructor(server: Server, serve: ServeHttp2) {
+  constructor(server: Server, serve: ServeHttp2, streamsMax = STREAMS_MAX) {
     this.#http2 = createServer(
       {
-        settings: { maxConcurrentStreams: STREAMS_MAX },
+        settings: { maxConcurrentStreams: streamsMax },
         maxSessionMemory: SESSION_MEMORY_MB,
       },
       (request, response) =>
@@ -53,6 +54,11 @@ export class Http2Connections {
       if (isSecure) give(socket, (socket as TLSSocket).alpnProtocol === "h2");
       else this.#readProtocol(socket, { limitMs: server.headersTimeout, give });
     });
+  }
+
+  /** Serves a connection that is known to use HTTP/2, and that no server has accepted. */
+  accept(connection: Duplex): void {
+    this.#http2.emit("connection", connection);
   }
 
   /** Sends GOAWAY so that clients use a different connection for new requests. */

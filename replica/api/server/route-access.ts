@@ -4,7 +4,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import type { ApiBackend } from "../api-types.ts";
-import type { ApiToken } from "./api-request.ts";
+import { type ApiToken, isClusterToken } from "./api-request.ts";
 import type { ApiRoute } from "./route-table.ts";
 
 /** Throws `TOKEN_SCOPE` unless the scope allows the request. `route` is undefined if none matches. */
@@ -22,6 +22,16 @@ export function assertRouteAllowed(
     if (parameters.includes(name)) continue;
     throw scopeError(`a token with the scope "${scope}" cannot use the parameter ${name} here`);
   }
+}
+
+/** Throws `TOKEN_SCOPE` for a request that only `api.addr` accepts. */
+export function assertClusterRequest(token: ApiToken | null, route: ApiRoute | undefined): void {
+  if (!isClusterToken(token)) {
+    const fix = "create one with `patina tokens create --cluster`";
+    throw scopeError(`this address accepts only cluster tokens; ${fix}`);
+  }
+  if (route?.isCorrosion === true)
+    throw scopeError(`${route.path} is served only on a host's api.addr`);
 }
 
 /** Returns the backend for app tokens, which denies SQL because it cannot be confined to one app. */

@@ -22,6 +22,7 @@ import {
 } from "../../core/wire/sync-messages.ts";
 import type { BiStream, Changeset, Transport } from "../../types.ts";
 import { isSnapshotFrame } from "../../snapshots/snapshot-messages.ts";
+import { isApiHello } from "../api-streams.ts";
 import type { Zstd } from "../compression/zstd.ts";
 import type { NodeNames } from "../../corrosion/node-names.ts";
 
@@ -50,6 +51,8 @@ export interface SyncStreamEvents {
   server(input: SyncServerInput): void;
   /** Takes over a stream whose first frame requests a snapshot. */
   snapshot?(stream: BiStream, frame: Uint8Array): void;
+  /** Takes over a stream whose first frame is the hello of an API stream. */
+  readonly api?: ((stream: BiStream) => void) | undefined;
 }
 
 /** A client session's stream, and which sides have sent FIN. */
@@ -107,6 +110,10 @@ export class SyncStreams {
       if (isFirst && this.#events.snapshot !== undefined && isSnapshotFrame(frame)) {
         this.#endServer(sessionId, "broken");
         return this.#events.snapshot(stream, frame);
+      }
+      if (isFirst && this.#events.api !== undefined && isApiHello(frame)) {
+        this.#endServer(sessionId, "broken");
+        return this.#events.api(stream);
       }
       this.stats.receivedBytes += frame.length;
       const message = isFirst ? readStart(frame, stream) : this.#readMessage(frame);

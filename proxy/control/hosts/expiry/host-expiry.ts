@@ -144,6 +144,11 @@ export class HostExpiry {
     return this.#gone.has(actorId.toLowerCase());
   }
 
+  /** Returns whether a host will expire once it has been down for a while. */
+  isEphemeral(name: string, actorId: ActorId): boolean {
+    return (this.#table.registrations.get(name)?.get(actorId)?.expiryMs ?? null) !== null;
+  }
+
   /** The edges that have no row in `nodes`, and are not gone. */
   get unlistedEdges(): NamedActor[] {
     return [...this.#unlisted].map(([actorId, name]) => [name, actorId]);

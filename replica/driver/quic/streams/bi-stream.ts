@@ -132,7 +132,7 @@ export class QuicBiStream implements BiStream {
       try {
         part = native.streamRecv(this.id, scratch);
       } catch (thrown) {
-        this.breakWith(closedError(`the peer reset the stream: ${errorText(thrown)}`));
+        this.breakWith(resetError(`the peer reset the stream: ${errorText(thrown)}`));
         return total;
       }
       if (part === null) break;
@@ -206,7 +206,7 @@ export class QuicBiStream implements BiStream {
 
   #onProgress(outcome: "drained" | "blocked" | "broken"): void {
     if (outcome === "broken") {
-      this.breakWith(closedError(`the peer stopped reading: ${this.outbound.brokenBy}`));
+      this.breakWith(resetError(`the peer stopped reading: ${this.outbound.brokenBy}`));
       return;
     }
     if (this.outbound.queuedBytes <= this.#host.streamQueueBytes / 2) {
@@ -231,6 +231,15 @@ export class QuicBiStream implements BiStream {
 /** Creates a `TRANSPORT_CLOSED` error with the given reason. */
 export function closedError(reason: string, cause?: unknown): PatinaError {
   return new PatinaError(TRANSPORT_CLOSED, reason, { cause, details: { reason } });
+}
+
+function resetError(reason: string): PatinaError {
+  return new PatinaError(TRANSPORT_CLOSED, reason, { details: { reason, isReset: true } });
+}
+
+/** Returns whether a stream has failed because the peer aborted it, and not with its connection. */
+export function isResetByPeer(error: PatinaError): boolean {
+  return error.details["isReset"] === true;
 }
 
 /** Creates a `TRANSPORT_LIMIT` error that names the limit. */

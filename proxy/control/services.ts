@@ -10,6 +10,7 @@ import { CERTIFICATES_DECLARATIONS } from "./certificates/stored/declarations.ts
 import { CHECKS_DECLARATIONS } from "./apps/checks/declarations.ts";
 import { CORROSION_DECLARATIONS } from "./sources/corrosion/declarations.ts";
 import { DEPLOYS_DECLARATIONS } from "./deploys/declarations.ts";
+import { EDGES_DECLARATIONS } from "./monitoring/edges/declarations.ts";
 import { ENROLLMENT_DECLARATIONS } from "./hosts/enrollment/declarations.ts";
 import { GRANTS_DECLARATIONS } from "./hosts/grants/declarations.ts";
 import { MEMBERS_DECLARATIONS } from "./members/declarations.ts";
@@ -64,6 +65,10 @@ export const SERVICES: readonly ServiceEntry[] = [
   {
     ...PURGES_DECLARATIONS,
     load: async () => (await import("./apps/purges/service.ts")).PURGES_SERVICE,
+  },
+  {
+    ...EDGES_DECLARATIONS,
+    load: async () => (await import("./monitoring/edges/service.ts")).EDGES_SERVICE,
   },
   {
     ...USAGE_DECLARATIONS,

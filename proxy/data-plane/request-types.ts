@@ -4,6 +4,7 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "#replica/api/api-description.ts";
+import { missingEdges } from "#replica/api/missing-edges.ts";
 
 export const RequestKind = z
   .enum(["slow", "failed"])
@@ -96,6 +97,8 @@ export const RecordedRequest = z
       .nullable()
       .describe("The ID of the exported trace, or null if the request was not sampled."),
     attempts: z.array(RecordedAttempt).describe("In order. Empty if no machine was tried."),
+    node: z.string().optional().describe("With a cluster token, the edge that handled it."),
+    missing_edges: missingEdges,
   })
   .describe("A slow or failed request.");
 export type RecordedRequest = JsonOf<typeof RecordedRequest>;
@@ -106,13 +109,12 @@ export const RecentRequests = z.object({
     .nullable()
     .optional()
     .describe("The `after` of the next page, if the request was paged."),
-  node: z
-    .string()
-    .describe("The edge that responded. Each edge records only the requests that it has handled."),
+  node: z.string().describe("The host that responded."),
   slowMs: z
     .number()
     .describe("A request is slow if its response takes at least this long to begin."),
   requests: z.array(RecordedRequest).describe("Newest first."),
+  missing_edges: missingEdges,
 });
 export type RecentRequests = JsonOf<typeof RecentRequests>;
 

@@ -4,6 +4,7 @@
  */
 import { z } from "zod";
 import type { JsonOf } from "#replica/api/api-description.ts";
+import { missingEdges } from "#replica/api/missing-edges.ts";
 import { type TotalName, TOTALS } from "./usage-counters.ts";
 
 export const UsageTotals = z.object(
@@ -11,15 +12,30 @@ export const UsageTotals = z.object(
 );
 
 export const UsagePage = z.object({
-  since: z.number().describe("When counting began, in Unix milliseconds."),
+  since: z.number().describe("When counting began, on the earliest edge if there are several."),
   usage: z
-    .array(UsageTotals.extend({ app: z.string() }))
+    .array(
+      UsageTotals.extend({
+        app: z.string(),
+        edges: z
+          .array(UsageTotals.extend({ node: z.string() }))
+          .optional()
+          .describe("With a cluster token, the totals of each edge that has served the app."),
+      }),
+    )
     .describe("The apps that have received traffic, ordered by ID."),
   next: z.string().nullable(),
   unattributed: UsageTotals.exactOptional().describe(
     "Traffic that was counted while the memory for apps was full. Absent if apps were " +
       "selected.",
   ),
+  edges: z
+    .array(
+      z.object({ node: z.string(), since: z.number(), unattributed: UsageTotals.exactOptional() }),
+    )
+    .optional()
+    .describe("With a cluster token, the edges that have responded."),
+  missing_edges: missingEdges,
 });
 export type UsagePage = JsonOf<typeof UsagePage>;
 

@@ -3,7 +3,11 @@ import { type Command, Option } from "commander";
 import { addApiGroup } from "./object-commands.ts";
 
 export function addRequestCommands(patina: Command): void {
-  addApiGroup(patina, "requests", "list an edge's recent slow and failed requests")
+  addApiGroup(
+    patina,
+    "requests",
+    "list the recent slow and failed requests of an edge, or of all edges",
+  )
     .argument("[id]", "show the request with this ID, and each of its attempts")
     .option("--app <app>", "list only this app's requests")
     .addOption(new Option("--kind <kind>", "list only one kind").choices(["slow", "failed"]))

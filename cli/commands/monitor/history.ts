@@ -1,4 +1,4 @@
-/** `patina history`: lists the routing changes that an edge has applied. */
+/** `patina history`: lists the routing changes that an edge, or with a cluster token any edge, has applied. */
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
 import { usageError } from "../../errors.ts";
 import type { History, HistoryEntry } from "#proxy/table-builder/views/view-schemas.ts";
@@ -6,6 +6,7 @@ import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callJson, type ObjectOptions } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
+import { warnOfMissingEdges } from "./missing-edges.ts";
 
 interface HistoryOptions extends ObjectOptions {
   readonly since?: string;
@@ -18,20 +19,25 @@ export async function history(app: string | undefined, options: HistoryOptions):
   if (app !== undefined) query.set("app", app);
   for (const name of ["since", "before"] as const) {
     const typed = options[name];
-    if (typed === undefined) continue;
-    const timeMs = readTime(typed, Date.now());
-    if (timeMs === null) {
-      const forms = "an age such as 30m, a time in UTC such as 14:03, or 2026-03-14T14:03+01:00";
-      throw usageError(`--${name} ${typed} is not a time; write ${forms}`);
-    }
-    query.set(name, String(timeMs));
+    if (typed !== undefined) query.set(name, String(timeOfFlag(`--${name}`, typed)));
   }
   const call = { method: "GET", path: `/v1/history?${query.toString()}` } as const;
   const result = await callJson<History>(apiTarget(options), call);
+  warnOfMissingEdges(result.missing_edges);
   if (options.json === true) return printJson(result);
-  if (result.changes.length === 0) return remark("this edge has recorded no matching changes");
+  const recorder = result.missing_edges ? "the edges have" : "this edge has";
+  if (result.changes.length === 0 && result.next === null)
+    return remark(`${recorder} recorded no matching changes`);
   print(formatListing([["time (UTC)", "writer", "app", "change"], ...result.changes.map(rowOf)]));
   if (result.next !== null) remark("there are earlier changes; use --before or --limit");
+}
+
+/** Like `readTime`, but throws `USAGE` for an invalid value. */
+export function timeOfFlag(flag: string, typed: string): number {
+  const timeMs = readTime(typed, Date.now());
+  if (timeMs !== null) return timeMs;
+  const forms = "an age such as 30m, a time in UTC such as 14:03, or 2026-03-14T14:03+01:00";
+  throw usageError(`${flag} ${typed} is not a time; write ${forms}`);
 }
 
 /**

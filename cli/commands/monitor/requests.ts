@@ -1,4 +1,4 @@
-/** `patina requests`: shows an edge's recent slow and failed requests. */
+/** `patina requests`: shows the recent slow and failed requests of an edge, or with a cluster token of all edges. */
 import type {
   RecentRequests,
   RecordedAttempt,
@@ -8,6 +8,7 @@ import { formatListing } from "../../terminal/listing.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { callJson, type ObjectOptions, objectPath } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
+import { warnOfMissingEdges } from "./missing-edges.ts";
 
 interface RequestsOptions extends ObjectOptions {
   readonly app?: string;
@@ -22,26 +23,33 @@ export async function list(options: RequestsOptions): Promise<void> {
   }
   const path = `/v1/requests?${query.toString()}`;
   const recent = await callJson<RecentRequests>(apiTarget(options), { method: "GET", path });
+  warnOfMissingEdges(recent.missing_edges);
   if (options.json === true) return printJson(recent);
-  if (recent.requests.length === 0) return remark(`${recent.node} has recorded no such requests`);
+  const isForAll = recent.missing_edges !== undefined;
+  const recorder = isForAll ? "the edges have" : `${recent.node} has`;
+  if (recent.requests.length === 0) return remark(`${recorder} recorded no such requests`);
   const rows = recent.requests.map((request) => [
     request.time,
     request.id,
+    ...(isForAll ? [request.node ?? "-"] : []),
     request.app ?? "-",
     resultText(request),
     timeText(request.durationMs),
     requestText(request),
   ]);
-  print(formatListing([["TIME", "ID", "APP", "RESULT", "DURATION", "REQUEST"], ...rows]));
+  const edge = isForAll ? ["EDGE"] : [];
+  print(formatListing([["TIME", "ID", ...edge, "APP", "RESULT", "DURATION", "REQUEST"], ...rows]));
 }
 
 export async function show(id: string, options: RequestsOptions): Promise<void> {
   const path = objectPath("requests", id);
   const request = await callJson<RecordedRequest>(apiTarget(options), { method: "GET", path });
+  warnOfMissingEdges(request.missing_edges);
   if (options.json === true) return printJson(request);
   const fields = Object.entries({
     request: requestText(request),
     time: request.time,
+    edge: request.node ?? null,
     app: request.app,
     result: resultText(request),
     cause: request.cause,

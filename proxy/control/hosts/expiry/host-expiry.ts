@@ -154,7 +154,12 @@ export class HostExpiry {
     return [...this.#unlisted].map(([actorId, name]) => [name, actorId]);
   }
 
-  /** Calls `listener` whenever `isGone` or `unlistedEdges` changes. */
+  /** All edges, including those that are down or gone but still have a row. */
+  get edges(): NamedActor[] {
+    return edgesOf(this.#table.list(this.#live()), this.unlistedEdges);
+  }
+
+  /** Calls `listener` whenever `isGone`, `edges` or `unlistedEdges` changes. */
   onChange(listener: () => void): void {
     this.#listeners.add(listener);
   }
@@ -220,7 +225,7 @@ export class HostExpiry {
     }
     for (const actorId of this.#unlisted.keys())
       if (listed.has(actorId) || this.#gone.has(actorId)) this.#unlisted.delete(actorId);
-    const state = JSON.stringify([[...this.#gone], this.unlistedEdges]);
+    const state = JSON.stringify([[...this.#gone], this.unlistedEdges, edgesOf(this.#hosts, [])]);
     if (state === this.#edgeState) return;
     this.#edgeState = state;
     for (const listener of this.#listeners) listener();
@@ -327,6 +332,13 @@ export class HostExpiry {
     const { direct, actorId } = this.#options.replica;
     return new Set([actorId, ...direct.members()]);
   }
+}
+
+function edgesOf(hosts: readonly KnownHost[], unlisted: readonly NamedActor[]): NamedActor[] {
+  const listed = hosts.filter(({ kind }) => kind === "edge");
+  return [
+    ...new Map([...unlisted, ...listed.map(({ name, actorId }) => [name, actorId] as const)]),
+  ];
 }
 
 /** Longer than a replica takes to report its isolation. */

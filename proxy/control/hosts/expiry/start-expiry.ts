@@ -18,7 +18,8 @@ import { HostExpiry } from "./host-expiry.ts";
 export type GoneHosts = Pick<HostExpiry, "summary" | "isGone" | "unlistedEdges" | "onChange">;
 
 export interface Expiry {
-  readonly hosts: GoneHosts & Pick<HostExpiry, "hasExpired" | "isTurnToSucceed" | "isEphemeral">;
+  readonly hosts: GoneHosts &
+    Pick<HostExpiry, "hasExpired" | "isTurnToSucceed" | "isEphemeral" | "edges">;
   /** Returns whether a later host has taken the name in a verified certificate. */
   readonly isPredecessor: (certificate: X509Certificate) => boolean;
 }

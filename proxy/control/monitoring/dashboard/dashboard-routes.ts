@@ -6,18 +6,23 @@ import { lazyImport } from "#base/lazy-import.ts";
 import { isIP } from "node:net";
 import { PatinaError } from "#base/errors.ts";
 import { scopeError } from "#replica/api/server/route-access.ts";
-import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { isClusterToken, pathParameter, sendJson } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { DashboardBackend, DashboardOptions } from "./dashboard-backend.ts";
 import type { Whoami } from "./api-schemas.ts";
 import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { limitOf, matches, pageOf, readFlag } from "../../list-pages.ts";
+import { isPosition } from "../../../table-builder/history/change-order.ts";
+import type { HistoryPart, HistoryQuery } from "../../../table-builder/views/view-queries.ts";
+import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
+import { combineHistory, PAGE_MAX } from "../edges/cluster-history.ts";
 
 export interface DashboardState {
   /** Null for the global cluster, whose API has no dashboard data. */
   readonly data: DashboardOptions | null;
   readonly hasAuth: boolean;
+  readonly edges?: ClusterEdges | null;
 }
 
 /** A request for dashboard data on an edge. */
@@ -57,7 +62,7 @@ const ROUTES: readonly DashboardRoute[] = [
     method: "GET",
     path: "/v1/history",
     allow: allowAnyToken("app", "since", "before", "cursor", "limit"),
-    handle: fromEdge((backend, { parameters, ownApp }) => readHistory(backend, parameters, ownApp)),
+    handle: sendHistory,
   },
   {
     method: "GET",
@@ -105,20 +110,27 @@ function fromEdge(
 ): DashboardRoute["handle"] {
   return async (request, { data }) => {
     const { response, url, token } = request;
-    if (data === null) throw new HttpProblem(404, "");
     response.setHeader("cache-control", "no-store");
-    if (data.backend === null) {
-      throw new HttpProblem(404, "this host has no routing table; send the request to an edge");
-    }
     const ownApp = token?.scope === "app" ? token.app : null;
-    try {
-      const query = { request, parameters: url.searchParams, ownApp };
-      sendJson(response, 200, await read(await data.backend(), query));
-    } catch (error) {
-      const isTimeout = error instanceof PatinaError && error.code === "EDGE_SILENT";
-      throw isTimeout ? new HttpProblem(503, error.message) : error;
-    }
+    const query = { request, parameters: url.searchParams, ownApp };
+    sendJson(response, 200, await withBackend(data, (backend) => read(backend, query)));
   };
+}
+
+async function withBackend<Result>(
+  data: DashboardState["data"],
+  read: (backend: DashboardBackend) => Promise<Result>,
+): Promise<Result> {
+  if (data === null) throw new HttpProblem(404, "");
+  if (data.backend === null) {
+    throw new HttpProblem(404, "this host has no routing table; send the request to an edge");
+  }
+  try {
+    return await read(await data.backend());
+  } catch (error) {
+    const isTimeout = error instanceof PatinaError && error.code === "EDGE_SILENT";
+    throw isTimeout ? new HttpProblem(503, error.message) : error;
+  }
 }
 
 /** Returns the route for one view of an app. `read` returns null if the app does not exist. */
@@ -221,27 +233,37 @@ function explain(backend: DashboardBackend, parameters: URLSearchParams): Promis
   return backend.explain(url, { request: method, header, client });
 }
 
-function readHistory(
-  backend: DashboardBackend,
-  parameters: URLSearchParams,
-  ownApp: string | null,
-): Promise<object> {
+async function sendHistory(request: ServiceRequest, state: DashboardState): Promise<void> {
+  request.response.setHeader("cache-control", "no-store");
+  const query = historyQueryOf(request);
+  const own = () => withBackend(state.data, (backend) => backend.history(query));
+  await serveRead<HistoryPart>(request, state.edges, {
+    own,
+    part: own,
+    combine: (gather) => combineHistory(gather, query.limit),
+  });
+}
+
+function historyQueryOf({ url, token }: ServiceRequest): HistoryQuery {
+  const parameters = url.searchParams;
+  const ownApp = token?.scope === "app" ? token.app : null;
   const app = parameters.get("app") || ownApp;
   if (ownApp !== null && app !== ownApp) {
     throw scopeError(`the token is for the app ${ownApp}, not ${app}`);
   }
   const cursor = parameters.get("cursor");
-  if (cursor !== null && !/^\d{1,15}$/.test(cursor)) {
+  const isForAll = isClusterToken(token);
+  if (cursor !== null && !(isForAll ? isPosition(cursor) : /^\d{1,15}$/.test(cursor))) {
     throw invalid("cursor", cursor, "the value of next from the previous page");
   }
-  return backend.history({
+  return {
     app,
     includesBulk: ownApp === null,
     sinceMs: timeOf(parameters, "since") ?? 0,
     beforeMs: timeOf(parameters, "before") ?? Infinity,
-    cursor: Number(cursor ?? Infinity),
-    limit: limitOf(parameters, 100, 1_000),
-  });
+    cursor: isForAll ? (cursor ?? "") : Number(cursor ?? Infinity),
+    limit: limitOf(parameters, 100, PAGE_MAX),
+  };
 }
 
 function textOf(parameters: URLSearchParams, name: string, lengthMax: number): string {

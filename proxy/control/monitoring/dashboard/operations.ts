@@ -73,12 +73,16 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   },
   "GET /v1/history": {
     id: "listHistory",
-    summary: "List the routing changes that this edge has applied, newest first",
+    summary:
+      "List the routing changes of this edge, or with a cluster token of all edges, newest first",
     query: {
       app: z.string().optional().describe("Selects one app."),
       since: time,
       before: time,
-      cursor: z.int().optional().describe("The `next` of the previous page."),
+      cursor: z
+        .union([z.int(), z.string()])
+        .optional()
+        .describe("The `next` of the previous page."),
       limit: limitParameter(100, 1_000),
     },
     response: views.History,

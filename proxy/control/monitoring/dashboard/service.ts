@@ -8,6 +8,7 @@ import type { ControlService } from "../../service.ts";
 import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
 import { DashboardSite } from "./dashboard-site.ts";
 import { FleetMember, relayForGlobalCluster } from "./fleet/fleet-member.ts";
+import { EDGES_SERVICE } from "../edges/service.ts";
 import { DIAGNOSIS_SERVICE } from "../diagnosis/service.ts";
 
 const loadPageRoute = lazyImport(() => import("./page-route.ts"));
@@ -34,7 +35,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
   describe: () => import("./operations.ts"),
   start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log, find, resources }) {
     const { node, region } = config.replica;
-    const common = { findPage, hasAuth: !isApiOpen(config.api) };
+    const common = { findPage, hasAuth: !isApiOpen(config.api), edges: find(EDGES_SERVICE) };
     if (cluster === "global") {
       if (mode === "edge") resources.defer(relayForGlobalCluster(config, replica));
       return { ...common, data: null };

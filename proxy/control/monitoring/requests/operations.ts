@@ -16,7 +16,8 @@ export const SCHEMAS = { RecentRequests, RecordedRequest, RecordedAttempt };
 export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/requests": {
     id: "listRequests",
-    summary: "List this edge's recent slow and failed requests",
+    summary:
+      "List the recent slow and failed requests of this edge, or with a cluster token of all edges",
     query: {
       app: z.string().optional().describe("Selects one app."),
       kind: RequestKind.optional(),

@@ -1,15 +1,19 @@
 /** Serves `GET /v1/requests` and `GET /v1/requests/ID` from the edge's recent slow and failed requests. */
-import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { pathParameter } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { REQUESTS_MAX, type RequestStore } from "./request-store.ts";
 import type { RecentRequests, RecordedRequest } from "../../../data-plane/request-types.ts";
 import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { pageOf } from "../../list-pages.ts";
+import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
+import { combineLists, combineMatches, NEWEST_FIRST, notFound } from "./cluster-requests.ts";
 
 export interface RequestState {
   /** Null on a replica that has no proxy. */
   readonly store: RequestStore | null;
+  readonly node?: string;
+  readonly edges?: ClusterEdges | null;
 }
 
 /** `confineToApp` limits what an app token sees. */
@@ -20,56 +24,73 @@ export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
     needsRows: false,
     acceptsTrailingSlash: true,
     allow: allowAnyToken("app", "kind", "after", "limit"),
-    handle: (request, state) => respond(request, state, null),
+    handle: sendList,
   },
   {
     method: "GET",
     path: "/v1/requests/{id}",
     needsRows: false,
     allow: allowAnyToken(),
-    handle: (request, state) =>
-      respond(request, state, pathParameter(request, "id", "the request ID")),
+    handle: sendOne,
   },
 ];
 
-/** Responds with the request that has this ID, or with a list if `id` is null. */
-function respond(request: ServiceRequest, { store }: RequestState, id: string | null): void {
-  const { url, response, token } = request;
-  if (store === null) {
-    const error = "this replica handles no requests; use the API address of an edge";
-    return sendJson(response, 404, { error });
-  }
-  const all = store.list();
-  const visible = token?.scope === "app" ? confineToApp(all, token.app) : all;
-  if (id === null) {
-    const { node, slowMs } = store;
-    const body: RecentRequests = { node, slowMs, ...select(visible, url.searchParams) };
-    return sendJson(response, 200, body);
-  }
-  const found = visible.find((one) => one.id === id);
-  if (found !== undefined) return sendJson(response, 200, found);
-  const error =
-    `the edge ${store.node} has no record of this request; each edge keeps only a sample of its` +
-    " own recent slow and failed requests, and the access log has all of them";
-  sendJson(response, 404, { error });
+async function sendList(request: ServiceRequest, state: RequestState): Promise<void> {
+  const query = request.url.searchParams;
+  const { limit, isSelected } = readSelection(query);
+  const list = (label: Pick<RecordedRequest, "node">): RecentRequests => {
+    const { node, slowMs } = storeOf(state);
+    const selected = visibleTo(request, state).filter(isSelected);
+    const labelled = selected.map((one) => ({ ...one, ...label }));
+    const { items, ...rest } = pageOf(labelled, query, NEWEST_FIRST, DEFAULT_LIMIT);
+    return { node, slowMs, requests: items, ...rest };
+  };
+  await serveRead(request, state.edges, {
+    own: () => list({}),
+    part: () => list({ node: storeOf(state).node }),
+    combine: (gather) => combineLists(gather, state.node ?? "", limit),
+  });
 }
 
-function select(
-  all: readonly RecordedRequest[],
-  query: URLSearchParams,
-): Pick<RecentRequests, "requests" | "next"> {
+async function sendOne(request: ServiceRequest, state: RequestState): Promise<void> {
+  const id = pathParameter(request, "id", "the request ID");
+  const find = () => visibleTo(request, state).find((one) => one.id === id) ?? null;
+  await serveRead(request, state.edges, {
+    own() {
+      const found = find();
+      if (found !== null) return found;
+      throw notFound(`the edge ${storeOf(state).node} has no record of this request`);
+    },
+    part: find,
+    combine: combineMatches,
+  });
+}
+
+function storeOf({ store }: RequestState): RequestStore {
+  if (store !== null) return store;
+  throw new HttpProblem(404, "this replica handles no requests; use the API address of an edge");
+}
+
+function visibleTo({ token }: ServiceRequest, state: RequestState): RecordedRequest[] {
+  const all = storeOf(state).list();
+  return token?.scope === "app" ? confineToApp(all, token.app) : all;
+}
+
+function readSelection(query: URLSearchParams): {
+  limit: number;
+  isSelected: (request: RecordedRequest) => boolean;
+} {
   const [app, kind] = [query.get("app"), query.get("kind")];
   const limit = query.get("limit") ?? String(DEFAULT_LIMIT);
   if (kind !== null && kind !== "slow" && kind !== "failed")
     throw new HttpProblem(400, "kind: allowed: slow or failed");
   if (!/^[1-9]\d*$/.test(limit) || Number(limit) > REQUESTS_MAX)
     throw new HttpProblem(400, `limit: allowed: 1 to ${REQUESTS_MAX}`);
-  const selected = all.filter(
-    (one) => (kind === null || one.kind === kind) && (app === null || involves(one, app)),
-  );
-  const order = { keyOf: ({ time, id }: RecordedRequest) => `${time}_${id}`, isDescending: true };
-  const { items, ...rest } = pageOf(selected, query, order, DEFAULT_LIMIT);
-  return { requests: items, ...rest };
+  return {
+    limit: Number(limit),
+    isSelected: (one) =>
+      (kind === null || one.kind === kind) && (app === null || involves(one, app)),
+  };
 }
 
 /** A rule or a replay can send a request for one app's hostname to the machines of another. */

@@ -1,5 +1,6 @@
 /** Collects an edge's recent slow and failed requests, and serves the routes that list them. */
 import type { ControlService } from "../../service.ts";
+import { EDGES_SERVICE } from "../edges/service.ts";
 import { REQUEST_ROUTES, type RequestState } from "./request-routes.ts";
 import { RequestStore } from "./request-store.ts";
 
@@ -7,11 +8,12 @@ export const REQUESTS_SERVICE: ControlService<RequestState> = {
   name: "requests",
   routes: REQUEST_ROUTES,
   describe: () => import("./operations.ts"),
-  start({ config, shared: { requestRings: rings }, resources }) {
-    if (rings.length === 0) return { store: null };
+  start({ config, shared: { requestRings: rings }, resources, find }) {
     const { replica, proxy } = config;
+    const common = { node: replica.node, edges: find(EDGES_SERVICE) };
+    if (rings.length === 0) return { ...common, store: null };
     const store = new RequestStore({ rings, slowMs: proxy.slow_request_ms, node: replica.node });
     resources.defer(() => store.close());
-    return { store };
+    return { ...common, store };
   },
 };

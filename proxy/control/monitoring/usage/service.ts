@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { every } from "#base/periodic-task.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
+import { EDGES_SERVICE } from "../edges/service.ts";
 import { USAGE_ROUTES, type UsageState } from "./usage-routes.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -16,10 +17,11 @@ export const USAGE_SERVICE: ControlService<UsageState> = {
   start(context) {
     const { config, cluster, log } = context;
     const plan = context.shared.usage;
-    if (cluster === "global" || plan === undefined) return { loadBackend: null };
+    const edges = context.find(EDGES_SERVICE);
+    if (cluster === "global" || plan === undefined) return { loadBackend: null, edges };
     const appsMax = config.usage.metrics_apps_max;
     const deletedApps = deletedAppsOf(context);
-    return { loadBackend: openUsage({ plan, appsMax, deletedApps }, log) };
+    return { loadBackend: openUsage({ plan, appsMax, deletedApps }, log), edges };
   },
 };
 

@@ -11,15 +11,18 @@ import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import type { UsageBackend } from "../../../usage/usage-types.ts";
 import type { TokenInfo } from "../../token-info.ts";
-import { sendJson, writeText } from "#replica/api/server/api-request.ts";
+import { writeText } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { limitOf } from "../../list-pages.ts";
+import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
+import { combineUsage } from "./cluster-usage.ts";
 
 export interface UsageState {
   /** Null if the host does not count usage. */
   readonly loadBackend: (() => Promise<UsageBackend>) | null;
+  readonly edges?: ClusterEdges | null;
 }
 
 /** `selectedApps` confines an app token to its app. */
@@ -41,15 +44,17 @@ export const USAGE_ROUTES: readonly ServiceRoute<UsageState>[] = [
   },
 ];
 
-async function sendTotals(
-  { response, url, token }: ServiceRequest,
-  state: UsageState,
-): Promise<void> {
-  const backend = await backendOf(state);
+async function sendTotals(request: ServiceRequest, state: UsageState): Promise<void> {
+  const { url, token } = request;
   const apps = selectedApps(url, token);
   const after = url.searchParams.get("after") ?? "";
   const limit = limitOf(url.searchParams, LIMIT_DEFAULT, LIMIT_MAX);
-  sendJson(response, 200, await backend.list({ apps, after, limit }));
+  const own = async () => await (await backendOf(state)).list({ apps, after, limit });
+  await serveRead(request, state.edges, {
+    own,
+    part: own,
+    combine: (gather) => combineUsage(gather, limit),
+  });
 }
 
 async function sendMetrics(request: ServiceRequest, state: UsageState): Promise<void> {

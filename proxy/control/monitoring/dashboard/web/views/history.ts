@@ -15,6 +15,7 @@ import {
   type Tone,
 } from "../components/elements.ts";
 import { field, linkForm, submitButton } from "../components/form.ts";
+import { missingEdgesNotice } from "../components/missing-edges.ts";
 import { table, type Column } from "../components/table.ts";
 import { pathOf } from "../data/api-client.ts";
 import { capitalize } from "../data/format.ts";
@@ -31,8 +32,11 @@ export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
     ? "No recorded change matches the filter."
     : "They appear here as the edge applies them.";
   const { timeZone } = new Intl.DateTimeFormat().resolvedOptions();
+  const missing = history.data?.missing_edges;
+  const place = missing ? "any edge" : whoami.node;
   return [
-    viewHeader({ title: "History", summary: `Routing changes that ${whoami.node} has applied.` }),
+    viewHeader({ title: "History", summary: `Routing changes that ${place} has applied.` }),
+    missingEdgesNotice(missing),
     linkForm(
       (valueOf) => {
         // The link has the time in UTC, so that it means the same to a colleague in another zone.
@@ -54,7 +58,7 @@ export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
       whenLoaded(history, ({ changes, next }) => [
         changes.length === 0
           ? emptyState("history", "No changes", hint)
-          : table(COLUMNS, changes, ({ id }) => id),
+          : table(COLUMNS, changes, ({ id, node }) => `${id} ${node}`),
         (cursor !== null || next !== null) &&
           h(
             "footer",

@@ -26,7 +26,7 @@ import { useResource } from "../data/resource.ts";
 import { requestLine, statusBadge } from "./requests.ts";
 import type { ViewProps } from "./view.ts";
 
-export function RequestView({ id, whoami }: ViewProps): ComponentChildren {
+export function RequestView({ id }: ViewProps): ComponentChildren {
   // A record never changes, but the edge evicts it, so it is not requested again while it is read.
   const request = useResource<RecordedRequest>(pathOf(["requests", id ?? ""]), { everyMs: DAY_MS });
   const { data } = request;
@@ -39,7 +39,7 @@ export function RequestView({ id, whoami }: ViewProps): ComponentChildren {
       buttonLink(hrefOf(["history"], { app: data.app, before: data.time }), "Changes before this"),
   });
   if (request.error?.status === 404) {
-    const hint = `${whoami.node} records only recent slow and failed requests that it handled itself.`;
+    const hint = request.error.message;
     return [header, emptyState("search", "Request not found", hint)];
   }
   return [header, whenLoaded(request, (one) => [summary(one), attempts(one)])];
@@ -55,6 +55,7 @@ function summary(request: RecordedRequest): ComponentChild {
       Cause: cause && code(cause),
       "Not retried because": retrySkipped,
       App: appLink(request.app),
+      Edge: request.node ?? null,
       Time: timestamp(Date.parse(request.time)),
       Duration: formatDuration(request.durationMs),
       Queued: formatDuration(request.queueMs),

@@ -13,6 +13,7 @@ import {
   withDetail,
 } from "../components/elements.ts";
 import { field, linkForm, submitButton } from "../components/form.ts";
+import { missingEdgesNotice } from "../components/missing-edges.ts";
 import { table, type Column } from "../components/table.ts";
 import { pathOf } from "../data/api-client.ts";
 import { formatDuration } from "../data/format.ts";
@@ -26,8 +27,11 @@ export function Requests({ query, whoami }: ViewProps): ComponentChildren {
   const aside = recent.data && `Slow means ${formatDuration(recent.data.slowMs)} or more`;
   const hint =
     app || kind ? "No recent request matches the filter." : "They appear here as they happen.";
+  const missing = recent.data?.missing_edges;
+  const place = missing ? "all edges" : whoami.node;
   return [
-    viewHeader({ title: "Requests", summary: `Slow and failed requests on ${whoami.node}.` }),
+    viewHeader({ title: "Requests", summary: `Slow and failed requests on ${place}.` }),
+    missingEdgesNotice(missing),
     h(
       "div",
       { class: "columns" },
@@ -55,7 +59,7 @@ export function Requests({ query, whoami }: ViewProps): ComponentChildren {
         requests.length === 0
           ? emptyState("good", "No slow or failed requests", hint)
           : // Clients can choose request IDs, so an ID may repeat.
-            table(COLUMNS, requests, ({ id, time }) => `${id} ${time}`),
+            table(COLUMNS, requests, ({ id, time, node }) => `${id} ${time} ${node}`),
       ),
     ),
   ];

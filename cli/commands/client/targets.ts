@@ -59,7 +59,9 @@ export function overridesFromGlobals(options: GlobalOptions): Override[] {
 export function apiTarget(options: GlobalOptions & { readonly token?: string }): ApiOptions {
   const { apiAddr, token = process.env["PATINA_API_TOKEN"]?.trim() || undefined } = options;
   if (apiAddr === undefined && hasConfig(options)) return configuredApi(options, token);
-  const [, scheme, address = DEFAULT_API] = /^(https?:\/\/)?(.+?)\/?$/.exec(apiAddr ?? "") ?? [];
+  const [, scheme, typed = DEFAULT_API] = /^(https?:\/\/)?(.+?)\/?$/.exec(apiAddr ?? "") ?? [];
+  // The URL of a site with `backends: api` usually has no port.
+  const address = scheme === "https://" && !/:\d*$/.test(typed) ? `${typed}:443` : typed;
   if (!openApiSection.shape.addr.safeParse(address).success) {
     throw usageError(`--api-addr ${apiAddr}: expected host:port`);
   }

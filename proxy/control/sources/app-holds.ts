@@ -5,7 +5,8 @@
  *
  * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
  * machine, or that admits only some clients, can still be deployed while its file is invalid. If a valid
- * definition is stricter than the published app, new and changed machines wait, and serving ones stay.
+ * definition is stricter than the published app, new and changed machines wait. `files/unapplied-rules.ts`
+ * decides when the serving ones are withdrawn.
  */
 import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
@@ -23,6 +24,8 @@ type Reader = Pick<ObjectBackend, "get" | "list">;
 interface HeldUnit extends UnreadUnit {
   /** Returns why a machine must not serve under the published app, or null if it may. */
   readonly findGap?: (stored: StoredObject<"apps">) => string | null;
+  /** Returns whether the published app has all the protection of the unit's definition. */
+  readonly isCoveredBy?: (stored: StoredObject<"apps">) => boolean;
 }
 
 export class AppHolds {
@@ -57,7 +60,7 @@ export class AppHolds {
     return all.find(({ apps }) => apps?.has(appId)) ?? all.find(({ apps }) => apps === null);
   }
 
-  /** Replaces the apps that a source of a restricted host has closed, because the cluster lacks their rules. */
+  /** Replaces the apps that a source has closed, because the cluster lacks their rules. */
   setClosed(source: SourceName, apps: ReadonlySet<string>): void {
     const before = this.#closed;
     this.#closedBySource.set(source, apps);
@@ -84,9 +87,13 @@ export class AppHolds {
   async #findGap({ kind, document }: Declaration): Promise<string | null> {
     if (kind !== "machines" || this.#isRestrictedHost) return null;
     const { appId } = document as MachineDocument;
-    const units = [...this.#unreadBySource.values()].flat().filter(({ apps }) => apps?.has(appId));
+    const units = this.#unitsOf(appId);
     const stored = units.length > 0 ? await this.#backend.get("apps", appId) : null;
     return stored && (units.map(({ findGap }) => findGap?.(stored)).find(Boolean) ?? null);
+  }
+
+  #unitsOf(appId: string): HeldUnit[] {
+    return [...this.#unreadBySource.values()].flat().filter(({ apps }) => apps?.has(appId));
   }
 
   /** Returns the unit for which a machine or hostname must wait, because it would make its app reachable. */
@@ -101,6 +108,8 @@ export class AppHolds {
       return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
     const stored = await this.#backend.get("apps", appId);
     if (stored !== null && (unread.apps === null || isRestricted(stored))) return null;
+    if (stored !== null && this.#unitsOf(appId).every((one) => one.isCoveredBy?.(stored)))
+      return null;
     // Machines are published before hostnames, so a machine without a hostname opens nothing yet.
     if (!(await hasAny(this.#backend, "hostnames", appId)))
       return kind === "machines" ? null : unread;
@@ -128,7 +137,9 @@ export function unpublishedApp(
         : `add that on ${stored.nodeId}, or take the app over`;
     return `the published app ${id} lacks the ${lacked.join(" and ")} of ${unit}; ${fix}`;
   };
-  return [{ apps: new Set([id]), reason: `${unit} is not fully published`, findGap }];
+  const isCoveredBy = (stored: StoredObject<"apps">): boolean =>
+    publisher.compareProtection(id, settings, stored.settings).weakened.length === 0;
+  return [{ apps: new Set([id]), reason: `${unit} is not fully published`, findGap, isCoveredBy }];
 }
 
 /** Returns the parts of one version's protection that another version lacks. Another password replaces one. */

@@ -299,6 +299,7 @@ export class Reconciler {
     await remove(obsoleteOf("machines").filter(({ id }) => plan.evicted.has(id)));
     await publish(undelayed().filter(mayWrite));
     pass.onAppsWritten(undelayed());
+    this.#delays.push(...((await this.#steps?.afterApps()) ?? []));
     await this.#withdraw(this.#options.holds.closed);
     // Publish before removing, so that an app keeps a machine while one replaces another.
     await publish(this.#changed(wanted, "machines"));

@@ -5,19 +5,19 @@ import type { AppHolds } from "./app-holds.ts";
 import { createDockerPolicy } from "./docker/docker-policy.ts";
 import { LabelApps } from "./docker/label-apps.ts";
 import { ANY_AUTH } from "./docker/traefik-rules.ts";
+import type { MemberFiles } from "./files/file-steps.ts";
 import { createFilesPolicy } from "./files/files-policy.ts";
 import type { MemberApps } from "./restricted/member-apps.ts";
-import type { SharedSites } from "./sites/coordination/shared-sites.ts";
 import type { SourcePolicies } from "./source-policy.ts";
 
 /** Includes the sources that are not configured, because their objects stay published. */
 export function createSourcePolicies(
   publisher: Publisher,
   holds: AppHolds,
-  { dashboard, sites }: { dashboard?: DashboardSite | undefined; sites: SharedSites | undefined },
+  { dashboard, ...member }: MemberFiles & { dashboard?: DashboardSite | undefined },
 ): SourcePolicies {
   return {
-    files: createFilesPolicy(dashboard, sites),
+    files: createFilesPolicy(dashboard, member),
     docker: createDockerPolicy(publisher, new LabelApps(publisher, holds)),
     consul: { isAuthoritative: false },
   };

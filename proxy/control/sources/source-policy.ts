@@ -92,6 +92,8 @@ export interface PassSteps {
   review(draft: PassDraft): Promise<Review>;
   /** Rejects if an object must not replace the stored one. */
   checkWrite(wanted: Wanted): Promise<void>;
+  /** Runs after the apps are written and before the machines are. Returns problems. */
+  afterApps(): Promise<readonly string[]>;
   /** Inspects each object that the reconciler verifies. */
   readonly audit: ObjectAudit;
   /** Runs at the end of a pass that has written something. */

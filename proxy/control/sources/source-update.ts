@@ -85,12 +85,47 @@ export interface PublishedMachine {
   readonly instance?: string | undefined;
 }
 
+/** One unit's definition of an app, whether or not it is published. */
+export interface AppCopy {
+  readonly unit: string;
+  readonly document: Pick<DocumentByKind["apps"], "id" | "settings">;
+  /** The hostnames of the app's site. */
+  readonly hostnames: readonly string[];
+  /** If the settings are invalid, the access rules that they name. */
+  readonly rules?: readonly string[];
+  /** True if the unit is invalid. */
+  readonly isRejected?: boolean;
+  /** True if this host has written this definition. */
+  readonly isPublished?: boolean;
+}
+
+/** Returns the definitions of apps among some declarations. */
+export function copiesIn(
+  all: readonly Wanted[],
+  describe: (app: Wanted) => Pick<AppCopy, "isRejected" | "isPublished">,
+): AppCopy[] {
+  const hostnamesByApp = Map.groupBy(
+    all.filter(({ kind, site }) => kind === "hostnames" && site !== undefined),
+    ({ document }) => appIdOf(document),
+  );
+  return all
+    .filter(({ kind }) => kind === "apps")
+    .map((app) => ({
+      unit: app.unit,
+      document: app.document as DocumentByKind["apps"],
+      hostnames: hostnamesByApp.get(app.document.id)?.map(({ document }) => document.id) ?? [],
+      ...describe(app),
+    }));
+}
+
 /** A unit that may define apps, but whose definitions cannot be published. */
 export interface UnreadUnit {
   /** The IDs of the apps that the unit may define, or null if it may define any. */
   readonly apps: ReadonlySet<string> | null;
   /** The reason, such as "a.toml is invalid". Null if the unit is about to be read. */
   readonly reason: string | null;
+  /** The definitions of apps that could be parsed. */
+  readonly copies?: readonly AppCopy[];
   /** The objects of a file whose only errors are access rules that cannot work. See `applied-files.ts`. */
   readonly rejected?: {
     readonly unit: string;

@@ -1,9 +1,12 @@
 /** Starts the configured sources, and connects each one's thread to the publisher. */
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { AppHolds } from "./app-holds.ts";
 import type { AppHandover, HandoverReader } from "../deploys/handover-route.ts";
+import type { MemberFiles } from "./files/file-steps.ts";
+import { UnappliedRules } from "./files/unapplied-rules.ts";
 import { describeHandover } from "./handover-state.ts";
 import type { MachineProbes } from "../deploys/machine-health.ts";
 import { Reconciler } from "./reconciler.ts";
@@ -201,17 +204,16 @@ function createPolicies(
 ): SourcePolicies {
   const { config, stateFolder, publisher, dashboard, queries } = options;
   if (queries === undefined) {
-    const sites = createSharedSites(options);
-    return createSourcePolicies(publisher, parts.holds, { dashboard, sites });
+    const member = parts.source === "files" && createMemberFiles(options, parts.holds);
+    return createSourcePolicies(publisher, parts.holds, { dashboard, ...member });
   }
   const host = { node: config.replica.node, stateFolder, queries, nowMs: () => performance.now() };
   return createRestrictedPolicies(publisher, new MemberApps({ ...parts, ...host }));
 }
 
-/** Returns undefined on a restricted host, which publishes only the machines of its sites. */
-function createSharedSites(options: SourcesOptions): SharedSites | undefined {
-  const { config, replica, synced, publisher, log } = options;
-  if (config.uplink !== undefined) return undefined;
+function createMemberFiles(options: SourcesOptions, holds: AppHolds): MemberFiles {
+  const { config, stateFolder, replica, synced, publisher, log } = options;
+  if (config.uplink !== undefined) return {};
   let confirmedMs = performance.now() + FIRST_SYNC_MS;
   void synced.then(() => (confirmedMs = 0));
   const isCurrent = (): boolean => {
@@ -219,7 +221,11 @@ function createSharedSites(options: SourcesOptions): SharedSites | undefined {
     return isComplete || (state === "unconfirmed" && performance.now() >= confirmedMs);
   };
   const nowMs = (): number => performance.now();
-  return new SharedSites({ publisher, store: replica.store, isCurrent, nowMs, log });
+  const path = join(stateFolder, "accepted-rules.json");
+  return {
+    sites: new SharedSites({ publisher, store: replica.store, isCurrent, nowMs, log }),
+    unapplied: new UnappliedRules({ publisher, holds, path, isCurrent, nowMs }),
+  };
 }
 
 /** Time for which a restarted host waits for its peers before it changes sites without them. */

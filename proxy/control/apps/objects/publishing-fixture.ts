@@ -7,6 +7,7 @@ import { LoopbackNames } from "./loopback-names.ts";
 import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../../sources/app-holds.ts";
+import { UnappliedRules } from "../../sources/files/unapplied-rules.ts";
 import { Reconciler } from "../../sources/reconciler.ts";
 import { MemberApps, type MemberAppsOptions } from "../../sources/restricted/member-apps.ts";
 import { SharedSites } from "../../sources/sites/coordination/shared-sites.ts";
@@ -108,11 +109,21 @@ export class PublishingFixture implements AsyncDisposable {
           nowMs: () => this.nowMs,
           log: this.#log,
         });
+    const unapplied =
+      sites && source === "files"
+        ? new UnappliedRules({
+            publisher: this.publisher,
+            holds: this.#holds,
+            path: `${this.base.databasePath}.accepted-rules.json`,
+            isCurrent: () => this.isCurrent,
+            nowMs: () => this.nowMs,
+          })
+        : undefined;
     const reconciler: Reconciler = new Reconciler({
       source,
       policies: apps
         ? createRestrictedPolicies(this.publisher, apps)
-        : createSourcePolicies(this.publisher, this.#holds, { sites }),
+        : createSourcePolicies(this.publisher, this.#holds, { sites, unapplied }),
       publisher: this.publisher,
       holds: this.#holds,
       isRestrictedHost: this.#isRestrictedHost,

@@ -9,7 +9,13 @@ import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { ACCESS_SETTINGS } from "../../../filters/unusable-rules.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { hasAny, isRestricted } from "../app-holds.ts";
-import { appIdOf, type Declaration, type DeclaredKind, type UnreadUnit } from "../source-update.ts";
+import {
+  appIdOf,
+  copiesIn,
+  type Declaration,
+  type DeclaredKind,
+  type UnreadUnit,
+} from "../source-update.ts";
 import { type ClusterFacts, confirmErrors } from "./conditional-errors.ts";
 
 interface Host {
@@ -80,7 +86,9 @@ export class AppliedFiles {
       if (previous === undefined) declared.delete(unit);
       else declared.set(unit, previous);
       const apps = new Set(declarations.map(({ document }) => appIdOf(document)));
-      rejected.push({ apps, reason: `${unit} is invalid` });
+      const all = declarations.map((one) => ({ ...one, unit }));
+      const copies = copiesIn(all, () => ({ isRejected: true }));
+      rejected.push({ apps, reason: `${unit} is invalid`, copies });
     }
     this.errors = errors;
     return rejected;

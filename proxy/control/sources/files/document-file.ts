@@ -5,6 +5,7 @@
 import { dirname, resolve } from "node:path";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { fieldPathOf, formatLocation } from "#base/text/key-positions.ts";
+import { UNGUARDED } from "#model/rows/route-guards.ts";
 import { isAboutVariable } from "#model/settings/placeholders.ts";
 import { flag, isObject } from "#model/settings/setting-values.ts";
 import { nullSettingsProblems } from "../../apps/objects/documents/documents.ts";
@@ -44,6 +45,8 @@ export interface DocumentFile {
   readonly errors: readonly string[];
   /** True if all errors are about access rules that cannot work, which earlier releases have accepted. */
   readonly hasOnlyRuleErrors?: boolean;
+  /** The access rules that each invalid app names, by its ID. Omits routing rules, which may block nothing. */
+  readonly rulesByInvalidApp?: ReadonlyMap<string, readonly string[]>;
   readonly warnings: readonly string[];
   /** The app to which all objects belong, including the invalid ones, if there is only one. */
   readonly app?: string | undefined;
@@ -73,6 +76,7 @@ interface Reading {
   readonly errors: string[];
   /** The errors about access rules that cannot work. */
   readonly ruleErrors: string[];
+  readonly rulesByInvalidApp: Map<string, readonly string[]>;
   readonly warnings: string[];
   readonly apps: Set<unknown>;
   /** The kind and ID of each object so far. */
@@ -117,6 +121,7 @@ export function readDocumentFile(
     objects: [],
     errors: [],
     ruleErrors: [],
+    rulesByInvalidApp: new Map(),
     warnings: [],
     apps: new Set(),
     seen: new Set(),
@@ -134,6 +139,7 @@ export function readDocumentFile(
     objects,
     errors: [...new Set([...errors, ...ruleErrors])],
     hasOnlyRuleErrors: errors.length === 0 && ruleErrors.length > 0,
+    rulesByInvalidApp: reading.rulesByInvalidApp,
     warnings,
     isBlank: parsed.value.length === 0,
     dependencies: [...dependencies],
@@ -190,6 +196,7 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
   const read = readDeclaration({ kind, id, body }, APP_SETTINGS);
   if (!read.ok) {
     for (const line of read.error) errors.push(...place(line));
+    if (kind === "apps") reading.rulesByInvalidApp.set(id, rulesNamedIn(body["settings"]));
     return;
   }
   const { declaration, unusableRules } = read.value;
@@ -210,6 +217,12 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
     site,
     ...(listed.isSiteShared === true && { isSiteShared: true }),
   });
+}
+
+function rulesNamedIn(settings: unknown): readonly string[] {
+  return Object.keys(isObject(settings) ? settings : {})
+    .flatMap((typed) => APP_SETTINGS.nameOf(typed) ?? [])
+    .filter((name) => APP_SETTINGS.isAccessRule(name) && !UNGUARDED.has(name) && name !== "routes");
 }
 
 export function unreadableFile(error: string): DocumentFile {

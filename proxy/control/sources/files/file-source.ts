@@ -8,7 +8,13 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import { appIdOf, type Declaration, type SourceUpdate, type UnreadUnit } from "../source-update.ts";
+import {
+  appIdOf,
+  copiesIn,
+  type Declaration,
+  type SourceUpdate,
+  type UnreadUnit,
+} from "../source-update.ts";
 import { fingerprintDirectory, SCAN_MIN_MS } from "./directory-fingerprint.ts";
 import {
   fingerprintFiles,
@@ -18,7 +24,7 @@ import {
   skippedFileWarning,
 } from "./document-directory.ts";
 import { findConditionalErrors } from "./conditional-errors.ts";
-import type { FileObject } from "./document-file.ts";
+import type { DocumentFile, FileObject } from "./document-file.ts";
 import type { Environment } from "./environment-values.ts";
 import { type SiteDefaults, withSiteDefaults } from "../sites/site-defaults.ts";
 
@@ -240,13 +246,7 @@ export class FileSource {
     const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
     const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
     const problems = isBlank && this.#known.has(name) ? [blank] : firstLines(path, errors);
-    const rejected = file.hasOnlyRuleErrors === true && {
-      rejected: { unit: name, declarations: this.#declare(path, objects), problems },
-    };
-    const unread =
-      state === "invalid"
-        ? [{ apps: possibleAppsIn(path), reason: `${path} is invalid`, ...rejected }]
-        : [];
+    const unread = state === "invalid" ? [this.#describeInvalid(name, file, problems)] : [];
     // The objects of the last valid version stay published, and so do their warnings.
     const current =
       state === "valid" ? firstLines(path, warnings) : (this.#loaded.get(name)?.warnings ?? []);
@@ -268,6 +268,25 @@ export class FileSource {
     this.#known.add(name);
     update.changed.set(name, this.#declare(path, objects));
     update.warnings.push(...current);
+  }
+
+  #describeInvalid(unit: string, file: DocumentFile, problems: readonly string[]): UnreadUnit {
+    const path = join(this.#directory, unit);
+    const declarations = this.#declare(path, file.objects);
+    const all = declarations.map((one) => ({ ...one, unit }));
+    const copies = copiesIn(all, () => ({ isRejected: true }));
+    for (const [id, rules] of file.rulesByInvalidApp ?? [])
+      copies.push({
+        unit,
+        document: { id, settings: null },
+        hostnames: [],
+        rules,
+        isRejected: true,
+      });
+    const rejected = file.hasOnlyRuleErrors === true && {
+      rejected: { unit, declarations, problems },
+    };
+    return { apps: possibleAppsIn(path), reason: `${path} is invalid`, copies, ...rejected };
   }
 
   #declare(path: string, objects: readonly FileObject[]): Declaration[] {
@@ -293,9 +312,9 @@ export class FileSource {
 
   #ifNew(update: SourceUpdate): SourceUpdate | null {
     const apps = update.problems.map((line) => update.appByMessage?.get(line));
-    // An edit that leaves a file's errors as they are can still decide whether the file stays in use.
+    // An edit that leaves a file's errors as they are can still change its access rules.
     const rejected = [...this.#loaded.values()].flatMap(({ unread, fingerprint }) =>
-      unread[0]?.rejected === undefined ? [] : fingerprint,
+      unread.length === 0 ? [] : fingerprint,
     );
     const summary = JSON.stringify([
       rejected,

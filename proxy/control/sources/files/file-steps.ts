@@ -8,8 +8,15 @@ import { SiteWaits } from "../sites/coordination/site-waits.ts";
 import { SiteMachines } from "../sites/site-machines.ts";
 import { assertRulesSeen, rejectStaleEdits } from "../sites/stale-edits.ts";
 import type { PassDraft, PassSteps, Review, SourceContext } from "../source-policy.ts";
-import { machinesOf, type Wanted } from "../source-update.ts";
+import { copiesIn, machinesOf, type Wanted } from "../source-update.ts";
+import type { FilesPass, UnappliedRules } from "./unapplied-rules.ts";
 import { UnusedRuleLog } from "./unused-rule-log.ts";
+
+/** The parts that a restricted host lacks, because it publishes only the machines of its files. */
+export interface MemberFiles {
+  readonly sites?: SharedSites | undefined;
+  readonly unapplied?: UnappliedRules | undefined;
+}
 
 export class FileSteps implements PassSteps {
   readonly audit: ObjectAudit;
@@ -18,12 +25,15 @@ export class FileSteps implements PassSteps {
   readonly #siteMachines: SiteMachines;
   readonly #waits: SiteWaits;
   readonly #unusedRules: UnusedRuleLog;
+  readonly #unapplied: UnappliedRules | undefined;
+  /** The result of the current pass's review. Null until the directory has been read. */
+  #reviewed: FilesPass | null = null;
 
-  /** `sites` is undefined on a restricted host, which publishes only the machines of its sites. */
-  constructor(context: SourceContext, sites: SharedSites | undefined) {
+  constructor(context: SourceContext, { sites, unapplied }: MemberFiles) {
     const { publisher, warn } = context;
     this.#publisher = publisher;
     this.#sites = sites;
+    this.#unapplied = unapplied;
     this.#siteMachines = new SiteMachines(publisher);
     this.#waits = new SiteWaits(context);
     this.audit = new ObjectAudit(publisher, warn);
@@ -38,6 +48,8 @@ export class FileSteps implements PassSteps {
     const objects = wanted.size;
     if (this.#sites === undefined)
       return { objects, machines: machinesOf(wanted), obsolete: draft.findObsolete(), conflicts };
+    const declared = [...wanted.values(), ...draft.ignoredApps];
+    const copies = copiesIn(declared, (app) => ({ isPublished: draft.isPublished(app) }));
     const { frozen, problems: stale } = await rejectStaleEdits(publisher, wanted, draft.weakened);
     const machines = machinesOf(wanted);
     const findObsolete = () =>
@@ -50,6 +62,7 @@ export class FileSteps implements PassSteps {
       isRead: unread?.every(({ apps }) => apps !== null) === true,
       waits: this.#waits,
     });
+    this.#reviewed = unread && { copies, unread, outdated };
     // The review has claimed the objects that it took over.
     const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
     // The owner of a site publishes the machines of a staged change before the app.
@@ -76,6 +89,10 @@ export class FileSteps implements PassSteps {
   async checkWrite(wanted: Wanted): Promise<void> {
     if (wanted.kind === "apps" && wanted.site === undefined)
       await assertRulesSeen(this.#publisher, wanted);
+  }
+
+  async afterApps(): Promise<readonly string[]> {
+    return (this.#reviewed && (await this.#unapplied?.update(this.#reviewed))) ?? [];
   }
 
   afterWrites(wanted: ReadonlyMap<string, Wanted>): Promise<void> {

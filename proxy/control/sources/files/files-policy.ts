@@ -2,19 +2,18 @@
 import { errorText } from "#base/errors.ts";
 import type { DashboardSite } from "../../monitoring/dashboard/dashboard-site.ts";
 import { usesDashboard } from "../../apps/objects/publisher.ts";
-import type { SharedSites } from "../sites/coordination/shared-sites.ts";
 import type { SourcePolicy } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
-import { FileSteps } from "./file-steps.ts";
+import { FileSteps, type MemberFiles } from "./file-steps.ts";
 
 /** `dashboard` is undefined unless this host is an edge whose API requires a token. */
 export function createFilesPolicy(
   dashboard: DashboardSite | undefined,
-  sharedSites?: SharedSites,
+  member: MemberFiles = {},
 ): Required<Pick<SourcePolicy, "isAuthoritative" | "createSteps" | "admit">> {
   return {
     isAuthoritative: true,
-    createSteps: (context) => new FileSteps(context, sharedSites),
+    createSteps: (context) => new FileSteps(context, member),
     async admit({ declarations }) {
       const admitted = new Map(declarations);
       const problems: string[] = [];

@@ -1,14 +1,14 @@
 /** Performs the steps that change an app, as the manual tells an operator to. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../support/request-fixture.ts";
-import type { Apps, Copy } from "./apps.ts";
+import { type Apps, type Copy, RULE_SETTINGS } from "./apps.ts";
 import { type Backend, CHECK_PATH } from "./backend.ts";
 import type { Cluster } from "./cluster.ts";
-import type { Rule } from "./history.ts";
+import { CONFLICT, type Rule } from "./history.ts";
 import type { Host, Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import { ALIAS, APPS, type HostName, hostnameOf, WILDCARD } from "./layout.ts";
-import type { AppStep, Version } from "./plan.ts";
+import type { AppStep, Version } from "./steps.ts";
 
 /** The parts of a run on which steps act. */
 export interface World {
@@ -26,6 +26,14 @@ export async function performAppStep(step: AppStep, world: World): Promise<void>
   switch (step.kind) {
     case "deploy":
       return deploy(copy, step.version, world);
+    case "restart-deploy":
+      return deployWithRestart(copy, step, world);
+    case "conflict":
+      return writeConflictingRules(step, world);
+    case "resolve":
+      copy.rule = step.rule;
+      apps.recordRule(copy.app, step.rule);
+      break;
     case "drain":
       return drain(copy, world);
     case "slow-down":
@@ -83,8 +91,53 @@ async function addHost(step: AppStep & { kind: "add-host" }, world: World): Prom
   await waitUntilHealthy(joined, copy.backends[0]!);
 }
 
+/** The outage lasts until both hosts have stored their rule, so neither write can follow the other. */
+async function writeConflictingRules(
+  { app, host, rule, other, otherRule }: AppStep & { kind: "conflict" },
+  { cluster, apps, journal }: World,
+): Promise<void> {
+  const write = async (name: HostName, value: Rule): Promise<void> => {
+    apps.copy(app, name).rule = value;
+    apps.recordRule(app, value);
+    apps.writeSites(name);
+    await until(`${name} has stored its rule of ${app}`, async () => {
+      const text = await cluster.host(name).api.expectOk("GET", `/v1/apps/${app}`);
+      const { settings = {} } = JSON.parse(text) as { settings?: object };
+      return RULE_SETTINGS[value.kind] in settings;
+    });
+  };
+  await journal.fault(
+    { kind: "interrupt", host: other },
+    () => cluster.network.isolate([cluster.host(other)]),
+    async () => {
+      await Promise.all([write(host, rule), write(other, otherRule)]);
+      apps.recordRule(app, CONFLICT);
+      await cluster.network.heal();
+    },
+  );
+}
+
+async function deployWithRestart(
+  copy: Copy,
+  { version, restarted, afterMs }: AppStep & { kind: "restart-deploy" },
+  world: World,
+): Promise<void> {
+  const host = world.cluster.host(restarted);
+  const restart = async (whileOff?: () => Promise<void>): Promise<void> => {
+    await world.journal.fault({ kind: "stop", host: restarted }, () => host.stop(), whileOff);
+    await host.start();
+  };
+  if (restarted !== copy.host) return restart(() => deploy(copy, version, world));
+  await deploy(copy, version, world, () => sleep(afterMs).then(() => restart()));
+}
+
 /** Stops the old backend as soon as the deploy reports success. */
-async function deploy(copy: Copy, version: Version, { cluster, apps }: World): Promise<void> {
+async function deploy(
+  copy: Copy,
+  version: Version,
+  { cluster, apps }: World,
+  afterEdit?: () => Promise<void>,
+): Promise<void> {
   const isSite = APPS[copy.app].source === "site";
   const use = (backend: Backend): void => {
     copy.backends[0] = backend;
@@ -94,6 +147,7 @@ async function deploy(copy: Copy, version: Version, { cluster, apps }: World): P
   const next = await apps.startBackend(copy, version);
   apps.recordPlacement(copy.app);
   use(next);
+  await afterEdit?.();
   const path = `/v1/apps/${copy.app}/deploy?timeout=${version === "broken" ? "3s" : "60s"}`;
   const body = isSite ? {} : { to: next.address, check: CHECK_PATH };
   const { text } = await cluster.host(copy.host).api.request("POST", path, body);

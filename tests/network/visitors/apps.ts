@@ -2,7 +2,8 @@
 import { hashSync } from "bcryptjs";
 import { Backend, CHECK_PATH } from "./backend.ts";
 import type { Cluster } from "./cluster.ts";
-import { type Rule, type Visitor, VISITORS } from "./history.ts";
+import { type Access, type Rule, type Visitor, VISITORS } from "./history.ts";
+import type { Host } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import {
   ALIAS,
@@ -19,7 +20,7 @@ import {
   TCP_APP,
   WILDCARD,
 } from "./layout.ts";
-import type { Version } from "./plan.ts";
+import type { Version } from "./steps.ts";
 import { PASSWORD } from "./visit.ts";
 
 /** One host's definition of an app. The copies of a site diverge, because a step edits only one. */
@@ -34,6 +35,13 @@ export interface Copy {
   /** The ID of the machine, if the app is published through the API. */
   machineId: string;
 }
+
+/** The setting in which each kind of rule is stored. */
+export const RULE_SETTINGS = {
+  password: "basic_auth",
+  allow: "ip_allow",
+  block: "routes",
+} as const;
 
 export class Apps implements Disposable {
   readonly #cluster: Cluster;
@@ -112,6 +120,24 @@ export class Apps implements Disposable {
     return backend;
   }
 
+  /** Restarts the running backends of a host that has been relocated, at its new address. */
+  async relocateBackends(from: Host): Promise<void> {
+    for (const backend of this.#runningOn(from)) {
+      backend.stop();
+      backend.host = this.#cluster.host(from.name);
+      await backend.start();
+    }
+  }
+
+  /** Starts the old disk's processes. They belong to no app, so the oracle reports every request that reaches one. */
+  async startDecoys(oldDisk: Host): Promise<void> {
+    for (const { identity } of this.#runningOn(this.#cluster.host(oldDisk.name))) {
+      const decoy = new Backend({ ...identity, app: "old-disk" }, oldDisk, this.#journal);
+      this.#backends.push(decoy);
+      await decoy.start();
+    }
+  }
+
   /** Records the hosts on which the app has a backend, not counting `stopped`. */
   recordPlacement(app: AppName, stopped?: Backend): void {
     const value = this.copiesOf(app)
@@ -120,7 +146,7 @@ export class Apps implements Disposable {
     this.#journal.change(this.#journal.placements, { key: app, value, hosts: this.#hostsFor(app) });
   }
 
-  recordRule(app: AppName, value: Rule | null): void {
+  recordRule(app: AppName, value: Access): void {
     this.#journal.change(this.#journal.rules, { key: app, value, hosts: this.#hostsFor(app) });
   }
 
@@ -153,6 +179,10 @@ export class Apps implements Disposable {
 
   [Symbol.dispose](): void {
     for (const backend of this.#backends) backend.stop();
+  }
+
+  #runningOn(host: Host): Backend[] {
+    return this.#backends.filter((backend) => backend.host === host && backend.isRunning);
   }
 
   /** Returns the hosts that a change of the app may need on its way to an edge. */

@@ -11,7 +11,7 @@ import { WebSocketServer } from "ws";
 import type { Receipt } from "./history.ts";
 import type { Host } from "./host.ts";
 import type { Journal, Writable } from "./journal.ts";
-import type { Version } from "./plan.ts";
+import type { Version } from "./steps.ts";
 
 export const CHECK_PATH = "/up";
 
@@ -21,7 +21,8 @@ export class Backend {
   readonly identity: BackendIdentity;
   /** Extra time before each response. */
   delayMs = 0;
-  readonly #host: Host;
+  /** The host on which the next `start` listens. */
+  host: Host;
   readonly #journal: Journal;
   readonly #server = createServer();
   readonly #webSockets = new WebSocketServer({ noServer: true });
@@ -29,7 +30,7 @@ export class Backend {
 
   constructor(identity: BackendIdentity, host: Host, journal: Journal) {
     this.identity = identity;
-    this.#host = host;
+    this.host = host;
     this.#journal = journal;
     this.#server.on("request", (request, response) => void this.#respond(request, response));
     this.#server.on("upgrade", (request, socket, head) => this.#upgrade(request, socket, head));
@@ -39,16 +40,20 @@ export class Backend {
     return `127.0.0.1:${this.identity.port}`;
   }
 
+  get isRunning(): boolean {
+    return this.#server.listening;
+  }
+
   async start(version: Version = "good"): Promise<void> {
     this.#readyMs = this.#journal.now() + STARTUP_MS[version];
-    this.#host.namespace.enter(() => this.#server.listen(this.identity.port));
+    this.host.namespace.enter(() => this.#server.listen(this.identity.port));
     await once(this.#server, "listening");
     this.#log(`a ${version} version starts`);
   }
 
   /** Aborts all requests, so that visitors notice a drain that has finished too early. */
   stop(): void {
-    if (!this.#server.listening) return;
+    if (!this.isRunning) return;
     this.#log("stops");
     this.#server.close();
     this.#server.closeAllConnections();
@@ -86,7 +91,7 @@ export class Backend {
     const { visitId = "" } = parsePath(request);
     const span = { startMs: this.#journal.now(), endMs: Infinity };
     const checksums = { requestChecksum: 0, responseChecksum: 0 };
-    const receipt = { ...this.identity, host: this.#host.name, visitId, ...span, ...checksums };
+    const receipt = { ...this.identity, host: this.host.name, visitId, ...span, ...checksums };
     if (visitId !== "") this.#journal.receipts.push(receipt);
     output.once("close", () => (receipt.endMs = this.#journal.now()));
     return receipt;
@@ -95,7 +100,7 @@ export class Backend {
   #log(text: string): void {
     this.#journal.log(
       "test",
-      `${this.identity.app} at ${this.#host.name}:${this.identity.port}: ${text}`,
+      `${this.identity.app} at ${this.host.name}:${this.identity.port}: ${text}`,
     );
   }
 }

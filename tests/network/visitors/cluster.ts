@@ -24,7 +24,10 @@ export class Cluster implements AsyncDisposable {
   readonly network: Network;
   /** Whether there is a cluster per region. */
   readonly hasRegions: boolean;
+  /** The copy that `relocate` has left behind. */
+  oldDisk: Host | null = null;
   readonly #directory: string;
+  readonly #joinTokens = new Map<HostName, string>();
   readonly #hosts = new Map<HostName, Host>();
   readonly #joined = new Set<Host>();
 
@@ -98,9 +101,22 @@ export class Cluster implements AsyncDisposable {
     if (this.#isInSecondRegion(name)) flags.push("--region=fra", "--new-region");
     const output = await this.signer.run("join-token", "create", ...flags);
     const token = /patina1_\S+/.exec(output)?.[0] ?? output;
+    this.#joinTokens.set(name, token);
     await host.setUp("join", token, ...(isOutboundOnly ? [] : [`--addr=${host.ip}`]));
     this.#joined.add(host);
     return host;
+  }
+
+  /** Moves a stopped host to a new address as the manual describes, without starting it. */
+  async relocate(old: Host): Promise<void> {
+    const { name } = old;
+    const host = old.copyTo(await this.network.attach(`${name}-moved`));
+    const token = this.#joinTokens.get(name)!;
+    await host.run("join", token, `--name=${name}`, `--addr=${host.ip}`, "--wait=1m");
+    this.#hosts.set(name, host);
+    this.#joined.delete(old);
+    this.#joined.add(host);
+    this.oldDisk = old;
   }
 
   async converge(): Promise<void> {

@@ -11,7 +11,7 @@ export const EXCEPTIONS = {
   "no healthy machine": "This holds while a healthy edge can reach a healthy machine.",
   "late relay": "A request waits for at most 5 seconds for a [crashed relay's]",
   "isolated edge": "An isolated edge keeps its old routes, and may reach none of their machines.",
-  "restarted edge": "That also goes for a restarted, restored or",
+  "late first sync": "So does a restarted edge whose",
   "refused connection": "A new, returning or stopping edge refuses connections",
   "outlasted a drain": "A connection that outlasts a",
 } as const;
@@ -60,6 +60,9 @@ export const TOLERATED_OUTAGE_MS = 4_000;
 
 /** Time for which requests wait for a crashed relay's replacement. */
 export const RELAY_WAIT_MS = 5_000;
+
+/** Shortest time for which a restarted edge holds requests while it has not synced. */
+export const SYNC_WAIT_MS = 3_000;
 
 export function multiplyLimits(factor: number): Limits {
   return Object.fromEntries(

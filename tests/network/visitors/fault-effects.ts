@@ -4,6 +4,7 @@ import {
   type Excuse,
   type Limits,
   RELAY_WAIT_MS,
+  SYNC_WAIT_MS,
   TOLERATED_OUTAGE_MS,
   untilRecovered,
 } from "./exceptions.ts";
@@ -104,9 +105,12 @@ export function explainNoMachine(
     const hasOwnMachine = hosts.some((host, index) => host === edge && !outages[index]);
     if (isolation && !hasOwnMachine) return { exception: "isolated edge", cause: isolation };
   }
-  const restart = onEdge.find(({ kind }) => kind === "stop" || endsEdgeProcess(kind));
+  const restart = onEdge.find(
+    ({ kind, endMs }) =>
+      (kind === "stop" || endsEdgeProcess(kind)) && context.visit.endMs >= endMs + SYNC_WAIT_MS,
+  );
   return restart && placements.length > 1
-    ? { exception: "restarted edge", cause: restart }
+    ? { exception: "late first sync", cause: restart }
     : undefined;
 }
 

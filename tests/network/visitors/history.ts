@@ -23,6 +23,12 @@ export interface Rule {
   readonly visitor: Exclude<Visitor, "guest">;
 }
 
+/** The result of two rules that were written concurrently, neither of which is stricter. */
+export const CONFLICT = { kind: "conflict", visitor: null } as const;
+
+/** The rule that an edge applies to an app. It is null if the app is public. */
+export type Access = Rule | typeof CONFLICT | null;
+
 /** The CRC-32 of each body, as one end has seen it. */
 export interface Checksums {
   readonly requestChecksum: number;
@@ -93,7 +99,7 @@ export interface History {
   /** The app of each hostname. */
   readonly owners: readonly Change<string>[];
   /** The access rule of each app. */
-  readonly rules: readonly Change<Rule | null>[];
+  readonly rules: readonly Change<Access>[];
   /** The hosts on which each app has a machine in service. A deploy repeats the value. */
   readonly placements: readonly Change<readonly string[]>[];
   /** The edge of each host's region. It is empty unless there is a cluster per region. */

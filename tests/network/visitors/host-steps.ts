@@ -1,12 +1,16 @@
 /** Performs the steps that disturb a host or its line. Each step also repairs what it has broken. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../support/request-fixture.ts";
 import type { World } from "./app-steps.ts";
-import type { HostStep } from "./plan.ts";
+import type { Host } from "./host.ts";
+import type { HostStep } from "./steps.ts";
 
 export async function performHostStep(step: HostStep, world: World): Promise<void> {
   const { cluster, apps, journal } = world;
   const { network } = cluster;
   const host = cluster.host(step.host);
+  if (step.kind === "relocate") return relocate(host, world);
+  if (step.kind === "old-disk") return runOldDisk(step.durationMs, world);
   const cause = (apply: () => unknown, hold?: () => Promise<unknown>) =>
     journal.fault({ kind: step.kind, host: host.name }, apply, hold);
   const wait = () => sleep("durationMs" in step ? step.durationMs : 0);
@@ -57,6 +61,25 @@ export async function performHostStep(step: HostStep, world: World): Promise<voi
         () => wait().then(() => network.removeDelays()),
       );
   }
+}
+
+async function relocate(host: Host, { cluster, apps, journal }: World): Promise<void> {
+  await journal.fault(
+    { kind: "stop", host: host.name },
+    () => host.stop(),
+    () => cluster.relocate(host).then(() => apps.relocateBackends(host)),
+  );
+  await cluster.host(host.name).start();
+}
+
+/** Records no fault, because visitors must not notice the old disk. */
+async function runOldDisk(durationMs: number, { cluster, apps }: World): Promise<void> {
+  const oldDisk = cluster.oldDisk!;
+  await apps.startDecoys(oldDisk);
+  oldDisk.launch();
+  await until("the old disk knows of the move", () => oldDisk.isSuperseded);
+  await sleep(durationMs);
+  await oldDisk.stop();
 }
 
 function roleOf({ kind }: HostStep): "main" | "relay" {

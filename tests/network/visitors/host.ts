@@ -1,5 +1,14 @@
 /** One host, and the things that an operator can do to it. */
-import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { parse, stringify } from "smol-toml";
@@ -36,13 +45,18 @@ export class Host {
   readonly api: ReplicaClient;
   /** The program that the next command or start runs. */
   program: Program;
+  /** Whether this copy has logged that its host has moved to another address. */
+  isSuperseded = false;
+  readonly #options: HostOptions;
   readonly #directory: string;
   readonly #log: (line: string) => void;
   readonly #runner: HostRunner;
   /** The edge or agent process that has most recently become ready. */
   #mainPid: number | undefined;
 
-  constructor({ name, region, attachment, directory, program, journal }: HostOptions) {
+  constructor(options: HostOptions) {
+    const { name, region, attachment, directory, program, journal } = options;
+    this.#options = options;
     const ip = attachment.managementIp;
     this.name = name;
     this.ip = attachment.ip;
@@ -58,7 +72,8 @@ export class Host {
     this.#directory = directory;
     this.program = program;
     this.#log = (line) => {
-      journal.log(name, line);
+      journal.log(this.isSuperseded ? `old ${name}` : name, line);
+      if (line.includes('"event":"own-host-moved"')) this.isSuperseded = true;
       if (line.includes('"event":"edge-ready"'))
         this.#mainPid = (JSON.parse(line) as { pid: number }).pid;
     };
@@ -97,13 +112,17 @@ export class Host {
 
   /** Starts Patina, and waits until it is ready. */
   async start(): Promise<void> {
+    this.launch();
+    await this.waitUntilReady();
+  }
+
+  launch(): void {
     const { child } = this.#runner.start({
       ...this.program,
       launcher: this.namespace.launcher,
       isOutputStored: false,
     });
     createInterface({ input: child.stdout! }).on("line", this.#log);
-    await this.waitUntilReady();
   }
 
   async waitUntilReady(): Promise<void> {
@@ -136,6 +155,20 @@ export class Host {
     const data = join(this.#directory, "patina-data");
     for (const name of readdirSync(data))
       if (!KEY_DIRECTORIES.includes(name)) rmSync(join(data, name), { recursive: true });
+  }
+
+  /** Copies the stopped host's disk to another computer. */
+  copyTo(attachment: Attachment): Host {
+    const directory = `${this.#directory}-moved`;
+    const copy = new Host({ ...this.#options, attachment, directory, program: this.program });
+    cpSync(this.#directory, directory, {
+      recursive: true,
+      preserveTimestamps: true,
+      filter: (path) => !lstatSync(path).isSocket(),
+    });
+    const config = readFileSync(join(directory, "patina.toml"), "utf8");
+    copy.#replaceFile("patina.toml", config.replaceAll(this.managementIp, copy.managementIp));
+    return copy;
   }
 
   setConfig(section: string, key: string, value: unknown): void {

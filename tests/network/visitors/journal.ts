@@ -1,6 +1,6 @@
 /** Collects the history of a run, and writes a log in which it is interleaved with the hosts' output. */
 import { appendFileSync, writeFileSync } from "node:fs";
-import type { Change, Fault, History, Receipt, Rule, Visit } from "./history.ts";
+import type { Access, Change, Fault, History, Receipt, Visit } from "./history.ts";
 
 export type Writable<Entry> = { -readonly [Key in keyof Entry]: Entry[Key] };
 
@@ -9,7 +9,7 @@ export class Journal implements History {
   readonly receipts: Receipt[] = [];
   readonly faults: Fault[] = [];
   readonly owners: Change<string>[] = [];
-  readonly rules: Change<Rule | null>[] = [];
+  readonly rules: Change<Access>[] = [];
   readonly placements: Change<readonly string[]>[] = [];
   readonly gateways: Record<string, string> = {};
   readonly logFile: string;

@@ -8,6 +8,7 @@ export type HostName = (typeof HOSTS)[number];
 export const EDGES = ["edge-1", "edge-2"] as const satisfies HostName[];
 export const OUTBOUND_ONLY_HOST = "home-1" satisfies HostName;
 export const LATE_HOST = "worker-2" satisfies HostName;
+export const RELOCATED_HOST = "worker-1" satisfies HostName;
 export const INITIAL_HOSTS: readonly HostName[] = HOSTS.filter((host) => host !== LATE_HOST);
 
 export interface AppLayout {
@@ -67,4 +68,8 @@ export function gatewayOf(host: HostName): HostName {
 
 export function isEdge(host: HostName): boolean {
   return EDGES.some((edge) => edge === host);
+}
+
+export function hasAliasRole(app: AppName): boolean {
+  return ALIAS.apps.some((one) => one === app);
 }

@@ -20,7 +20,7 @@ import {
   NO_MACHINE,
   RESET,
 } from "./history-fixture.ts";
-import type { Fault, Rule } from "./history.ts";
+import { type Access, type Change, CONFLICT, type Fault, type Rule } from "./history.ts";
 import { checkPromises } from "./oracle.ts";
 import { describeTotals } from "./report.ts";
 
@@ -195,6 +195,16 @@ describe("promise 2", () => {
     expect(findingsOf({ rules, requests })).toEqual(["backend before its rule", 4]);
   });
 
+  test("conflicting rules must close the app to the visitors of both, until the conflict is resolved", () => {
+    const closed = { failure: "403 ACCESS_RULE_INVALID", receipts: [] };
+    const conflicting = [...rules, change<Access>("shop", CONFLICT, 21)];
+    const check = (changes: Change<Access>[], fields = {}) =>
+      findingsOf({ rules: changes, requests: [{ at: 50, visitor: "alice", ...fields }] });
+    expect([check(conflicting, closed), check(conflicting)]).toEqual([[], [2]]);
+    const resolved = [...conflicting, change("shop", ALICE_ONLY, 40)];
+    expect([check(resolved, closed), check(resolved)]).toEqual([[4], []]);
+  });
+
   test("one edge's response does not bind the other edge", () => {
     const requests = [{ at: 20.3, ...DENIED, edge: "edge-2" }, { at: 21 }];
     expect(findingsOf({ rules, requests })).toEqual(["rule in transit"]);
@@ -323,14 +333,16 @@ describe("promise 4", () => {
     expect(findingsOf({ requests, faults: [stop] })).toEqual([4, 4]);
   });
 
-  test("a restarted edge may reach no machine only if the app's machines have just changed", () => {
+  test("a restarted edge may reach no machine only after it has waited for a change of the app's machines", () => {
     const history = {
       faults: [fault("stop", "edge-1", 20, 22)],
       requests: [{ at: 30, ...NO_MACHINE }],
     };
     const placements = [change("shop", ["worker-2"], 21)];
-    expect(findingsOf({ ...history, placements })).toEqual(["restarted edge"]);
+    expect(findingsOf({ ...history, placements })).toEqual(["late first sync"]);
     expect(findingsOf(history)).toEqual([4]);
+    const requests = [{ at: 23, ...NO_MACHINE }];
+    expect(findingsOf({ ...history, placements, requests })).toEqual([4]);
   });
 
   test("an edge may refuse connections after a stop, but not during an upgrade or a crash", () => {

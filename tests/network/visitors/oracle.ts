@@ -13,7 +13,7 @@ import {
   findRetryCauses,
   hasStatus,
 } from "./fault-effects.ts";
-import type { Change, History, Receipt, Rule, Span, Visit } from "./history.ts";
+import type { Access, Change, History, Receipt, Span, Visit } from "./history.ts";
 import { Timeline } from "./timeline.ts";
 
 export type PromiseNumber = 1 | 2 | 3 | 4;
@@ -63,7 +63,7 @@ type Finding = null | Excuse | Pick<Violation, "reason">;
 
 interface Case extends Context {
   readonly owners: Timeline<string>;
-  readonly rules: Timeline<Rule | null>;
+  readonly rules: Timeline<Access>;
   readonly placements: Timeline<readonly string[]>;
 }
 
@@ -93,7 +93,7 @@ function checkBodies({ visit, receipts }: Case): Finding {
 
 /** Promise 2: access rules apply from the first response. */
 function checkAccess({ visit, receipts, rules }: Case): Finding {
-  const admits = (rule: Rule | null) => rule === null || rule.visitor === visit.visitor;
+  const admits = (rule: Access) => rule === null || rule.visitor === visit.visitor;
   let finding: Finding = null;
   for (const { app, privateSinceMs } of receipts) {
     const changes = rules.candidates(app, visit);
@@ -159,7 +159,7 @@ function checkSuccess(context: Case): Finding {
 
 /** Checks a response with which the edge or a backend has rejected the request. */
 function checkDenial({ visit, rules }: Case, apps: readonly string[]): Finding {
-  const denies = (rule: Rule | null) =>
+  const denies = (rule: Access) =>
     rule !== null && rule.visitor !== visit.visitor && DENIALS[rule.kind].test(visit.failure!);
   for (const app of apps.toReversed()) {
     // A concurrent write can close the app after the edge has enforced the rule, so responses narrow nothing.
@@ -198,7 +198,8 @@ const CHECKS = [
   [4, checkSuccess],
 ] as const;
 /** The responses with which each kind of rule rejects a visitor. Edges throttle wrong passwords. */
-const DENIALS: Record<Rule["kind"], RegExp> = {
+const DENIALS: Record<NonNullable<Access>["kind"], RegExp> = {
+  conflict: /^403 ACCESS_RULE_INVALID/,
   password: /^(401 AUTH_|429 AUTH_BUSY)/,
   allow: /^403 IP_DENIED/,
   block: /^451 /,

@@ -1,9 +1,9 @@
 /**
  * Derives the steps of a run from its seed. The steps of one round overlap, and the cluster settles between
- * rounds. A plan never takes both edges away, because no promise would apply then.
+ * rounds.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
-import type { ProcessFaultKind, Rule } from "./history.ts";
+import type { Rule } from "./history.ts";
 import {
   ALIAS,
   APP_NAMES,
@@ -11,44 +11,18 @@ import {
   type AppName,
   EDGES,
   gatewayOf,
+  hasAliasRole,
   type HostName,
   INITIAL_HOSTS,
   initialRuleOf,
-  isEdge,
   LATE_HOST,
   OUTBOUND_ONLY_HOST,
+  RELOCATED_HOST,
   TCP_APP,
   WILDCARD,
 } from "./layout.ts";
-
-/** A `slow` version fails every request during its first seconds, and a `broken` one forever. */
-export type Version = "good" | "slow" | "broken";
-
-/** A step that changes one host's copy of a site, or an app's machine on that host. */
-export type AppStep = { readonly app: AppName; readonly host: HostName } & (
-  | { readonly kind: "edit" | "reorder" | "delete" | "drain" | "slow-down" | "move-alias" }
-  | { readonly kind: "protect"; readonly rule: Rule; readonly hasNewBackend: boolean }
-  | { readonly kind: "change-rule" | "unprotect"; readonly rule: Rule | null }
-  /** Adds a rule at the moment at which the host `other` edits its copy. */
-  | { readonly kind: "race"; readonly rule: Rule; readonly other: HostName }
-  | { readonly kind: "crash-backend"; readonly durationMs: number }
-  | { readonly kind: "move"; readonly to: HostName }
-  | { readonly kind: "deploy"; readonly version: Version }
-  /** Joins the host, with the copy of the site that the seed started with. */
-  | { readonly kind: "add-host"; readonly rule: Rule | null }
-);
-
-export type HostStep = { readonly host: HostName } & (
-  | { readonly kind: "reload" | "upgrade" | "new-release" }
-  | {
-      readonly kind: "stop" | "kill" | "wipe" | "interrupt" | "throttle" | ProcessFaultKind;
-      readonly durationMs: number;
-    }
-);
-
-/** A step starts `delayMs` after its round. */
-export type Step = (AppStep | HostStep) & { readonly delayMs: number };
-export type Round = readonly Step[];
+import { canOverlap } from "./overlap.ts";
+import type { AppStep, HostStep, Round, Step, Version } from "./steps.ts";
 
 /** `regions` has a cluster per region, and `upgrade` starts with the previous release. */
 export const VARIANTS = ["plain", "regions", "upgrade"] as const;
@@ -67,7 +41,7 @@ export function createPlan(seed: number, options: PlanOptions): Round[] {
   const model = new Model(variant === "regions");
   const rounds: Round[] = [];
   const addRound = (round: Step[], size: number, kinds: readonly Step["kind"][]): void => {
-    while (round.length < size) {
+    while (round.length < size && round[0]?.kind !== "relocate") {
       const candidates = model
         .listSteps(random.pick(kinds)!, random)
         .filter((step) => round.every((other) => canOverlap(step, other)));
@@ -81,19 +55,24 @@ export function createPlan(seed: number, options: PlanOptions): Round[] {
   if (variant === "upgrade")
     for (const host of INITIAL_HOSTS)
       addRound([{ kind: "new-release", host, delayMs: 0 }], 2, KINDS_DURING_UPGRADE);
-  const kinds = KINDS.filter((kind) => hasDeploys || kind !== "deploy").filter(
+  const kinds = KINDS.filter((kind) => hasDeploys || !kind.endsWith("deploy")).filter(
     (kind) => variant !== "regions" || !KINDS_FOR_ONE_CLUSTER.includes(kind),
   );
-  for (let left = stepCount; left > 0; left -= rounds.at(-1)!.length)
-    addRound([], Math.min(left, random.pick(ROUND_SIZES)!), kinds);
-  return rounds;
+  for (let left = stepCount; ; left -= rounds.at(-1)!.length) {
+    const followUps = rounds.at(-1)?.flatMap(followUpsOf) ?? [];
+    if (left <= 0 && followUps.length === 0) return rounds;
+    addRound(followUps, Math.min(left, random.pick(ROUND_SIZES)!), kinds);
+  }
 }
 
-export function describeStep({ kind, ...fields }: Step): string {
-  const describe = (value: string | number | boolean | Rule | null) =>
-    typeof value === "object" && value !== null ? `${value.kind}/${value.visitor}` : value;
-  const texts = Object.entries(fields).map(([name, value]) => `${name}=${describe(value)}`);
-  return [kind, ...texts].join(" ");
+/** Returns the steps that must start the next round. They need a cluster that has settled after `step`. */
+function followUpsOf(step: Step): Step[] {
+  if (step.kind === "relocate")
+    return [{ kind: "old-disk", host: step.host, durationMs: OLD_DISK_MS, delayMs: 0 }];
+  if (step.kind !== "conflict") return [];
+  return [
+    { kind: "resolve", app: step.app, host: step.other, rule: step.rule, delayMs: CLOSED_MS },
+  ];
 }
 
 /** Tracks the effects of earlier rounds, which determine the steps that are possible. */
@@ -106,8 +85,7 @@ class Model {
   );
   /** The rule that applies to each app. */
   readonly #rules = new Map(APP_NAMES.map((app) => [app, initialRuleOf(app)]));
-  /** The apps whose rule has been removed. */
-  readonly #reopened = new Set<AppName>();
+  #isRelocated = false;
   #aliasApp: AppName = ALIAS.apps[0];
 
   constructor(hasRegions: boolean) {
@@ -138,10 +116,15 @@ class Model {
           host,
           durationMs: random.pick(SPANS_MS[kind])!,
         }));
+      case "relocate":
+        return this.#isRelocated ? [] : [{ kind, host: RELOCATED_HOST }];
+      case "old-disk":
+        throw new Error("the old disk only starts after a relocation");
       case "crash-backend":
         return this.#all.map((copy) => ({ kind, ...copy, durationMs }));
       case "protect":
       case "race":
+      case "conflict":
       case "change-rule":
       case "unprotect":
         return this.#listRuleSteps(kind, random);
@@ -151,6 +134,7 @@ class Model {
   }
 
   apply(step: Step): void {
+    if (step.kind === "relocate") this.#isRelocated = true;
     if (!("app" in step)) return;
     const { app, host } = step;
     const copy = this.#find(app, host)!;
@@ -159,7 +143,6 @@ class Model {
       this.#copies.push({ app, host, hasRule: step.rule !== null });
     } else if (step.kind === "unprotect") {
       this.#rules.set(app, null);
-      this.#reopened.add(app);
       for (const one of this.#copies) if (one.app === app) one.hasRule = false;
     } else if ("rule" in step) {
       this.#rules.set(app, step.rule);
@@ -178,6 +161,11 @@ class Model {
     return this.#all.filter(
       ({ app, host }) => APPS[app].source === "site" && host !== OUTBOUND_ONLY_HOST,
     );
+  }
+
+  /** An edit of a copy that lacks the site's rule does not apply. */
+  get #deployable(): { app: AppName; host: HostName }[] {
+    return this.#all.filter(({ app, host }) => app !== TCP_APP && !this.#lacksRule(app, host));
   }
 
   #listAppSteps(kind: AppStep["kind"], random: Prng): AppStep[] {
@@ -207,10 +195,21 @@ class Model {
           ? [{ kind, app: ALIAS.apps.find((app) => app !== this.#aliasApp)!, host: ALIAS.host }]
           : [];
       case "deploy":
-        // An edit of a copy that lacks the site's rule does not apply.
-        return this.#all
-          .filter(({ app, host }) => app !== TCP_APP && !this.#lacksRule(app, host))
-          .map((copy) => ({ kind, ...copy, version: random.pick(VERSIONS)! }));
+        return this.#deployable.map((copy) => ({ kind, ...copy, version: random.pick(VERSIONS)! }));
+      case "restart-deploy":
+        return this.#deployable.flatMap((copy) => {
+          // Only the deploy of a site continues after a restart of its host.
+          const isSite = APPS[copy.app].source === "site";
+          const hosts = [
+            ...EDGES.filter((edge) => edge !== copy.host),
+            ...(isSite ? [copy.host] : []),
+          ];
+          const fields = {
+            version: random.pick(["good", ...VERSIONS] as const)!,
+            afterMs: 100 * random.below(30),
+          };
+          return hosts.map((restarted) => ({ kind, ...copy, ...fields, restarted }));
+        });
       case "drain":
       case "slow-down":
         return this.#all.map((copy) => ({ kind, ...copy }));
@@ -226,7 +225,10 @@ class Model {
     }
   }
 
-  #listRuleSteps(kind: "protect" | "race" | "change-rule" | "unprotect", random: Prng): AppStep[] {
+  #listRuleSteps(
+    kind: "protect" | "race" | "conflict" | "change-rule" | "unprotect",
+    random: Prng,
+  ): AppStep[] {
     const added = { kind: random.pick(RULE_KINDS)!, visitor: "alice" } as const;
     return this.#sites.flatMap(({ app, host }): AppStep[] => {
       const others = this.#sites.filter((copy) => copy.app === app && copy.host !== host);
@@ -242,9 +244,10 @@ class Model {
       if (rule !== null) return [];
       if (kind === "protect")
         return [{ kind, app, host, rule: added, hasNewBackend: random.below(2) === 0 }];
-      // The manual lists both cases as known issues of concurrent writes.
-      if (added.kind === "block" || this.#reopened.has(app)) return [];
-      return others.map((copy) => ({ kind, app, host, rule: added, other: copy.host }));
+      const races = others.map((copy) => ({ app, host, rule: added, other: copy.host }));
+      if (kind === "race") return races.map((race) => ({ kind, ...race }));
+      const otherRule = { kind: random.pick(RULE_KINDS)!, visitor: "bob" } as const;
+      return races.map((race) => ({ kind, ...race, otherRule }));
     });
   }
 
@@ -257,39 +260,13 @@ class Model {
   }
 }
 
-function canOverlap(one: AppStep | HostStep, other: AppStep | HostStep): boolean {
-  if ("app" in one && "app" in other) {
-    const isAliasShared = hasAliasRole(one.app) && hasAliasRole(other.app);
-    return one.app !== other.app && !isAliasShared;
-  }
-  if ("app" in one) return !prevents(other as HostStep, one);
-  if ("app" in other) return !prevents(one, other);
-  if (one.host === other.host || (isEdge(one.host) && isEdge(other.host))) return false;
-  // The lab repairs all lines together, and a wiped host needs its peers.
-  return !(isLineFault(one) && isLineFault(other)) && one.kind !== "wipe" && other.kind !== "wipe";
-}
-
-/** Returns whether a fault takes away something that an operator needs for a step. */
-function prevents(fault: HostStep, step: AppStep): boolean {
-  if (step.kind === "add-host") return fault.host === EDGES[0];
-  if (isLineFault(fault)) return false;
-  if (step.kind === "move") return fault.host === step.to;
-  const needsApi = step.kind === "deploy" || step.kind === "drain";
-  return fault.host === step.host && (needsApi || fault.kind === "wipe");
-}
-
-function isLineFault({ kind }: HostStep): boolean {
-  return kind === "interrupt" || kind === "throttle";
-}
-
-function hasAliasRole(app: AppName): boolean {
-  return ALIAS.apps.some((one) => one === app);
-}
-
 /** A kind that is listed twice is twice as likely. */
 const KINDS: readonly Step["kind"][] = [
   ...(["edit", "edit", "reorder", "move", "move-alias", "delete"] as const),
-  ...(["protect", "protect", "protect", "change-rule", "unprotect", "race", "race"] as const),
+  ...(["protect", "protect", "protect", "change-rule", "unprotect"] as const),
+  ...(["race", "race", "conflict", "conflict", "restart-deploy", "restart-deploy"] as const),
+  // A relocation is possible only as a round of its own.
+  ...(["relocate", "relocate", "relocate", "relocate"] as const),
   ...(["deploy", "deploy", "deploy", "drain", "slow-down", "crash-backend"] as const),
   ...(["stop", "stop", "kill", "reload", "upgrade", "wipe", "wipe", "add-host"] as const),
   ...(["crash-main", "freeze-main", "crash-relay", "freeze-relay"] as const),
@@ -298,7 +275,13 @@ const KINDS: readonly Step["kind"][] = [
 /** Steps that accompany a host's upgrade. The previous release has known faults in some of the others. */
 const KINDS_DURING_UPGRADE: readonly Step["kind"][] = ["edit", "protect", "drain", "move-alias"];
 /** With a cluster per region, these steps would need a second edge in a region, or hit a known issue. */
-const KINDS_FOR_ONE_CLUSTER: readonly Step["kind"][] = ["move", "delete", "wipe", "add-host"];
+const KINDS_FOR_ONE_CLUSTER: readonly Step["kind"][] = [
+  "move",
+  "delete",
+  "wipe",
+  "add-host",
+  "relocate",
+];
 /** The supervisor replaces a frozen process during the longest freezes. Gossip tolerates only the shortest outage. */
 const SPANS_MS = {
   "freeze-main": [3_000, 7_000, 12_000],
@@ -309,3 +292,6 @@ const SPANS_MS = {
 const RULE_KINDS: readonly Rule["kind"][] = ["password", "allow", "block"];
 const VERSIONS: readonly Version[] = ["good", "slow", "broken"];
 const ROUND_SIZES = [1, 2, 2, 3];
+/** Time for which a conflict closes its app after the cluster has settled. It exceeds `LIMITS.saveMs`. */
+const CLOSED_MS = 3_000;
+const OLD_DISK_MS = 6_000;

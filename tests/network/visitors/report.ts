@@ -3,7 +3,7 @@ import { type Exception, EXCEPTIONS } from "./exceptions.ts";
 import type { Span } from "./history.ts";
 import { formatTime } from "./journal.ts";
 import type { PromiseNumber, Use, Verdict, Violation } from "./oracle.ts";
-import { describeStep, type Round } from "./plan.ts";
+import { describeStep, type Round } from "./steps.ts";
 
 export interface SeedResult extends Verdict {
   /** The seed, and its variant unless that is the plain one. */

@@ -17,7 +17,7 @@ import type { Visitor } from "./history.ts";
 import type { Host, Program } from "./host.ts";
 import type { Journal } from "./journal.ts";
 import { ALIAS, hostnameOf, WILDCARD } from "./layout.ts";
-import { describeStep, type Round, type Step } from "./plan.ts";
+import { describeStep, type Round, type Step } from "./steps.ts";
 import { Client } from "./visit.ts";
 import { HOSTNAMES, Visitors } from "./visitors.ts";
 
@@ -113,6 +113,10 @@ async function settle({ cluster, journal }: World, visitors: Visitors): Promise<
     const rule = journal.rules.findLast(({ key }) => key === app)!;
     const get = (visitor: Visitor) =>
       visitors.send({ kind: "get", protocol: "http1", hostname, visitor }, [edge]);
+    if (rule.value?.kind === "conflict") {
+      const isClosed = async () => (await get("alice")).failure === "403 ACCESS_RULE_INVALID";
+      return await until(`${edge.name} closes ${hostname}`, isClosed);
+    }
     await until(`${edge.name} serves ${hostname} from ${app}`, async () => {
       const { id, failure } = await get(rule.value?.visitor ?? "guest");
       const receipt = journal.receipts.findLast(({ visitId }) => visitId === id);

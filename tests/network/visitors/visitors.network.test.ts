@@ -27,11 +27,12 @@ import {
   type SeedResult,
 } from "./report.ts";
 import { runScenario } from "./scenario.ts";
+import type { Round } from "./steps.ts";
 
 interface Run {
   readonly seed: number;
   readonly variant: Variant;
-  readonly stepCount: number;
+  readonly plan: readonly Round[];
   readonly limits: Limits;
   readonly env: Readonly<Record<string, string>>;
 }
@@ -43,19 +44,46 @@ const COMMAND = await findCommand();
 const PREVIOUS_COMMAND = SELECTED_VARIANTS.includes("upgrade")
   ? await extractRelease(PREVIOUS_RELEASE)
   : [];
-/** This seed deploys during an edge's upgrade, and adds a password while that edge is killed. */
-const CI_SEED = 463;
+/** Deploys during an edge's upgrade and while it is off, and adds a password while it is killed. */
+const CI_PLAN: readonly Round[] = [
+  [
+    { kind: "deploy", app: "tenants", host: "worker-1", version: "good", delayMs: 0 },
+    { kind: "upgrade", host: "edge-2", delayMs: 900 },
+  ],
+  [
+    { kind: "kill", host: "edge-2", durationMs: 2_000, delayMs: 0 },
+    {
+      kind: "protect",
+      app: "shop",
+      host: "worker-1",
+      rule: { kind: "password", visitor: "alice" },
+      hasNewBackend: false,
+      delayMs: 200,
+    },
+  ],
+  [
+    {
+      kind: "restart-deploy",
+      app: "blog",
+      host: "worker-1",
+      version: "good",
+      restarted: "edge-2",
+      afterMs: 0,
+      delayMs: 0,
+    },
+  ],
+];
 const results: SeedResult[] = [];
 
 afterAll(() => console.log(describeTotals(results)));
 
 // CI runs other stages at the same time, so its hosts get more time, and do not shed load.
-test("a cluster keeps its promises to visitors during four random steps", { tags: ["ci"] }, () => {
+test("a cluster keeps its promises to visitors during five steps", { tags: ["ci"] }, () => {
   const env = { ...TOLERANT_CONFIG, PATINA__PROXY__OVERLOAD__LOOP_DELAY_MS: "0" };
   return checkSeed({
-    seed: CI_SEED,
+    seed: 463,
     variant: "plain",
-    stepCount: 4,
+    plan: CI_PLAN,
     limits: multiplyLimits(6),
     env,
   });
@@ -64,13 +92,13 @@ test("a cluster keeps its promises to visitors during four random steps", { tags
 for (const variant of SELECTED_VARIANTS)
   for (const seed of SEEDS) {
     const title = `a cluster keeps its promises to visitors during ten random steps, seed ${seed}, ${variant}`;
+    const plan = createPlan(seed, { stepCount: 10, variant, hasDeploys: RELEASE !== "0.6" });
     test(title, { concurrent: true }, () =>
-      checkSeed({ seed, variant, stepCount: 10, limits: LIMITS, env: {} }),
+      checkSeed({ seed, variant, plan, limits: LIMITS, env: {} }),
     );
   }
 
-async function checkSeed({ seed, variant, stepCount, limits, env }: Run): Promise<void> {
-  const plan = createPlan(seed, { stepCount, variant, hasDeploys: RELEASE !== "0.6" });
+async function checkSeed({ seed, variant, plan, limits, env }: Run): Promise<void> {
   const name = variant === "plain" ? String(seed) : `${seed}-${variant}`;
   const logs = PATINA_LAB_LOGS ?? join(tmpdir(), "patina-visitors");
   mkdirSync(logs, { recursive: true });

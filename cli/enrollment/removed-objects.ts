@@ -76,7 +76,7 @@ async function write(api: ApiOptions, call: ApiCall, retryUntilMs: number): Prom
     const [{ status }, text] = [response, await response.text()];
     // Another client has deleted the object since it was listed.
     if (status === 404 && text !== "") return;
-    if (status !== 409 || performance.now() >= retryUntilMs) {
+    if (status !== 409 || text.includes('"APP_OFFLINE"') || performance.now() >= retryUntilMs) {
       return void (await requireSupported({ status, text: () => Promise.resolve(text) }));
     }
     await sleep(500);

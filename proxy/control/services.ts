@@ -14,6 +14,7 @@ import { EDGES_DECLARATIONS } from "./monitoring/edges/declarations.ts";
 import { ENROLLMENT_DECLARATIONS } from "./hosts/enrollment/declarations.ts";
 import { GRANTS_DECLARATIONS } from "./hosts/grants/declarations.ts";
 import { MEMBERS_DECLARATIONS } from "./members/declarations.ts";
+import { LIFECYCLE_DECLARATIONS } from "./lifecycle/declarations.ts";
 import { OBJECTS_DECLARATIONS } from "./apps/objects/declarations.ts";
 import { PURGES_DECLARATIONS } from "./apps/purges/declarations.ts";
 import { SOURCES_DECLARATIONS } from "./sources/declarations.ts";
@@ -80,6 +81,11 @@ export const SERVICES: readonly ServiceEntry[] = [
     ...DEPLOYS_DECLARATIONS,
     load: async () => (await import("./deploys/service.ts")).DEPLOYS_SERVICE,
   },
+  {
+    ...LIFECYCLE_DECLARATIONS,
+    load: async () => (await import("./lifecycle/apps-service.ts")).APP_LIFECYCLE_SERVICE,
+  },
+  { load: async () => (await import("./lifecycle/drains-service.ts")).DRAINS_SERVICE },
   { load: async () => (await import("./apps/regions/service.ts")).REGIONS_SERVICE },
   { load: async () => (await import("./monitoring/problems/service.ts")).PROBLEMS_SERVICE },
   { load: async () => (await import("./monitoring/diagnosis/service.ts")).DIAGNOSIS_SERVICE },

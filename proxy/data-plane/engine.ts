@@ -38,6 +38,7 @@ import { bytesOf } from "../http/core/bytes.ts";
 import { createListenerBlock } from "../http/core/forwarding-lines.ts";
 import { refuseSocket } from "../http1/refused-socket.ts";
 import { EngineParts, type ConnectionOfEngine } from "../exchange/engine-parts.ts";
+import { SuspendedRequests } from "../exchange/suspended-requests.ts";
 import { FreeList } from "../exchange/free-list.ts";
 import { Exchange } from "../exchange/exchange.ts";
 import { GATEWAY_HEAD_LIMITS } from "../http/gateway-limits.ts";
@@ -92,6 +93,7 @@ export class Engine implements ListenerEngine {
   readonly pool: UpstreamPool;
   readonly #parts: EngineParts;
   readonly #exchanges: FreeList<Exchange>;
+  readonly #suspended: SuspendedRequests;
   readonly #http2: Http2Share;
   /** Created on first use, because most edges have no gateway (listener for other regions). */
   #gatewayHttp2: Http2Share | undefined;
@@ -147,6 +149,7 @@ export class Engine implements ListenerEngine {
       times,
       sizes,
     });
+    this.#suspended = new SuspendedRequests(this.#parts);
     this.#exchanges = new FreeList(() => new Exchange(this.#parts), FREE_EXCHANGES_MAX);
     const { headBytesMax, http2StreamsMax: streamsMax } = sizes;
     const limits = { ...HTTP2_WINDOWS, headBytesMax, streamsMax };
@@ -246,6 +249,7 @@ export class Engine implements ListenerEngine {
     this.#tickedAtMs = nowMs;
     this.sockets.collectBridged?.();
     this.#parts.deadlines.sweep(nowMs);
+    this.#suspended.abort();
     this.#parts.unread.sweep();
     this.#parts.retryBudget.tick(nowMs);
     this.#parts.settings.meters?.tick(nowMs);

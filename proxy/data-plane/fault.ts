@@ -116,6 +116,7 @@ export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loo
     recordEnd: (upstream, facts) => router.recordEnd(upstream, facts),
     existingAppOf: (route) => router.existingAppOf(route),
     settingsOf: (host) => router.settingsOf(host),
+    suspensionSerial: () => router.suspensionSerial(),
     appOf: (host) => router.appOf(host),
     broadRouteOf: (host) => router.broadRouteOf(host),
     serviceOf: (host) => router.serviceOf(host),

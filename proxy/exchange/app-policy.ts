@@ -27,6 +27,7 @@ import { PROXY_ERRORS } from "./errors.ts";
 import type { Filter, FilterDefinition, FilterThread } from "./filter.ts";
 import { longRowOf } from "#model/settings/long-settings.ts";
 import { DENY_LISTS, guardedRulesOf } from "#model/rows/route-guards.ts";
+import { SUSPENDED_RULE } from "#model/rows/suspensions.ts";
 
 /**
  * Reads a timeout of at least 100 ms. Deadlines are checked only that often, and a smaller value
@@ -310,6 +311,7 @@ export class AppPolicies implements FilterThread {
 }
 
 function denialOf(brokenRules: readonly string[]): ProxyError | null {
+  if (brokenRules.includes(SUSPENDED_RULE)) return PROXY_ERRORS.APP_SUSPENDED;
   if (brokenRules.includes(OUTDATED_RULE)) return PROXY_ERRORS.PROXY_SHUTDOWN;
   return brokenRules.length > 0 ? PROXY_ERRORS.ACCESS_RULE_INVALID : null;
 }

@@ -10,6 +10,7 @@ import type { EngineObserver } from "./types.ts";
 import type { ForwardingOptions } from "./engine-limits.ts";
 import type { RequestMeters } from "../usage/request-meter.ts";
 import type { Waker } from "../upstream/types.ts";
+import type { AttemptFailure } from "./attempts/attempt-failures.ts";
 import { AppPolicies, type PolicySources } from "./app-policy.ts";
 import { ClientCharges } from "./client-charges.ts";
 import { AuthSessions } from "../upstream/auth-sessions.ts";
@@ -54,7 +55,17 @@ export interface ConnectionOfEngine extends DeadlineEntry {
   drain(): void;
   /** Closes an idle connection if `matches` accepts the first or the last route of its latest request. */
   closeIfUsedFor?(matches: (route: string) => boolean): void;
+  /** Returns the exchanges of a client's connection. */
+  exchanges?(): readonly OpenExchange[];
   destroy(): void;
+}
+
+/** The part of an `Exchange` through which the engine can fail its request. */
+export interface OpenExchange {
+  readonly phase: string;
+  readonly appId: string;
+  readonly record: { readonly route: string; readonly hostRoute: string; readonly isTcp: boolean };
+  failAttempt(failure: AttemptFailure): void;
 }
 
 /** There is one instance per data-plane thread. */

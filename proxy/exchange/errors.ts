@@ -23,6 +23,7 @@ type EngineErrorCode =
   | "UPSTREAM_STALLED"
   | "ACCESS_RULE_INVALID"
   | "APP_SETTINGS_MISSING"
+  | "APP_SUSPENDED"
   | "TCP_DENIED"
   | "PROXY_LOOP"
   | "PROXY_TRANSFORM"
@@ -184,6 +185,12 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   APP_SETTINGS_MISSING: {
     status: 403,
     meaning: "The edge requires each app's settings, and has not received any for this app.",
+    effect: KEEPS,
+    isRetryable: false,
+  },
+  APP_SUSPENDED: {
+    status: 403,
+    meaning: "The platform has suspended the app.",
     effect: KEEPS,
     isRetryable: false,
   },

@@ -206,6 +206,10 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     }
   }
 
+  exchanges(): Exchange[] {
+    return this.#exchange === null ? [] : [this.#exchange];
+  }
+
   closeIfUsedFor(matches: (route: string) => boolean): void {
     if (this.#requestCount > 0 && [this.#lastHost, this.#lastRoute].some(matches)) this.#linger();
   }

@@ -9,6 +9,7 @@ import { Deadlines } from "../sockets/core/deadlines.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ConnectionRate } from "../exchange/core/connection-rate.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
+import type { Exchange } from "../exchange/exchange.ts";
 import type { Window } from "../http/types.ts";
 import type { ClientFacts, ListenerShare } from "../exchange/listener-share.ts";
 import { ReadTarget } from "../sockets/read-buffers.ts";
@@ -117,6 +118,12 @@ export class ClientSession
     if (isIdle && !keepsIdle && this.#schedule === null) this.leave();
     else this.#retire();
     if (this.#schedule?.isHolding !== false) this.#drainStreams();
+  }
+
+  exchanges(): Exchange[] {
+    const all: Exchange[] = [];
+    this.#streams.each((stream) => all.push(...stream.exchanges()));
+    return all;
   }
 
   destroy(): void {

@@ -132,6 +132,10 @@ export class ClientStream
     this.#exchange?.drain();
   }
 
+  exchanges(): Exchange[] {
+    return this.#exchange === null ? [] : [this.#exchange];
+  }
+
   /** Aborts the response to free its memory. This may be called while the exchange is writing. */
   dropResponse(): void {
     const { session, share } = this.#connection;

@@ -14,6 +14,7 @@
  */
 import type { ConnectionRate } from "../exchange/core/connection-rate.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
+import type { Exchange } from "../exchange/exchange.ts";
 import { clientFacts, type ListenerShare } from "../exchange/listener-share.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import { GoAwaySchedule, QUIET_MS } from "../http2/core/goaway-schedule.ts";
@@ -126,6 +127,10 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     if (isIdle && !keepsIdle && this.#schedule === null && this.session.isChromium) this.leave();
     else this.#retire();
     this.session.drain();
+  }
+
+  exchanges(): Exchange[] {
+    return this.session.exchanges();
   }
 
   destroy(): void {

@@ -20,6 +20,7 @@ import {
   VALUE_START,
 } from "../http/core/header-lines.ts";
 import { Backlog, UNREAD_UNIT_BYTES } from "../exchange/core/unread-responses.ts";
+import type { Exchange } from "../exchange/exchange.ts";
 import { ClientStream, type StreamConnection } from "../http2/client-stream.ts";
 import { type FieldSection, isConnectionSpecific } from "../http2/core/field-lines.ts";
 import { BUDGETS, FrameBudget } from "../http2/core/frame-budget.ts";
@@ -152,6 +153,10 @@ export class Http3Session implements StreamSession {
 
   drain(): void {
     for (const { request } of this.#streams.values()) request?.drain();
+  }
+
+  exchanges(): Exchange[] {
+    return [...this.#streams.values()].flatMap(({ request }) => request?.exchanges() ?? []);
   }
 
   /** Ends all requests after the connection has closed. */

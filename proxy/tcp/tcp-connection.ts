@@ -211,6 +211,10 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
     // The protocol is unknown, so the connection continues until the drain times out.
   }
 
+  exchanges(): Exchange[] {
+    return [this.#exchange];
+  }
+
   destroy(): void {
     this.#state = "closing";
     if (this.#isSocketClosed) this.#finishSoon();

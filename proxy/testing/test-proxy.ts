@@ -163,6 +163,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       settingsOf: () => null,
       serviceOf: () => "",
       appOf: (host) => host,
+      suspensionSerial: () => 0,
       existingAppOf: (host) => host,
       broadRouteOf: () => null,
       isGone: () => false,

@@ -301,6 +301,10 @@ export class TableRouter implements Router {
     return this.#table.settingsOf(host);
   }
 
+  suspensionSerial(): number {
+    return this.#table.suspensionSerial();
+  }
+
   appOf(host: string): string {
     return this.#table.appOf(host);
   }

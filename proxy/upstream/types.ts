@@ -193,6 +193,8 @@ export interface Router {
    * they change.
    */
   settingsOf(host: string): StoredSettings | null;
+  /** Returns a number that changes whenever an app is suspended. */
+  suspensionSerial(): number;
   /**
    * Reports that a TCP connect failed before any byte was sent. `code` is the system's error code,
    * such as `ECONNREFUSED`, or `ETIMEDOUT`. The edge should avoid the machine immediately.

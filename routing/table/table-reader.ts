@@ -385,6 +385,14 @@ export class TableReader implements PickContext {
     return settings;
   }
 
+  /** Returns a number that changes whenever an app is suspended. */
+  suspensionSerial(): number {
+    this.#begin();
+    const serial = loadAcquire(this.memory.words, ROOT.suspensionSerial);
+    this.#epochs.advance(this.#reader);
+    return serial;
+  }
+
   /** Returns all candidates for `host`, nearest first, with their current load and health. */
   candidates(host: string, nowMs: number, limit = Infinity): CandidateView[] {
     const views: CandidateView[] = [];

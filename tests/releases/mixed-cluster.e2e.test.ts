@@ -63,6 +63,25 @@ describe("in two regions", () => {
     }
   });
 
+  test("an edge of the previous release denies a suspended app, also after its admin publishes the app again", async () => {
+    const [earlier, neighbour] = [cluster.host("earlier"), cluster.host("neighbour")];
+    await earlier.publish("debtor.test", await cluster.startMachine("debtor"));
+    await cluster.host("current").routes("debtor.test", "debtor");
+    const suspension = await neighbour.api("POST", "/v1/apps/debtor/suspend");
+    expect(JSON.parse(suspension.text)).toMatchObject({ changed: true });
+    expect((await earlier.request("debtor.test")).status).toBe(403);
+    await earlier.put("/v1/apps/debtor", { name: "Debtor", settings: {} });
+    await until("the other region reports the suspension", async () => {
+      const { headers } = await cluster.host("current").request("debtor.test");
+      return headers["patina-error"] === "APP_SUSPENDED";
+    });
+    const sql = "SELECT id FROM apps WHERE id GLOB '*/@suspended/*'";
+    expect((await earlier.api("POST", "/v1/queries", sql)).text).toContain("debtor");
+    await neighbour.api("POST", "/v1/apps/debtor/resume");
+    for (const edge of [earlier, cluster.host("current")])
+      await edge.routes("debtor.test", "debtor");
+  });
+
   test("a rule that SQL removes on an edge of the previous release opens its app, and this version reports it", async () => {
     const [earlier, neighbour] = [cluster.host("earlier"), cluster.host("neighbour")];
     const machine = await cluster.startMachine("office");

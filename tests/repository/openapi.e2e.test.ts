@@ -192,7 +192,14 @@ async function publishObjects(): Promise<object> {
     await call(`GET /v1/${kind}/{${id}}`);
     expect((await call(`GET /v1/${kind}?limit=5`))[kind]).not.toEqual([]);
   }
+  await call("POST /v1/drains?timeout=30s", { machines: ["shop-1"] });
   await call("POST /v1/machines/{shop-1}/uncordon");
+  await call("POST /v1/hosts/{edge}/drain?confirm=true&timeout=30s");
+  await call("POST /v1/hosts/{edge}/resume");
+  await call("POST /v1/apps/{shop}/suspend?timeout=30s");
+  await call("GET /v1/apps/{shop}/suspension");
+  await call("POST /v1/apps/{shop}/resume");
+  await call("POST /v1/apps/{shop}/remove?dry_run=true");
   await (
     await open("POST /v1/apps/{shop}/deploy?timeout=60s", { to: address })
   ).readUntil("result");

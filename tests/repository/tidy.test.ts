@@ -544,6 +544,7 @@ const CONTROL_ORDER: readonly string[] = [
   "hosts",
   "autostart",
   "deploys",
+  "lifecycle",
   "sources",
   "assembly",
 ];

@@ -58,10 +58,11 @@ export async function list(options: AppsOptions): Promise<void> {
 }
 
 export async function show(id: string, options: AppsOptions): Promise<void> {
-  const app = await callJson<App>(apiTarget(options), {
-    method: "GET",
-    path: objectPath("apps", id),
-  });
+  const api = apiTarget(options);
+  const path = objectPath("apps", id);
+  const state = await getIfExists<{ suspended: boolean }>(api, `${path}/suspension`);
+  if (state?.suspended === true) remark(`${id} is suspended; "patina apps resume ${id}" ends that`);
+  const app = await callJson<App>(api, { method: "GET", path });
   if (options.json === true) return printJson(app);
   const settings = Object.entries(app.settings ?? {}).map(([name, value]) => [
     name,

@@ -12,7 +12,6 @@ import {
   objectPath,
   removeObjects,
   requireSupported,
-  writeEach,
   type WriteResponse,
 } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
@@ -114,39 +113,67 @@ export function uncordon(ids: readonly string[], options: ObjectOptions): Promis
   return actOnObjects({ kind: "machines", name: "uncordon", texts }, ids, options);
 }
 
-export function drain(
-  ids: readonly string[],
+/** Drains the machines concurrently, so that one that fails or is slow does not keep the others in service. */
+export async function drain(
+  given: readonly string[],
   options: ObjectOptions & { readonly timeout: string },
 ): Promise<void> {
-  return writeEach(ids, options, async (api, id) => {
-    await warnIfLast(api, id);
-    const path = `${objectPath("machines", id)}/drain?timeout=${encodeURIComponent(options.timeout)}`;
-    const answer = await callApi(api, { method: "POST", path, isLong: true });
-    if (answer.status === 504) {
-      const { error = "" } = JSON.parse(await answer.text()) as DrainResponse;
-      throw new PatinaError("DRAIN_TIMEOUT", visibleText(error));
+  const api = apiTarget(options);
+  const ids = [...new Set(given)];
+  for (const id of ids) await warnIfLast(api, id, ids);
+  const results: object[] = [];
+  const errors: PatinaError[] = [];
+  const drainAndReport = async (index: number, id: string): Promise<void> => {
+    try {
+      const { response, text } = await drainOne(api, id, options.timeout);
+      results[index] = { id, ...response };
+      if (options.json !== true) print(`${id}: ${text}`);
+    } catch (error) {
+      if (!(error instanceof PatinaError)) throw error;
+      errors.push(error);
+      results[index] = { id, error: error.message, code: error.code };
+      if (options.json !== true && ids.length > 1) print(`${id}: not drained: ${error.message}`);
     }
-    const response = JSON.parse(await requireSupported(answer)) as DrainResponse;
-    const down = response.edges.filter(({ state }) => state === "down");
-    remark(down.map(({ node }) => `warning: edge ${node} is down or unreachable, and was skipped`));
-    const count = response.edges.length - down.length;
-    return { response, text: `drained on ${count} ${count === 1 ? "edge" : "edges"}` };
-  });
+  };
+  const queue = ids.entries();
+  const work = async (): Promise<void> => {
+    for (const [index, id] of queue) await drainAndReport(index, id);
+  };
+  await Promise.all(Array.from({ length: DRAINS_MAX }, work));
+  if (options.json === true) printJson({ results });
+  const [first] = errors;
+  if (first === undefined) return;
+  if (ids.length === 1) throw first;
+  throw new PatinaError(first.code, `${errors.length} of ${ids.length} machines are not drained`);
 }
 
 export function rm(ids: readonly string[], options: ObjectOptions): Promise<void> {
   return removeObjects("machines", ids, options);
 }
 
+async function drainOne(api: ApiOptions, id: string, timeout: string) {
+  const path = `${objectPath("machines", id)}/drain?timeout=${encodeURIComponent(timeout)}`;
+  const answer = await callApi(api, { method: "POST", path, isLong: true });
+  if (answer.status === 504) {
+    const { error = "" } = JSON.parse(await answer.text()) as DrainResponse;
+    throw new PatinaError("DRAIN_TIMEOUT", visibleText(error));
+  }
+  const response = JSON.parse(await requireSupported(answer)) as DrainResponse;
+  const down = response.edges.filter(({ state }) => state === "down");
+  remark(down.map(({ node }) => `warning: edge ${node} is down or unreachable, and was skipped`));
+  const count = response.edges.length - down.length;
+  return { response, text: `drained on ${count} ${count === 1 ? "edge" : "edges"}` };
+}
+
 /** Warns before the drain, so that the operator can interrupt it and uncordon the machine. */
-async function warnIfLast(api: ApiOptions, id: string): Promise<void> {
+async function warnIfLast(api: ApiOptions, id: string, drained: readonly string[]): Promise<void> {
   const response = await callApi(api, { method: "GET", path: objectPath("machines", id) });
   const text = await response.text();
   // The drain reports the error.
   if (response.status !== 200) return;
   const machine = JSON.parse(text) as Machine;
   const others = (await listObjects<Machine>(api, "machines", { app: machine.app })).filter(
-    (one) => one.id !== id,
+    (one) => !drained.includes(one.id),
   );
   const last = machine.services.find(
     ({ name }) => isServing(machine, name) && !others.some((one) => isServing(one, name)),
@@ -179,3 +206,6 @@ function checksText({ checks }: Machine): string {
 function printSection(heading: readonly string[], rows: readonly (readonly string[])[]): void {
   if (rows.length > 0) print(["", ...fitColumns([heading, ...rows])]);
 }
+
+/** Number of concurrent drains, which is the API's limit for an app token. */
+const DRAINS_MAX = 32;

@@ -1,4 +1,5 @@
 /** `patina routes` and `patina explain`: show the contents of an edge's routing table. */
+import { describeBrokenRule } from "#model/rows/suspensions.ts";
 import type { SettingProblem } from "#model/settings/settings-schema.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { placeText } from "#model/rows/service-via.ts";
@@ -237,7 +238,7 @@ function printSettings(explained: Explained): void {
     );
   }
   for (const name of brokenRules) {
-    print(`All requests are denied, because this edge cannot apply the access rule ${name}.`);
+    print(`All requests are denied, because ${describeBrokenRule(name)}.`);
   }
   const rows = [
     ...settings.map(({ name, value, from }) => [

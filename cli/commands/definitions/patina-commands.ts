@@ -1,4 +1,5 @@
 /** Defines the commands that are specific to Patina. Each imports its implementation on demand. */
+import { addAppLifecycleCommands } from "./lifecycle-commands.ts";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { GlobalOptions } from "../client/targets.ts";
 import { addTakeOverCommand } from "./object-commands.ts";
@@ -258,7 +259,7 @@ function addAppCommands(patina: Command): void {
     (await load()).list(command.optsWithGlobals());
   const apps = patina
     .command("apps")
-    .description("list apps, and show or change their settings")
+    .description("list, change, suspend and remove apps")
     .option("--json", "print the result as JSON")
     .option("--token <token>", "bearer token for the replica's API")
     .action(list);
@@ -271,6 +272,7 @@ function addAppCommands(patina: Command): void {
       (await load()).show(app, command.optsWithGlobals()),
     );
   addTakeOverCommand(apps, "apps");
+  addAppLifecycleCommands(apps);
   const changes = [
     [
       "set",

@@ -1,4 +1,5 @@
 /** Defines the commands for getting started: `proxy`, `init`, `join`, `join-token` and `hosts`. */
+import { addHostDrainCommands } from "./lifecycle-commands.ts";
 import { type Command, Option } from "commander";
 import type { InitOptions } from "../cluster/init.ts";
 
@@ -146,12 +147,11 @@ function addTokenCommands(patina: Command): void {
 
 function addHostCommands(patina: Command): void {
   const load = () => import("../cluster/hosts.ts");
-  const hosts = patina
-    .command("hosts")
-    .description("list or remove joined hosts (on a host that issues certificates)");
+  const hosts = patina.command("hosts").description("list, drain and remove hosts");
+  addHostDrainCommands(hosts);
   hosts
     .command("list")
-    .description("list the hosts that have joined")
+    .description("list the hosts that have joined (on a host that issues certificates)")
     .option("--json", "print the result as JSON")
     .action(async (_options, command: Command) => (await load()).list(command.optsWithGlobals()));
   hosts

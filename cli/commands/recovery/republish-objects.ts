@@ -14,6 +14,10 @@ type Check = SavedObjects["checks"][number]["check"];
 
 /** Throws `API_REFUSED` if an object is rejected. */
 export async function republishObjects(saved: SavedObjects, api: ApiOptions): Promise<void> {
+  for (const app of saved.suspended ?? []) {
+    await send(api, { method: "POST", path: `/v1/apps/${encodeURIComponent(app)}/suspend` });
+    print(`suspended ${visibleText(app)}`);
+  }
   print(`published ${await publishGrants(saved, api)} of ${saved.grants.length} grants`);
   if (saved.approvals.length > 0)
     print(

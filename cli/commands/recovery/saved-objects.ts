@@ -9,6 +9,8 @@ import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX, grantKeyOf, parseGrant } from "#model/rows/grants.ts";
+import { idToGuard } from "#model/rows/route-guards.ts";
+import { suspensionRowId } from "#model/rows/suspensions.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { usageError } from "../../errors.ts";
 import { CERTIFICATES_TABLE, parseRecord } from "#proxy/certificates/records.ts";
@@ -34,6 +36,7 @@ const names = z.array(name).readonly();
 const check = z.looseObject({ service: name, name });
 const savedObjects = z.strictObject({
   format: z.literal(1),
+  suspended: names.optional(),
   grants: z
     .array(z.strictObject({ kind: z.enum(["host", "pool"]), name, apps: names, networks: names }))
     .default([]),
@@ -50,7 +53,9 @@ export type SavedObjects = z.infer<typeof savedObjects>;
 export function saveObjects(path: string, generation: number): string | null {
   if (!existsSync(path)) return null;
   enableCorrosionDialect(sqlDeadlinePath());
+  const suspended = readList(path, "suspensions", readSuspendedApps);
   const lists = {
+    ...(suspended.length > 0 && { suspended }),
     grants: readList(path, "grants", readGrants),
     approvals: readList(path, "records of approvals", readApprovals),
     certificates: readList(path, "certificates", readCertificates),
@@ -100,6 +105,12 @@ function readList<Entry>(
   } finally {
     database?.close();
   }
+}
+
+function readSuspendedApps(database: Database.Database): string[] {
+  const sql = withNamesInFile(database, "SELECT id FROM patina_apps WHERE id GLOB ?");
+  const ids = database.prepare<[string], string>(sql).pluck().all(suspensionRowId("*", "*"));
+  return [...new Set(ids.flatMap((id) => idToGuard(id)?.appId ?? []))];
 }
 
 function readGrants(database: Database.Database): SavedObjects["grants"] {

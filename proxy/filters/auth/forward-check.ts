@@ -126,10 +126,10 @@ export function decisionOf(
 function decisionOfFailure(result: Extract<SubrequestResult, { failure: string }>): Decision {
   const { status = 0, headers = [] } = result.errorResponse ?? {};
   const error = REJECTION_BY_STATUS[status];
-  // An invalid rule and missing settings also give 403, but no client has caused them.
+  // An invalid rule, missing settings and a suspension also give 403, but no client has caused them.
   if (
     error === undefined ||
-    ["ACCESS_RULE_INVALID", "APP_SETTINGS_MISSING"].includes(result.failure)
+    ["ACCESS_RULE_INVALID", "APP_SETTINGS_MISSING", "APP_SUSPENDED"].includes(result.failure)
   )
     return unavailable(result.failure);
   const lines = linesOf(headers.filter(([name]) => REJECTION_HEADERS.includes(name)));

@@ -62,6 +62,11 @@ export function settingFields(before: string, after: string): Field[] {
     }));
 }
 
+/** Describes a change to the `settings` column of a suspension's row. */
+export function suspensionFields(before: string, after: string): Field[] {
+  return fieldOf("suspended", String(before !== ""), String(after !== ""));
+}
+
 /** Lists the ranges that left and entered one row of the block list. */
 export function blockListFields(before: string, after: string): Field[] {
   const old = new Set(rangesOfColumn(before));

@@ -4,7 +4,7 @@
  * Rows are collected until their batch has been applied, because a service or check does not name its
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
-import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#model/rows/cordon.ts";
+import { CORDON_CHECK, isCordonCheck } from "#model/rows/cordon.ts";
 import type { RuleLoss } from "#model/rows/lost-rules.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#model/settings/long-settings.ts";
 import { appOfRow, parseAppRowId } from "#model/rows/app-rows.ts";
@@ -23,6 +23,7 @@ import {
   isChanged,
   labelFields,
   settingFields,
+  suspensionFields,
   type Field,
   type RowStates,
 } from "./change-fields.ts";
@@ -89,8 +90,8 @@ export class ChangeRecorder {
 
   rowChanged(change: RowChange, before: ImageRow | null): void {
     if (this.#pending === null || change.table === "nodes") return;
-    const [, service, name] = change.key;
-    if (service === TOKEN_CORDON_CHECK.service && name === TOKEN_CORDON_CHECK.name) return;
+    const [, service = "", name = ""] = change.key.map(String);
+    if (service !== CORDON_CHECK.service && isCordonCheck({ service, name })) return;
     if (before === null && isImported(change) && !this.#admitNewRow(change)) return;
     const after = imageOf(change);
     // A region's spare capacity follows its load, so only its arrival and departure are recorded.
@@ -272,6 +273,8 @@ export class ChangeRecorder {
         return batch.has(`apps ${row.appId}`) ? null : changed(row.appId, row.appId, settingFields);
       case "blockList":
         return changed("", "block list", blockListFields);
+      case "suspension":
+        return changed(row.guard.appId, row.guard.appId, suspensionFields);
       case "grant": {
         const [title, compare] = GRANT_ENTRIES[row.key.kind];
         return changed("", `${title} ${row.key.name}`, compare);

@@ -12,6 +12,7 @@ import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { guardColumn, guardedRulesOf } from "#model/rows/route-guards.ts";
 import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
+import { SUSPENSION_COLUMN } from "#model/rows/suspensions.ts";
 import type { Watermark } from "#replica/types.ts";
 import { TableMemory } from "#routing/table/memory/table-memory.ts";
 import { PreviousTable } from "#routing/table/previous-table.ts";
@@ -106,6 +107,7 @@ export class SaveFollower {
     const { table } = builder;
     const apps = new Set<string>();
     const hostnames: RowChange[] = [];
+    const suspensions: RowChange[] = [];
     for (const [name, id, digest] of rows) {
       const row = table.row({ table: name, key: [id] });
       if (digestOf(row) === digest) continue;
@@ -117,6 +119,9 @@ export class SaveFollower {
         const parsed = parseAppRowId(id);
         if ("appId" in parsed) apps.add(parsed.appId);
         else if (parsed.kind === "guard") apps.add(parsed.guard.appId);
+        else if (parsed.kind === "suspension" && row === null) {
+          suspensions.push(changeOf(name, [id], { id, settings: SUSPENSION_COLUMN }));
+        }
       }
     }
     const settings = [...apps].map((id) => {
@@ -125,8 +130,8 @@ export class SaveFollower {
       const rules = new Set([OUTDATED_RULE, ...guardedRulesOf(row?.["settings"])]);
       return changeOf("apps", [id], { ...row, id, settings: guardColumn([...rules]) });
     });
-    if (apps.size === 0 && isComplete) return;
-    builder.applyCopied([...settings, ...hostnames], 0);
+    if (apps.size + suspensions.length === 0 && isComplete) return;
+    builder.applyCopied([...suspensions, ...settings, ...hostnames], 0);
     onOutdated({ isAny: !isComplete });
     const text =
       "this process cannot follow the saved routing table, so it closes the connections of apps whose" +

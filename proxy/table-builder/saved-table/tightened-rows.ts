@@ -110,6 +110,7 @@ export class TightenedRows {
         );
       }
       case "blockList":
+      case "suspension":
         return after !== "";
       case "grant":
       case "approval":

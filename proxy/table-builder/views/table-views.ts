@@ -1,4 +1,5 @@
 /** Responds to the dashboard's queries about the routing table. The results are plain data. */
+import { describeBrokenRule } from "#model/rows/suspensions.ts";
 import { firstIds } from "#base/text/first-ids.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
@@ -133,9 +134,7 @@ function settingsOf({ table, defaults, requiresSettings }: ViewContext, app: str
     ...(requiresSettings === true && lacksSettings(table, app)
       ? ["All requests are denied, because this edge has not received the app's settings."]
       : []),
-    ...brokenRules.map(
-      (name) => `All requests are denied, because this edge cannot apply the access rule ${name}.`,
-    ),
+    ...brokenRules.map((name) => `All requests are denied, because ${describeBrokenRule(name)}.`),
     ...problems.map(({ name }) =>
       name === "" ? "The settings are not a valid object." : `The setting ${name} is not valid.`,
     ),

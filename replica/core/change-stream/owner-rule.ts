@@ -9,6 +9,7 @@ import { isProtected, protect } from "#model/settings/protected-settings.ts";
 import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { grantKeyOf, restrictedHostOf } from "#model/rows/grants.ts";
 import { idToGuard, isRuleRow } from "#model/rows/route-guards.ts";
+import { isSuspension } from "#model/rows/suspensions.ts";
 
 export type Row = NonNullable<RowChange["row"]>;
 export type Verdict = Pick<RowChange, "row" | "refusal">;
@@ -74,7 +75,7 @@ export function isRoutedKey({ table, key }: Pick<RowChange, "table" | "key">): b
 }
 
 /**
- * Whether any member may write a row, which is true for grants, the records of approvals and access rules,
+ * Whether any member may write a row, which is true for grants, suspensions, the records of approvals and access rules,
  * and the machines of restricted hosts. The routing table checks those machines against their grants instead.
  */
 export function hasNoSingleWriter({
@@ -83,6 +84,7 @@ export function hasNoSingleWriter({
   row,
 }: Pick<RowChange, "table" | "key" | "row">): boolean {
   const id = String(key[0]);
+  if (table === "apps" && isSuspension(idToGuard(id))) return true;
   if (table === "apps")
     return grantKeyOf(id) !== null || id.startsWith(APPROVAL_PREFIX) || isRuleRow(idToGuard(id));
   const host = table === "machines" || MACHINE_PARTS.includes(table) ? restrictedHostOf(id) : null;

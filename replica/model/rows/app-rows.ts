@@ -9,11 +9,12 @@ import { BLOCK_LIST_ROWS } from "./block-list.ts";
 import { grantKeyOf, type GrantKey } from "./grants.ts";
 import { idToGuard, type Guard } from "./route-guards.ts";
 import { SITE_PREFIX } from "./site-records.ts";
+import { isSuspension } from "./suspensions.ts";
 
 type AppRow =
   | { readonly kind: "app" | "longSettings"; readonly appId: string }
   | { readonly kind: "blockList" }
-  | { readonly kind: "guard"; readonly guard: Guard }
+  | { readonly kind: "guard" | "suspension"; readonly guard: Guard }
   | { readonly kind: "grant"; readonly key: GrantKey }
   | { readonly kind: "site" | "approval" | "deletion" }
   /** A hidden row of a later version, or one that only a routing table has. */
@@ -27,7 +28,7 @@ export function parseAppRowId(id: string): AppRow {
   if (id.startsWith(DELETION_PREFIX)) return { kind: "deletion" };
   if (id.startsWith(APPROVAL_PREFIX)) return { kind: "approval" };
   const guard = idToGuard(id);
-  if (guard !== null) return { kind: "guard", guard };
+  if (guard !== null) return { kind: isSuspension(guard) ? "suspension" : "guard", guard };
   const key = grantKeyOf(id);
   if (key !== null) return { kind: "grant", key };
   return { kind: BLOCK_LIST_ROWS.includes(id) ? "blockList" : "other" };

@@ -9,6 +9,8 @@
  * checks. Only the machine's owner can cordon it, because edges with the owner rule ignore checks
  * from other hosts.
  */
+import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
+
 export const CORDON_CHECK = { service: "", name: "patina/cordon" } as const;
 
 /**
@@ -17,8 +19,17 @@ export const CORDON_CHECK = { service: "", name: "patina/cordon" } as const;
  */
 export const TOKEN_CORDON_CHECK = { service: "@label", name: CORDON_CHECK.name } as const;
 
-/** Returns whether a check is either of a cordon's rows. */
+/** Marks a cordon that only the drain of the machine's host holds, and that therefore ends with the drain. */
+export const DRAIN_CORDON_CHECK = { service: "@label", name: "patina/drain" } as const;
+
+/** Returns whether a check is a cordon or one of its marks. */
 export function isCordonCheck(check: { readonly service: string; readonly name: string }): boolean {
-  if (check.name !== CORDON_CHECK.name) return false;
-  return check.service === CORDON_CHECK.service || check.service === TOKEN_CORDON_CHECK.service;
+  return ROWS.some(({ service, name }) => check.name === name && check.service === service);
 }
+
+/** Returns the ID of the empty row of `apps` that a host has while it is drained. */
+export function hostDrainRowId(host: string): string {
+  return `${LONG_ROW_PREFIX}@drain/${host}`;
+}
+
+const ROWS = [CORDON_CHECK, TOKEN_CORDON_CHECK, DRAIN_CORDON_CHECK];

@@ -77,6 +77,8 @@ function subjectOf(table: string, id: string): string {
       return row.appId;
     case "guard":
       return row.guard.id === "" || isRuleRow(row.guard) ? row.guard.appId : row.guard.id;
+    case "suspension":
+      return row.guard.appId;
     case "blockList":
       return "@block";
     case "approval":

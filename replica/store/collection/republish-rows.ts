@@ -61,6 +61,7 @@ function parentTablesOf(row: SavedRow): string[] {
   const parsed = parseAppRowId(idOf(row));
   switch (parsed.kind) {
     case "app":
+    case "suspension":
       return [];
     case "guard":
       return [

@@ -179,7 +179,9 @@ export class EarlyObjects {
 export function earlyWriteOf(
   action: Exclude<ObjectAction, { kind: "sweepGuards" }>,
   conditions: WriteConditions | undefined,
-): EarlyObjectWrite {
+): EarlyObjectWrite | null {
+  // The API drains a host only when it has the cluster's rows.
+  if (action.kind === "drainHost") return null;
   if (action.kind === "cordon") return { ...action, conditions };
   if (action.kind === "takeOver") return { kind: action.objectKind, id: action.id, conditions };
   return { kind: "blockList", id: "", changes: [action.change], conditions };
@@ -239,6 +241,7 @@ function objectsOf({ table, pk }: RowName): (readonly [EarlyObjectWrite["kind"],
     case "blockList":
       return [["blockList", ""]];
     case "guard":
+    case "suspension":
     case "grant":
     case "approval":
     case "deletion":

@@ -10,7 +10,7 @@
 import type Database from "better-sqlite3";
 import { isAttributeRow, attributeRows, withAttributes } from "#model/rows/service-attributes.ts";
 import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#model/rows/block-list.ts";
-import { CORDON_CHECK, isCordonCheck, TOKEN_CORDON_CHECK } from "#model/rows/cordon.ts";
+import { CORDON_CHECK, isCordonCheck } from "#model/rows/cordon.ts";
 import {
   REGISTRATION_NODE_OFFSET,
   REGISTRATION_PREFIX,
@@ -31,6 +31,7 @@ import { isVersionRow, VERSION_ROW } from "#model/rows/machine-version.ts";
 import { joinVia } from "#model/rows/service-via.ts";
 import { BLOCKING_ROUTES, guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppClocks } from "./app-clocks.ts";
+import { Cordons } from "./cordons.ts";
 import { recordDeletion, resendDeletion } from "./deletion-records.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
@@ -189,6 +190,7 @@ export interface ListRequest {
 export class ObjectStore {
   readonly guards: GuardRows;
   readonly #rows: ObjectRows;
+  readonly #cordons: Cordons;
   readonly #definitions: CheckDefinitions;
   /** Null if per-column ownership checks are disabled. */
   readonly #owners: RowOwners | null;
@@ -201,6 +203,7 @@ export class ObjectStore {
   ) {
     this.#owners = owners;
     this.#rows = new ObjectRows(database, owners);
+    this.#cordons = new Cordons(this.#rows);
     this.#definitions = definitions;
     this.guards = new GuardRows(this.#rows, clocks);
   }
@@ -263,10 +266,11 @@ export class ObjectStore {
   /** Carries out an action. Returns false if the object does not exist. */
   act(action: Exclude<ObjectAction, { kind: "sweepGuards" }>, writer: ObjectWriter): boolean {
     if (action.kind === "blockList") return this.#changeBlockList(action.change, writer);
+    if (action.kind === "drainHost") return this.#cordons.setDrained(action.isDrained, writer);
     const { id } = action;
     const kind = action.kind === "cordon" ? "machines" : action.objectKind;
     if (this.#checkOwner(kind, id, writer) === null) return false;
-    if (action.kind === "cordon") return this.#setCordon(id, action.isCordoned, writer);
+    if (action.kind === "cordon") return this.#cordons.set(id, action.isCordoned, writer);
     const stored = this.get(kind, id) as StoredObject<typeof kind>;
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
     const row = { node_id: stored.nodeId };
@@ -436,34 +440,6 @@ export class ObjectStore {
     throw customerError("deleted", text);
   }
 
-  /** A customer's cordon becomes the operator's when the operator sets it too, but never the reverse. */
-  #setCordon(id: string, isCordoned: boolean, writer: ObjectWriter): true {
-    const key = [id, CORDON_CHECK.service, CORDON_CHECK.name];
-    const markKey = [id, TOKEN_CORDON_CHECK.service, TOKEN_CORDON_CHECK.name];
-    const put = (rowKey: string[], status: string) =>
-      this.#rows.put({
-        table: "checks",
-        key: rowKey,
-        values: { node_id: writer.nodeId, status },
-        writer,
-      });
-    const isOfCustomer = writer.ofCustomer !== undefined;
-    const isOfOperator =
-      this.#rows.read("checks", key) !== null && this.#rows.read("checks", markKey) === null;
-    if (isOfCustomer && isOfOperator) {
-      if (isCordoned) return true;
-      throw customerError(
-        "cordon",
-        `the operator has cordoned ${id}, so only an admin token can uncordon it`,
-      );
-    }
-    if (isCordoned) put(key, "critical");
-    else this.#rows.delete("checks", key);
-    if (isCordoned && isOfCustomer) put(markKey, "passing");
-    else this.#rows.delete("checks", markKey);
-    return true;
-  }
-
   /** A list that is not empty has all of its rows, so that they always have the same owner. */
   #changeBlockList(change: BlockListChange, writer: ObjectWriter): true {
     const before = BLOCK_LIST_ROWS.map((id) => {
@@ -539,6 +515,7 @@ export class ObjectStore {
     }
     const earlier = this.#rows.replaceParts("services", machine.id, services, writer);
     this.#rows.replaceParts("checks", machine.id, checks, writer);
+    if (present?.["node_id"] !== nodeId) this.#cordons.machineAdded(machine.id, writer);
     if (appIdOf(present) !== machine.appId) return;
     this.guards.addressesWritten(
       { kind: "machines", id: machine.id, appId: machine.appId },

@@ -9,6 +9,7 @@ import type Database from "better-sqlite3";
 import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX } from "#model/rows/grants.ts";
 import { RULE_ROWS_GLOB } from "#model/rows/route-guards.ts";
+import { suspensionRowId } from "#model/rows/suspensions.ts";
 import {
   GUARDED_COLUMNS,
   MACHINE_PARTS,
@@ -51,9 +52,11 @@ export function isOwnershipViolation({ message }: Error): boolean {
 
 function triggersOf(table: CrrTable): string[] {
   const { name, changeName, keys } = table;
-  // Grants and the records of approvals and access rules have no owner.
+  // Grants, suspensions and the records of approvals and access rules have no owner.
   const ownerless =
-    changeName === "apps" ? [`${GRANT_PREFIX}*`, `${APPROVAL_PREFIX}*`, RULE_ROWS_GLOB] : [];
+    changeName === "apps"
+      ? [`${GRANT_PREFIX}*`, `${APPROVAL_PREFIX}*`, suspensionRowId("*", "*"), RULE_ROWS_GLOB]
+      : [];
   const unlessOwnerless = (row: string): string =>
     ownerless.map((glob) => ` AND ${row}.id NOT GLOB '${glob}'`).join("");
   const refuse = (row: string, owner: string, verb: string): string =>

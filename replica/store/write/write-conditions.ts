@@ -40,6 +40,8 @@ export type CustomerCondition = "count" | "hostname" | "prefix" | "deleted" | "c
 export type ObjectAction =
   | { readonly kind: "blockList"; readonly change: BlockListChange }
   | { readonly kind: "sweepGuards" }
+  /** Repeat it while the result has `existed`, which means that more machines may remain. */
+  | { readonly kind: "drainHost"; readonly isDrained: boolean }
   | { readonly kind: "cordon"; readonly id: string; readonly isCordoned: boolean }
   | { readonly kind: "takeOver"; readonly objectKind: "apps" | "hostnames"; readonly id: string };
 

@@ -62,6 +62,8 @@ export const ROOT = {
   madeFor: 147,
   /** Serial number of the most recently written settings record. */
   settingsSerial: 148,
+  /** The value of `settingsSerial` when an app was last suspended. */
+  suspensionSerial: 164,
   /** Start of two consecutive `STREAM` records. */
   streams: 150,
   /** Index of services by IP address. See `routing/directory/address-index.ts`. */

@@ -10,6 +10,7 @@ import {
   idToGuard,
   missingRules,
 } from "#model/rows/route-guards.ts";
+import { isSuspension, SUSPENDED_RULE, suspendedColumn } from "#model/rows/suspensions.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { GuardCounts, type StoredColumn } from "./app-guards.ts";
 import type { AppRow } from "../table-rows.ts";
@@ -268,6 +269,9 @@ export class Apps {
         const app = this.need(appId);
         this.#publish(app, this.row(app).settings, rules);
         this.touch(app);
+        const { words } = this.#memory;
+        if (isSuspension(guard) && after.column !== "")
+          Atomics.store(words, ROOT.suspensionSerial, words[ROOT.settingsSerial] as number);
       });
     } catch (error) {
       guards.add(appId, before, 1);
@@ -290,7 +294,9 @@ export class Apps {
   #publish(app: number, column: string, requiredRules: readonly string[]): void {
     const at = this.needDetails(app) + APP_DETAILS.settings;
     const missing = missingRules(requiredRules, column);
-    const record = writeSettings(this.#memory, missing.length > 0 ? guardColumn(missing) : column);
+    const guarded = missing.length > 0 ? guardColumn(missing) : column;
+    const isSuspended = requiredRules.includes(SUSPENDED_RULE);
+    const record = writeSettings(this.#memory, isSuspended ? suspendedColumn(column) : guarded);
     freeSettings(this.#memory, Atomics.exchange(this.#memory.words, at, record));
   }
 
@@ -349,6 +355,8 @@ export class Apps {
 
 /** Counts another region's guard like a regional one, so that it applies to the app's regional row too. */
 function counted(guard: Guard, stored: StoredColumn): StoredColumn {
+  if (isSuspension(guard) && stored.column !== "")
+    return { column: guardColumn([SUSPENDED_RULE]), isRegional: true };
   return guard.kind === "regions" ? { ...stored, isRegional: true } : stored;
 }
 

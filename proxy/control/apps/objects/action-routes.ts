@@ -77,6 +77,11 @@ async function act(
   const { version, existed, warnings } = await backend.act(action, conditions);
   if (!existed) return sendJson(response, 404, { error: `${id} was not found in ${kind}` });
   response.setHeader(VERSION_HEADER, versionHeader(request, version));
+  if (name === "uncordon" && (await backend.get("machines", id))?.cordonedAtMs !== undefined) {
+    const text =
+      'the machine stays cordoned while its host is drained; "patina hosts resume" ends that';
+    return sendJson(response, 200, { version, warnings: [...(warnings ?? []), text] });
+  }
   if (timeoutMs === null) return sendJson(response, 200, { version, warnings });
   const { isDrained, edges } = await withTimeout(request, timeoutMs, (signal) =>
     backend.awaitEdges(id, signal),

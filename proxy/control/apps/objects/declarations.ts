@@ -1,8 +1,15 @@
-/** Declares the errors of draining a machine. */
+/** Declares the errors of deleting an app and of draining a machine. */
 import type { ServiceDeclarations } from "../../service-declarations.ts";
 
 export const OBJECTS_DECLARATIONS: ServiceDeclarations = {
   errors: {
+    APP_OFFLINE: {
+      meaning:
+        "deleting the app would end its maintenance or pause while it has hostnames or machines",
+      effect: "none",
+      retryable: false,
+      httpStatus: 409,
+    },
     DRAIN_TIMEOUT: {
       meaning:
         "the drain timed out before every edge had confirmed that its requests to the machine" +

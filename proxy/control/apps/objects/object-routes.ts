@@ -29,6 +29,7 @@ import { ReadPacer } from "../tokens/read-pacer.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { cacheEnabledByOption } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
+import { checkAppDeletion } from "./offline-apps.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
 import { failure, success, type Result } from "#base/result.ts";
@@ -250,7 +251,8 @@ function paceRead<Value>({ token }: ObjectRequest, read: () => Promise<Value>): 
 
 async function remove(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
   const conditions = await takeOverParameter(request, kind, id);
-  const { version, existed, warnings } = await request.backend.remove(kind, id, conditions);
+  const ofApp = kind === "apps" ? await checkAppDeletion(request.backend, id) : undefined;
+  const { version, existed, warnings = ofApp } = await request.backend.remove(kind, id, conditions);
   request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
   if (!existed) return notFound(request, kind, id);
   sendJson(request.response, 200, { version, warnings });

@@ -29,7 +29,7 @@ export function restrictToMachines(backend: ObjectBackend, uplink: MachineUplink
         ? await backend.remove(kind, id, ...rest)
         : await deny(),
     act: (action, ...rest) =>
-      action.kind === "cordon" || action.kind === "sweepGuards"
+      action.kind === "cordon" || action.kind === "drainHost" || action.kind === "sweepGuards"
         ? backend.act(action, ...rest)
         : deny(),
     awaitEdges: (...args) => uplink.drain(...args),

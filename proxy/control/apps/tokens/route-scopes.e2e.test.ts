@@ -20,6 +20,7 @@ const BOTH_SCOPES = [
   "GET /v1/apps/ID/detail",
   "GET /v1/apps/ID/handover",
   "GET /v1/apps/ID/machines after limit",
+  "GET /v1/apps/ID/suspension",
   "GET /v1/apps/ID/traffic",
   "GET /v1/certificates after app limit state",
   "GET /v1/certificates/ after app limit state",
@@ -74,6 +75,7 @@ const ALLOWED = {
     "POST /v1/apps/ID/deploy timeout",
     "POST /v1/apps/ID/purge timeout wait",
     "POST /v1/certificates/ID/renew",
+    "POST /v1/drains timeout",
     "POST /v1/machines/ID/cordon",
     "POST /v1/machines/ID/drain timeout",
     "POST /v1/machines/ID/uncordon",
@@ -84,6 +86,9 @@ const ALLOWED = {
 };
 /** Paths that only admin tokens can reach, and paths that do not exist. */
 const OTHER_PATHS = [
+  "/v1/apps/ID/remove",
+  "/v1/apps/ID/resume",
+  "/v1/apps/ID/suspend",
   "/v1/apps/ID/take-over",
   "/v1/certificates/-/reseal",
   "/v1/grants/approvals",
@@ -92,6 +97,8 @@ const OTHER_PATHS = [
   "/v1/grants/hosts/ID/requests",
   "/v1/grants/pools/ID",
   "/v1/hostnames/ID/take-over",
+  "/v1/hosts/ID/drain",
+  "/v1/hosts/ID/resume",
   "/v1/quarantine/ID/release",
   "/v1/tokens",
   "/v1/tokens/ID",

@@ -1,4 +1,5 @@
 /** Checks each step of a request in the order in which a client meets them, for `patina explain`. */
+import { describeBrokenRule, SUSPENDED_RULE } from "#model/rows/suspensions.ts";
 import { waitsForCertificate } from "#base/net/https-state.ts";
 import { redirectsToHttps } from "#base/net/public-names.ts";
 import { normaliseHost, splitHostPort } from "#base/net/host-port.ts";
@@ -146,8 +147,10 @@ function accessSteps(route: ExplainedRoute): Step[] {
   const broken = brokenRules.map((rule) =>
     failed(
       "access",
-      `this edge cannot apply the access rule ${rule}`,
-      `Publish the settings of ${destination} again, or upgrade this edge`,
+      describeBrokenRule(rule),
+      rule === SUSPENDED_RULE
+        ? `Run \`patina apps resume ${destination}\``
+        : `Publish the settings of ${destination} again, or upgrade this edge`,
     ),
   );
   // Each filter words its effect, which starts with a fixed verb.

@@ -84,6 +84,9 @@ export async function main(argv: readonly string[]): Promise<number> {
   try {
     // Commander's help command would ignore flags, and the names after the first one.
     const listsAll = argv.includes("--all");
+    // Commander would print Patina's version and exit with 0, after which a script stops the old process.
+    if (argv.includes("deploy") && argv.includes("--version"))
+      throw usageError("to set the new machine's version, use --to-version");
     const isRewritten = argv[2] === "help" && (listsAll || argv.length > 4);
     await program({ listsAll }).parseAsync(
       isRewritten ? [...argv.toSpliced(2, 1), "--help"] : [...argv],

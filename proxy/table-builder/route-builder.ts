@@ -5,6 +5,7 @@
  */
 import { fileURLToPath } from "node:url";
 import { raiseCondition } from "#model/conditions/conditions.ts";
+import { PortConflicts } from "#model/conditions/port-conflicts.ts";
 import { assert } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
@@ -137,6 +138,7 @@ export class RouteBuilder {
     const refusals = new RefusalLog(options);
     const lostRules = new LostRules(log, () => this.table);
     const cache = new PurgeOutbox();
+    const ports = new PortConflicts(log);
     this.table = new RoutingTable({
       standpoint: standpointOf(config.replica),
       ownNodeId: node,
@@ -155,7 +157,7 @@ export class RouteBuilder {
         this.#region?.rowChanged(change, stream);
         if (this.#isCopying) return;
         options.onRow?.(change, previous);
-        reportLostClaim(log, change, previous);
+        reportLostClaim(ports, change, previous);
         lostRules.rowChanged(change, previous);
         noteRow(beat, change, previous, stream);
         fault?.(change, "apply");

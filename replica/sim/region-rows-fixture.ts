@@ -88,6 +88,7 @@ export function summaryTransactions(region: string, output: SummaryOutput): read
     case "names":
       return [(store) => output.rows.flatMap((name) => nameWrites(store, owner, name))];
     case "claimed":
+    case "unclaimed":
     case "mixed":
       return [];
   }

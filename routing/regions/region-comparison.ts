@@ -43,6 +43,8 @@ interface ComparisonParts {
   readonly isSplit: () => boolean;
   /** Publishes a name's current row, or its deletion. */
   readonly publish: (name: NameKey) => void;
+  /** Receives a name that another region owns with a different row. */
+  readonly suspect: (name: NameKey) => void;
 }
 
 export type Comparison = Generator<GlobalQuery, void, GlobalPage>;
@@ -99,8 +101,8 @@ function publishedIds(
 function compareName(parts: ComparisonParts, name: NameKey, stored: TableRow["row"] | null): void {
   const [ours] = parts.names.rowsOfBoth(name);
   if (ours === null || isSameName(ours, stored)) return;
-  if (stored === null || (stored["node_id"] === ownerOf(parts.region) && !parts.isSplit()))
-    parts.publish(name);
+  if (stored !== null && stored["node_id"] !== ownerOf(parts.region)) parts.suspect(name);
+  else if (stored === null || !parts.isSplit()) parts.publish(name);
 }
 
 function* deleteRows(parts: ComparisonParts, table: PublishedTable): Comparison {

@@ -227,9 +227,22 @@ test("a hostname conflict with another region is reported once, and again only i
   expect(region.watch(20_000)).toEqual([]);
 
   region.name("shop.test", "ours", 1);
-  expect(region.watch(20_000)).toEqual([]);
+  expect(region.watch(20_000)).toEqual([{ kind: "unclaimed", name: "shop.test" }]);
   region.name("shop.test", "theirs", 1);
   expect(region.watch(20_000)).toEqual([claimed]);
+});
+
+test.each<[string, (region: Region) => void]>([
+  ["this region takes the other's definition", (region) => region.name("shop.test", "theirs")],
+  ["this region deletes the hostname", (region) => region.name("shop.test", null)],
+  ["another edge becomes the publisher", ({ summary }) => summary.setCurrent(false)],
+])("a conflict that precedes the edge's start is reported, and ends when %s", (_name, act) => {
+  const region = new Region({});
+  region.name("shop.test", "theirs", 1);
+  region.name("shop.test", "ours");
+  expect(region.watch(20_000)).toMatchObject([{ kind: "claimed" }]);
+  act(region);
+  expect(region.watch(20_000)).toContainEqual({ kind: "unclaimed", name: "shop.test" });
 });
 
 test("a region republishes its hostname as soon as another region releases that hostname", () => {

@@ -79,6 +79,8 @@ export type SummaryOutput =
   | { readonly kind: "names"; readonly rows: readonly NameRow[] }
   /** A conflict: another region owns this app or hostname and routes it differently. */
   | { readonly kind: "claimed"; readonly ours: NameRow; readonly theirs: TableRow["row"] }
+  /** The end of the conflicts of an app and a hostname with this name, or of this edge's duty to report them. */
+  | { readonly kind: "unclaimed"; readonly name: string }
   /** A misconfiguration: an edge in the regional cluster reports a different region. */
   | { readonly kind: "mixed"; readonly edge: RegionEdge };
 
@@ -111,7 +113,7 @@ export class RegionSummary {
   #checkRound: Iterator<[string, PendingCheck], undefined> | null = null;
   #nowMs = 0;
   /** Apps and hostnames that another region also claims and that have already been reported. */
-  readonly #claimed = new Set<string>();
+  readonly #claimed = new Map<string, NameKey>();
   /**
    * Edges on the other side of a network partition within the region, each with the time until
    * which its rows may be missing here.
@@ -251,10 +253,27 @@ export class RegionSummary {
     this.#capacity = new RegionCapacity(this.#options.table.region);
     this.#names.clear();
     this.#pendingChecks.clear();
+    for (const id of this.#claimed.keys()) this.#unclaim(id);
+  }
+
+  #unclaim(id: string): void {
+    const name = this.#claimed.get(id)?.key[0];
+    if (!this.#claimed.delete(id)) return;
+    const isClaimed = (["apps", "hostnames"] as const).some((table) =>
+      this.#claimed.has(idOfKey({ table, key: [String(name)] })),
+    );
+    if (!isClaimed) this.#outputs.push({ kind: "unclaimed", name: String(name) });
+  }
+
+  /** Schedules a check of a name that another region may own with a different row. */
+  #suspect(key: NameKey): void {
+    const check = { key, room: ROOM.none, isOurs: false, isRepublished: false };
+    this.#pendingChecks.getOrInsert(idOfKey(key), { ...check, sinceMs: null, corrections: 0 });
   }
 
   #startComparison(): void {
     this.#isComparisonDue = false;
+    for (const key of this.#claimed.values()) this.#suspect(key);
     const steps = compareRegion({
       region: this.#options.region,
       source: this.#options.table.region,
@@ -262,6 +281,7 @@ export class RegionSummary {
       capacity: this.#capacity,
       isSplit: () => this.#isSplit,
       publish: (name) => void this.#names.set(idOfKey(name), name),
+      suspect: (name) => this.#suspect(name),
     });
     const step = steps.next();
     this.#comparison = step.done ? null : { steps, query: step.value };
@@ -295,7 +315,7 @@ export class RegionSummary {
       const forMs = nowMs - check.sinceMs;
       const waitMs = backoffMs(check.corrections, { firstMs: RECHECK_MS, maxMs: RECHECK_MAX_MS });
       if (this.#matchesPublished(check)) {
-        this.#claimed.delete(id);
+        this.#unclaim(id);
         // After a correction, keep the entry and its backoff for a while, because a competing
         // publisher would respond after a similar delay.
         if (check.corrections === 0 || forMs > 2 * waitMs) this.#pendingChecks.delete(id);
@@ -330,7 +350,7 @@ export class RegionSummary {
     if (ours === null || theirs === null || !isTheirs) return void this.#names.set(id, key);
     this.#pendingChecks.delete(id);
     if (this.#claimed.has(id)) return;
-    this.#claimed.add(id);
+    this.#claimed.set(id, key);
     this.#outputs.push({ kind: "claimed", ours: { ...key, row: ours }, theirs });
   }
 

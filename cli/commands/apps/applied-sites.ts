@@ -2,8 +2,10 @@
  * Matches the backends of the sites that `patina apply` publishes with the host's existing machines, and plans
  * their handover in the same order as for a watched directory.
  */
+import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { type DeployEvent, PUBLISH_MAX } from "#proxy/control/deploys/operations.ts";
+import { settingsOf } from "#proxy/control/apps/objects/documents/service-use.ts";
+import type { DeployEvent, DeployRequest } from "#proxy/control/deploys/operations.ts";
 import { printDeclaration } from "#proxy/control/sources/declaration.ts";
 import type { FileObject } from "#proxy/control/sources/files/document-file.ts";
 import type { AppHandover } from "#proxy/control/deploys/handover-route.ts";
@@ -22,11 +24,15 @@ import {
 } from "#proxy/control/sources/sites/site-machines.ts";
 import { compareProtection } from "#proxy/filters/protection-changes.ts";
 import { APP_SETTINGS } from "#proxy/filters/settings.ts";
-import type { HostnameDocument, MachineDocument } from "#replica/store/write/objects.ts";
+import type {
+  AppDocument,
+  HostnameDocument,
+  MachineDocument,
+} from "#replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
-import { type DeployLimits, followDeploy, requestDeploy } from "./deploy.ts";
+import { requestDeploy } from "./deploy.ts";
 
 export interface AppliedSites {
   readonly objects: readonly FileObject[];
@@ -43,8 +49,21 @@ export interface Handover {
   /** The machines among `next` that have never been in service. */
   readonly added: readonly FileObject[];
   /** The hostnames that lead to another app's backends until the new machines serve. */
-  readonly moving: readonly FileObject[];
+  readonly moving: readonly Move[];
+  /** This host's machines of the apps from which the site takes hostnames. */
+  readonly former: readonly string[];
   readonly order: ChangeOrder;
+  /** The machines that must be healthy before anything is written, because the change may not be reversible. */
+  readonly probed: readonly FileObject[];
+  /** The declared settings that those probes need. */
+  readonly upstream: NonNullable<DeployRequest["probe"]>;
+}
+
+interface Move {
+  readonly hostname: FileObject;
+  /** The stored hostname, as the API returns it. */
+  readonly before: { readonly id: string; readonly app: string };
+  readonly isStricter: boolean;
 }
 
 export async function matchBackends(
@@ -86,7 +105,25 @@ export async function matchBackends(
       (moved.length > 0 || old.some((other) => serviceOf(other) === serviceOf(one)));
     const next = [...Map.groupBy(declared.filter(isChanged), serviceOf).values()];
     if (next.length === 0) continue;
-    const moving = moved.flatMap(({ hostname, isStricter }) => (isStricter ? [] : hostname));
+    const moving = moved.filter(({ isStricter }) => !isStricter);
+    const former = published.filter(
+      ({ id, appId }) => !used.has(id) && moved.some(({ before }) => before.app === appId),
+    );
+    const { order = "normal", owner } =
+      (await compareApps(api, objects, { from: app, to: app })) ?? {};
+    if (order === "evict" && old.length > 0 && owner !== node)
+      throw new PatinaError(
+        "API_REFUSED",
+        `the app ${app} belongs to ${owner}, so apply the file there first; nothing was written`,
+      );
+    const probedIds = new Set(
+      (order === "normal" && moved.length === 0 ? [] : next).flatMap((machines) => {
+        const fresh = machines.filter(({ id }) => !admitted.has(id));
+        return (fresh.length > 0 ? fresh : machines).map(({ id }) => id);
+      }),
+    );
+    const document = findApp(objects, app)?.declaration.document as AppDocument | undefined;
+    const { upstream_host, upstream_tls } = document ? settingsOf(document) : {};
     handovers.push({
       app,
       old: old.map(({ id }) => id),
@@ -96,41 +133,13 @@ export async function matchBackends(
         machineOf(object).some((one) => isChanged(one) && !admitted.has(one.id)),
       ),
       moving,
-      order: (await compareApps(api, objects, { from: app, to: app }))?.order ?? "normal",
+      former: former.map(({ id }) => id),
+      order,
+      probed: matched.filter((object) => machineOf(object).some(({ id }) => probedIds.has(id))),
+      upstream: { upstream_host, upstream_tls },
     });
   }
   return { objects: matched, handovers };
-}
-
-/**
- * Lets the host publish the new machines and hand over to them. Returns false if the caller must do so, because
- * the order is `switch` or the machines exceed the limit of a deploy.
- */
-export async function handOver(
-  api: ApiOptions,
-  handover: Handover,
-  limits: DeployLimits,
-): Promise<boolean> {
-  const { app, old, next, added, order } = handover;
-  if (order === "switch" || added.length > PUBLISH_MAX) return false;
-  const publish = added.map(({ body, declaration }) => ({
-    ...(body as object),
-    id: declaration.document.id,
-  }));
-  const kept = next.flat().filter((id) => !publish.some((one) => one.id === id));
-  const body = { publish, replace: [...old], ...(kept.length > 0 && { wait_for: kept }) };
-  await followDeploy(await requestDeploy(api, app, body, limits), remark);
-  return true;
-}
-
-/** Waits until one new machine of each service is in service. */
-export async function awaitReplacement(
-  api: ApiOptions,
-  { app, next }: Handover,
-  limits: DeployLimits,
-): Promise<void> {
-  for (const ids of next)
-    await followDeploy(await requestDeploy(api, app, { wait_for: [...ids] }, limits), remark);
 }
 
 /** Warns about failing backends that replace none. They are no error, because a site can precede its backend. */
@@ -159,15 +168,16 @@ async function findMoves(
   objects: readonly FileObject[],
   apps: Readonly<Record<"from" | "to", ReadonlySet<string>>>,
 ) {
-  const moves = new Map<string, { hostname: FileObject; isStricter: boolean }[]>();
+  const moves = new Map<string, Move[]>();
   for (const hostname of apps.from.size > 0 ? objects : []) {
     const { id, appId: to } = hostname.declaration.document as HostnameDocument;
     if (hostname.declaration.kind !== "hostnames" || !apps.to.has(to)) continue;
-    const from = (await getIfExists<{ app: string }>(api, objectPath("hostnames", id)))?.app ?? to;
-    if (from === to || !apps.from.has(from)) continue;
-    remark(`${id} moves from the app ${from}, whose backends are neither drained nor removed`);
+    const before = await getIfExists<Move["before"]>(api, objectPath("hostnames", id));
+    const from = before?.app ?? to;
+    if (!before || from === to || !apps.from.has(from)) continue;
+    remark(`${id} moves from the app ${from}`);
     const { tightened = [] } = (await compareApps(api, objects, { from, to })) ?? {};
-    moves.getOrInsert(to, []).push({ hostname, isStricter: tightened.length > 0 });
+    moves.getOrInsert(to, []).push({ hostname, before, isStricter: tightened.length > 0 });
   }
   return moves;
 }
@@ -178,12 +188,17 @@ async function compareApps(
   objects: readonly FileObject[],
   { from, to }: Readonly<Record<"from" | "to", string>>,
 ) {
-  const declared = objects.find(
-    ({ declaration: { kind, document } }) => kind === "apps" && document.id === to,
-  );
-  const stored = declared && (await getIfExists(api, objectPath("apps", from)));
+  const declared = findApp(objects, to);
+  const stored = declared && (await getIfExists<{ node: string }>(api, objectPath("apps", from)));
   if (!declared || !stored) return null;
-  return comparePrinted(to, stored, printDeclaration(declared.declaration, APP_SETTINGS));
+  const wanted = printDeclaration(declared.declaration, APP_SETTINGS);
+  return { ...comparePrinted(to, stored, wanted), owner: stored.node };
+}
+
+function findApp(objects: readonly FileObject[], id: string): FileObject | undefined {
+  return objects.find(
+    ({ declaration: { kind, document } }) => kind === "apps" && document.id === id,
+  );
 }
 
 /** Compares two versions of an app, in the form in which the API returns them. */

@@ -17,12 +17,11 @@ import { diffObjects } from "#proxy/control/apps/objects/documents/object-diff.t
 import { listObjects, objectPath } from "../client/objects-client.ts";
 import type { AppDocument, HostnameDocument } from "#replica/store/write/objects.ts";
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";
+import { awaitReplacement, confirm, handOver, probeFirst } from "./applied-handovers.ts";
 import {
   type AppliedSites,
-  awaitReplacement,
   comparePrinted,
   type Handover,
-  handOver,
   matchBackends,
   warnAboutFailingBackends,
 } from "./applied-sites.ts";
@@ -77,11 +76,12 @@ export async function apply(
       print(`- machine ${id}`);
     }
   };
+  for (const one of dryRun ? [] : handovers) await probeFirst(api, one, limits);
   for (const one of handovers) if (one.order === "evict") await removeOld(one);
   const gradual = handovers.filter(({ order }) => order !== "evict");
   const added = new Set(gradual.flatMap((one) => one.added));
   const delayed = new Set(gradual.flatMap(({ app, order }) => (order === "normal" ? [] : app)));
-  const moving = new Set(gradual.flatMap((one) => one.moving));
+  const moving = new Set(gradual.flatMap((one) => one.moving.map(({ hostname }) => hostname)));
   const isLast = ({ declaration: { kind, document } }: FileObject): boolean =>
     kind === "apps" && delayed.has(document.id);
   const { first = [], last = [] } = Object.groupBy(objects, (one) =>
@@ -102,8 +102,9 @@ export async function apply(
   }
   for (const object of last) record(object, await applyObject(object, run));
   progress.clear();
-  for (const one of dryRun ? [] : gradual)
-    if (one.moving.length > 0) await awaitReplacement(api, one, limits);
+  for (const one of dryRun ? [] : handovers)
+    if (one.order === "evict" || one.former.length + one.moving.length > 0)
+      await confirm(api, one, limits);
   if (!dryRun) await warnAboutFailingBackends(api, { objects, handovers });
   for (const [app, lines] of dryRun ? await checkRules(api, objects) : ruleWarnings)
     remark(lines.map((line) => `app ${app}: ${line}`));

@@ -22,13 +22,14 @@ export interface DeployLimits {
 /** It needs no signal handler, because the host rolls back when the connection closes. */
 export async function deploy(
   app: string,
-  options: ObjectOptions & DeployRequest & DeployLimits,
+  options: ObjectOptions & DeployRequest & DeployLimits & { readonly toVersion?: string },
 ): Promise<void> {
-  const { to, check, service, json } = options;
+  const { to, check, service, toVersion: version, json } = options;
   try {
-    if (to === undefined && (check ?? service) !== undefined)
-      throw usageError("--check and --service need --to; a site has its own check");
-    const response = await requestDeploy(apiTarget(options), app, { to, check, service }, options);
+    if (to === undefined && (check ?? service ?? version) !== undefined)
+      throw usageError("--check, --service and --to-version need --to; a site has its own check");
+    const body = { to, check, service, version };
+    const response = await requestDeploy(apiTarget(options), app, body, options);
     const result = await followDeploy(response, json === true ? remark : print);
     if (json === true) printJson({ ...result, may_stop_old: true });
     else print(`${app}: deployed`);

@@ -44,6 +44,7 @@ function addDeployCommand(patina: Command): void {
     )
     .option("--check <path>", "path of the HTTP health check, instead of the old machine's")
     .option("--service <name>", "the service to replace, if the app has several")
+    .option("--to-version <version>", "the new machine's version, instead of the old one's")
     .option(
       "--timeout <duration>",
       "how long to wait until the new machine serves on every edge, up to 10m",

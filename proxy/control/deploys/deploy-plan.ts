@@ -6,7 +6,7 @@ import { closestName, didYouMean } from "#base/text/did-you-mean.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
 import { socketPathOf } from "#model/rows/service-via.ts";
-import type { ServiceDocument } from "#replica/store/write/objects.ts";
+import type { MachineDocument, ServiceDocument } from "#replica/store/write/objects.ts";
 import { SITE_PATH_SERVICE } from "#routing/pick/service-choice.ts";
 import { readDocument } from "../apps/objects/documents/documents.ts";
 import { printTarget } from "../apps/objects/documents/hostname-target.ts";
@@ -17,11 +17,18 @@ import {
   SERVICE_ADDRESS_FORM,
   type ServiceAddress,
 } from "../apps/objects/documents/service-address.ts";
-import { useOf } from "../apps/objects/documents/service-use.ts";
+import { namesVersion, useOf } from "../apps/objects/documents/service-use.ts";
 import { assertServicesGranted } from "../apps/tokens/app-limits.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
-import { type Deploy, type DeployPlan, listOwnMachines, rejectedError } from "./deploy.ts";
+import {
+  type Deploy,
+  type DeployPlan,
+  hasHostnames,
+  listOwnMachines,
+  rejectedError,
+} from "./deploy.ts";
 import { isServing, isStarting, type Machine } from "./machine-health.ts";
+import { copyToApp } from "./moved-machines.ts";
 import type { DeployRequest } from "./operations.ts";
 
 type AddressRequest = DeployRequest & { readonly to: string };
@@ -69,7 +76,7 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
     app,
     region: model?.nodeId === deploy.publisher.nodeId ? model.region : deploy.region,
     state: "started",
-    version: model?.version,
+    version: request.version ?? model?.version,
     services,
     checks: checksOf(
       { model, name, to: parsed.address, isKept: existing !== undefined },
@@ -78,6 +85,7 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
   });
   if (!read.ok) throw rejectedError(`the new machine is invalid: ${read.error.join("; ")}`);
   const machine = read.value.document;
+  if (model && machine.version !== model.version) await assertNotRouted(deploy, [model, machine]);
   if (grant !== null) assertServicesGranted(grant, machine);
   return { next: [{ machine, isNew: existing === undefined, isAdmitted: false }], old };
 }
@@ -86,15 +94,10 @@ export async function planDeploy(deploy: Deploy, request: AddressRequest): Promi
 export async function planReplacement(deploy: Deploy, request: DeployRequest): Promise<DeployPlan> {
   const { wait_for: kept = [], publish = [], replace = [] } = request;
   const own = await listOwnMachines(deploy);
-  const added = publish.map(({ id, ...body }) => {
-    const read = readDocument("machines", id, body);
-    if (!read.ok) throw rejectedError(`the machine ${id} is invalid: ${read.error.join("; ")}`);
-    if (
-      read.value.document.appId !== deploy.app ||
-      own.some((one) => one.id === id && !isStarting(one))
-    )
-      throw rejectedError(`${id} is not a new machine of ${deploy.app}`);
-    return { machine: read.value.document, isNew: true, isAdmitted: false };
+  const added = readMachines(deploy, publish).map((machine) => {
+    if (own.some((one) => one.id === machine.id && !isStarting(one)))
+      throw rejectedError(`${machine.id} is not a new machine of ${deploy.app}`);
+    return { machine, isNew: true, isAdmitted: false };
   });
   const next = [
     ...added,
@@ -104,16 +107,55 @@ export async function planReplacement(deploy: Deploy, request: DeployRequest): P
       .map((machine) => ({
         machine,
         isNew: false,
-        isAdmitted: !request.replace || !deploy.publisher.handoverCordons.has(machine.id),
+        isAdmitted: !request.replace || !deploy.publisher.cordons.ofHandover(machine.id),
       })),
   ];
   if (next.length === 0) throw new PatinaError("DEPLOY_FAILED", "the machines are not published");
-  const old = own.filter(
-    ({ id }) => replace.includes(id) && !next.some(({ machine }) => machine.id === id),
-  );
+  const machines = next.map(({ machine }) => machine);
+  const others = own.filter(({ id }) => !machines.some((one) => one.id === id));
+  const old = others.filter(({ id }) => replace.includes(id));
   for (const { id } of old) assertNotDeclared(deploy, id);
-  const services = next.flatMap(({ machine }) => machine.services.map(({ name }) => name));
-  return { next, old, services: request.replace ? services : [] };
+  const absent = replace.filter((id) => !own.some((one) => one.id === id));
+  const { copies, removed } = await copyFromOtherApps(deploy, absent, machines);
+  old.push(...copies.filter(({ id }) => !replace.includes(id)));
+  const services = request.replace ? machines.flatMap((one) => one.services) : [];
+  const previous = old.length > 0 ? old : others;
+  return { next, old, previous, removed, services: services.map(({ name }) => name) };
+}
+
+/** Validates the machines in a request's `publish`. */
+export function readMachines(
+  { app }: Deploy,
+  publish: NonNullable<DeployRequest["publish"]>,
+): MachineDocument[] {
+  return publish.map(({ id, ...body }) => {
+    const read = readDocument("machines", id, body);
+    if (!read.ok) throw rejectedError(`the machine ${id} is invalid: ${read.error.join("; ")}`);
+    if (read.value.document.appId !== app)
+      throw rejectedError(`${id} is not a new machine of ${app}`);
+    return read.value.document;
+  });
+}
+
+/** Copies the replaced machines whose app has lost all its hostnames. Also returns those that no longer exist. */
+async function copyFromOtherApps(
+  deploy: Deploy,
+  ids: readonly string[],
+  next: readonly MachineDocument[],
+) {
+  const { app, backend, publisher } = deploy;
+  const copies: Machine[] = [];
+  const removed: Pick<Machine, "id" | "services">[] = [];
+  for (const id of ids) {
+    const stored = await backend.get("machines", id);
+    if (stored === null) removed.push({ id, services: [] });
+    if (stored?.nodeId !== publisher.nodeId || (await hasHostnames(deploy, stored.appId))) continue;
+    assertNotDeclared(deploy, id);
+    const copyId = await copyToApp(publisher, stored, { appId: app, next, isCordoned: true });
+    const copy = copyId === null ? null : await backend.get("machines", copyId);
+    if (copy !== null) copies.push(copy);
+  }
+  return { copies, removed };
 }
 
 /**
@@ -188,6 +230,21 @@ function assertNotDeclared({ publisher, app }: Deploy, id: string): void {
         ? `a Docker container declares ${id}; start a new container with the same labels`
         : `a Consul service declares ${id}; register the new instance and deregister the old one`;
   throw rejectedError(`${fix}, and run "patina deploy ${app}" without --to`);
+}
+
+/** Throws if a split or rule names one of the machines' versions, because the new one might then get no requests. */
+async function assertNotRouted(
+  { app, publisher }: Deploy,
+  machines: readonly MachineDocument[],
+): Promise<void> {
+  const stored = await publisher.backend.get("apps", app);
+  const version = machines.find(
+    (one) => stored && one.version && namesVersion(stored, one.version),
+  )?.version;
+  if (version !== undefined)
+    throw rejectedError(
+      `a traffic split or routing rule of ${app} names the version ${version}; remove it first, or change the version with a rollout`,
+    );
 }
 
 function assertReplaceable(old: readonly Machine[], name: string): void {

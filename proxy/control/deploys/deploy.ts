@@ -33,7 +33,10 @@ export interface Deploy extends DeployHost {
   readonly send: (event: DeployEvent) => void;
 }
 
-export type DeployPlan = Pick<HandoverOptions, "next" | "old" | "removed" | "services">;
+export type DeployPlan = Pick<
+  HandoverOptions,
+  "next" | "old" | "previous" | "removed" | "services"
+>;
 
 /**
  * Publishes the machines that are not admitted yet, and hands over to them. The machines' rows show how far a
@@ -72,6 +75,7 @@ export async function runDeploy(deploy: Deploy, plan: DeployPlan): Promise<Deplo
       // An earlier deploy's machines stay unless the old ones have returned.
       const failed = handover.performed.has("restore") ? [...added, ...resumed] : added;
       for (const { id } of action.kind === "withdraw" ? failed : []) await withdraw(deploy, id);
+      if (action.kind === "cordon") await removeOriginals(deploy, old);
       const admitted = action.kind === "admit" && next.find((one) => one.machine.id === action.id);
       if (!admitted) return;
       if (!("nodeId" in admitted.machine)) await put(admitted.machine);
@@ -104,6 +108,22 @@ export function listOwnMachines({ backend, app, publisher }: Deploy): Promise<re
 
 export function rejectedError(text: string): PatinaError {
   return new PatinaError("DEPLOY_REJECTED", text);
+}
+
+/** Removes the machines that `copyToApp` has copied, once no edge routes a hostname to their app. */
+async function removeOriginals(deploy: Deploy, copies: DeployPlan["old"]): Promise<void> {
+  const { backend, publisher } = deploy;
+  const ids = copies.flatMap(({ id }) => publisher.cordons.ofHandover(id)?.original ?? []);
+  if (ids.length > 0) await awaitOwnWrites(deploy);
+  for (const id of ids) {
+    const { appId, nodeId } = (await backend.get("machines", id)) ?? {};
+    if (appId !== undefined && nodeId === publisher.nodeId && !(await hasHostnames(deploy, appId)))
+      await backend.remove("machines", id);
+  }
+}
+
+export async function hasHostnames({ backend }: Deploy, appId: string): Promise<boolean> {
+  return (await backend.list("hostnames", { appId, after: "", limit: 1 })).length > 0;
 }
 
 /** Removes a new machine after a short drain, because some edges may have used it. Returns false if it is absent. */

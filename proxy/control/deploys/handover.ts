@@ -1,5 +1,4 @@
 /** Drives a `HandoverMachine`: probes the machines, watches the edges and performs the writes. */
-import { addAbortListener } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { MachineDocument } from "#replica/store/write/objects.ts";
@@ -18,6 +17,7 @@ import {
   addressOf,
   findExit,
   findFailingCheck,
+  findInTime,
   findStoredProblem,
   type MachineProbes,
 } from "./machine-health.ts";
@@ -46,7 +46,9 @@ export interface HandoverOptions {
   /** Null if only the stored checks decide. */
   readonly probes: MachineProbes | null;
   readonly next: readonly NextMachine[];
-  readonly old: readonly OldMachine[];
+  readonly old: readonly MachineDocument[];
+  /** The machines whose responses to a probe the new ones are compared with. It defaults to `old`. */
+  readonly previous?: readonly MachineDocument[] | undefined;
   /** Machines that have been removed already, but whose requests must finish too. */
   readonly removed?: readonly OldMachine[];
   /** The services that each need a healthy machine among `next`. */
@@ -72,7 +74,7 @@ export class Handover {
   #watches: { readonly subject: OldMachine; readonly watch: EdgeWatch }[] = [];
   #watching = new AbortController();
   #fallback: Fallback = "none";
-  /** For each service, the time of the cordon that a rollback removes, or Infinity if an old machine serves. */
+  /** For each service, the order of the cordon that a rollback removes, or Infinity if an old machine serves. */
   #restorable = new Map<string, number>();
   #enteredMs = performance.now();
   #wake = (): void => undefined;
@@ -148,30 +150,23 @@ export class Handover {
     };
   }
 
-  /** Abandons the probes after an interruption or the limit, because a check's own timeout can be a day. */
-  async #probeInTime(): Promise<Problem[]> {
+  #probeInTime(): Promise<Problem[]> {
     const { next, stopping, interruption = stopping } = this.#options;
     const { watched, deadlineMs } = this.machine;
-    const ending = new AbortController();
-    const { promise: abandoned, resolve } = Promise.withResolvers<Problem[]>();
-    const abandon = (): void => {
-      resolve(watched.map(({ id }) => ({ id, text: "a check has not finished" })));
-      ending.abort();
-    };
-    const leftMs = Math.max(deadlineMs - performance.now(), 0);
-    using _timer = setTimeout(abandon, Math.min(leftMs, PROBE_MS_MAX) + GRACE_MS);
-    using _stop = addAbortListener(stopping, abandon);
-    using _interruption = addAbortListener(interruption, abandon);
     const ids = new Set(watched.map(({ id }) => id));
-    const found = next
-      .filter(({ machine }) => ids.has(machine.id))
-      .map(async ({ machine }) => (await this.#findProblem(machine, ending.signal)) ?? []);
-    return (await Promise.race([abandoned, Promise.all(found)])).flat();
+    const find = async (signal: AbortSignal): Promise<Problem[]> => {
+      const found = next
+        .filter(({ machine }) => ids.has(machine.id))
+        .map(async ({ machine }) => (await this.#findProblem(machine, signal)) ?? []);
+      return (await Promise.all(found)).flat();
+    };
+    const abandoned = watched.map(({ id }) => ({ id, text: "a check has not finished" }));
+    return findInTime(find, { deadlineMs, signals: [stopping, interruption], abandoned });
   }
 
   /** A machine is probed before it is admitted, so that a wrong check cannot take an existing one out of service. */
   async #findProblem(wanted: MachineDocument, signal: AbortSignal): Promise<Problem | null> {
-    const { probes } = this.#options;
+    const { probes, publisher, old, previous = old } = this.#options;
     const { admitted, isCheckDue, state } = this.machine;
     const { id, appId, checks } = wanted;
     const stored = await this.#backend.get("machines", id);
@@ -179,7 +174,9 @@ export class Handover {
     if (admitted.has(id) && stored.cordonedAtMs !== undefined)
       return { id, text: `${addressOf(stored)} is cordoned` };
     const failure =
-      probes && isCheckDue ? await findFailingCheck(probes, { ...stored, checks }, signal) : null;
+      probes && isCheckDue
+        ? await findFailingCheck({ ...stored, checks }, { probes, publisher, previous, signal })
+        : null;
     const exit = probes && (failure || !isCheckDue) ? await findExit(probes, stored) : null;
     const down = exit ?? (admitted.has(id) ? findStoredProblem(stored) : null);
     const text = state === "starting" ? (failure ?? down) : (down ?? failure);
@@ -193,15 +190,15 @@ export class Handover {
     for (const { id } of old) {
       const stored = await this.#backend.get("machines", id);
       if (stored === null || findStoredProblem(stored) !== null) continue;
-      const atMs =
-        stored.cordonedAtMs === undefined ? Infinity : publisher.handoverCordons.get(id)?.atMs;
-      // Another cordon is the operator's, or precedes a restart.
-      if (atMs === undefined) continue;
+      const order =
+        stored.cordonedAtMs === undefined ? Infinity : publisher.cordons.ofHandover(id)?.order;
+      // Another cordon is the operator's.
+      if (order === undefined) continue;
       const names = stored.services.flatMap(({ name }) =>
-        (latest.get(name) ?? 0) < atMs ? name : [],
+        (latest.get(name) ?? 0) < order ? name : [],
       );
       if (names.length === 0 || (probes && (await findExit(probes, stored)) !== null)) continue;
-      for (const name of names) latest.set(name, atMs);
+      for (const name of names) latest.set(name, order);
     }
     this.#restorable = latest;
     const times = this.machine.watched
@@ -214,9 +211,10 @@ export class Handover {
   async #perform(actions: readonly HandoverAction[]): Promise<void> {
     const { old, publisher, onAction, send } = this.#options;
     const successors = this.machine.watched.flatMap(({ id, isNew }) => (isNew ? id : []));
-    const cordon = { atMs: performance.now(), successors };
+    const orderOf = (id: string): number => publisher.cordons.ofHandover(id)?.order ?? 0;
     for (const action of actions) {
       const { kind } = action;
+      const order = old.reduce((max, { id }) => Math.max(max, orderOf(id)), 0) + 1;
       this.performed.add(kind);
       await onAction?.(action);
       for (const { id } of kind === "admit" || kind === "withdraw" ? [] : old) {
@@ -226,11 +224,9 @@ export class Handover {
           await this.#backend.remove("machines", id);
           send?.({ progress: `${addressOf(stored)}: removed; you can stop its process` });
         } else if (kind === "cordon" && stored.cordonedAtMs === undefined) {
-          await this.#backend.act({ kind: "cordon", id, isCordoned: true });
-          publisher.handoverCordons.set(id, cordon);
+          await publisher.cordons.cordonForHandover(this.#backend, id, { order, successors });
         } else if (kind === "restore") {
-          const atMs = publisher.handoverCordons.get(id)?.atMs;
-          if (atMs && stored.services.some(({ name }) => this.#restorable.get(name) === atMs))
+          if (stored.services.some(({ name }) => this.#restorable.get(name) === orderOf(id)))
             await this.#backend.act({ kind: "cordon", id, isCordoned: false });
         }
       }
@@ -245,11 +241,15 @@ export class Handover {
     const added = next.flatMap(({ machine }) =>
       watched.some(({ id }) => id === machine.id) ? machine : [],
     );
+    const originals = old.flatMap(({ id, services }) => {
+      const original = publisher.cordons.ofHandover(id)?.original;
+      return original === undefined ? [] : { id: original, services };
+    });
     const subjects =
       state === "publishing"
         ? added
         : state === "draining" || state === "restoring"
-          ? [...old, ...removed]
+          ? [...old, ...removed, ...originals]
           : [];
     this.#enteredMs = performance.now();
     this.#watching.abort();
@@ -298,7 +298,7 @@ export class Handover {
 
 /** Returns whether an unfinished handover has cordoned one of the `old` machines for the machine `id`. */
 export function hasReplaced(publisher: Publisher, id: string, old: readonly OldMachine[]): boolean {
-  return old.some((one) => publisher.handoverCordons.get(one.id)?.successors.includes(id));
+  return old.some((one) => publisher.cordons.ofHandover(one.id)?.successors.includes(id));
 }
 
 export const INTERRUPTED = "the deploy was interrupted";
@@ -307,7 +307,3 @@ const PAUSE_MS = 250;
 /** Time for which probes are frequent. It equals a new machine's period of frequent checks. */
 const FREQUENT_MS = 60_000;
 const LATER_PAUSE_MS = 1_000;
-/** Time after a limit in which the last probe can still finish, so that the error has its reason. */
-const GRACE_MS = 10_000;
-/** Equals the longest timeout of a deploy. */
-const PROBE_MS_MAX = 600_000;

@@ -13,6 +13,7 @@ export const DeployRequest = z
     to: text.describe("The new address. Without it, the deploy waits for a source's change."),
     check: text.describe("The path of the new machine's HTTP check."),
     service: text.describe("The service to replace, if the app has several."),
+    version: text.describe("The new machine's version, instead of the old one's."),
     wait_for: z
       .array(z.string())
       .min(1)
@@ -31,14 +32,21 @@ export const DeployRequest = z
       .describe(
         "The machines that those in `publish` and `wait_for` replace. Needs the admin token.",
       ),
+    probe: z
+      .strictObject({ upstream_host: z.unknown().optional(), upstream_tls: z.unknown().optional() })
+      .optional()
+      .describe(
+        "Only waits until the machines in `publish` pass their checks with these app settings, and writes nothing.",
+      ),
   })
+  .refine(({ probe, publish }) => !probe || publish, '"probe" only together with "publish"')
   .refine(
     (body) => !(body.to && (body.wait_for ?? body.publish ?? body.replace)),
     '"to" only without "wait_for", "publish" and "replace"',
   )
   .refine(
-    ({ to, check, service }) => to !== undefined || (check ?? service) === undefined,
-    '"check" and "service" only together with "to"',
+    ({ to, check, service, version }) => to !== undefined || !(check ?? service ?? version),
+    '"check", "service" and "version" only together with "to"',
   );
 export type DeployRequest = z.infer<typeof DeployRequest>;
 

@@ -10,10 +10,12 @@ import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
 import { scopeError } from "#replica/api/server/route-access.ts";
 import type { ControlService, ServiceRequest } from "../service.ts";
 import { HANDOVER_SERVICE } from "./handover-route.ts";
+import { upstreamIn } from "../apps/checks/app-upstreams.ts";
 import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { parse } from "../apps/objects/documents/validation.ts";
 import { backendFor, type Objects, OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import type { Deploy, DeployHost } from "./deploy.ts";
+import type { Machine } from "./machine-health.ts";
 import type { DeployEvent, DeployRequest, DeployResult } from "./operations.ts";
 
 interface Deploys {
@@ -38,7 +40,7 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
     },
   ],
   describe: loadOperations,
-  start({ config, cluster, find, resources }) {
+  start({ config, cluster, find, resources, log }) {
     const objects = find(OBJECTS_SERVICE);
     const checks = find(CHECKS_SERVICE)?.runner;
     const handover = find(HANDOVER_SERVICE);
@@ -53,7 +55,19 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
       isRestricted: config.uplink !== undefined,
       stopping: stopping.signal,
     };
-    return { host, objects, running: new Map() };
+    const state = { host, objects, running: new Map() };
+    // A source resumes its own handovers.
+    const interrupted = [...host.publisher.origins.values()].flatMap(
+      ({ id, claim, handoverCordon }) => (handoverCordon && !claim ? id : []),
+    );
+    // With an aborted signal, a client's deploy waits for the rollback instead of failing.
+    const tryLock = (app: string) =>
+      state.running.has(app) ? null : holdLock(state, app, AbortSignal.abort());
+    if (interrupted.length > 0)
+      void import("./interrupted-deploys.ts").then((loaded) =>
+        loaded.watchInterruptedDeploys(interrupted, { host, tryLock, log }),
+      );
+    return state;
   },
 };
 
@@ -105,6 +119,7 @@ async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Prom
     throw scopeError('an app token cannot use "publish" or "replace"; deploy with "to"');
   if ((to ?? kept ?? publish ?? replace) === undefined)
     return await (await import("./source-deploy.ts")).awaitSourceChange(deploy);
+  if (request.probe) return await probe(deploy, request);
   using _lock = (to ?? publish ?? replace) ? await lockApp(state, deploy) : null;
   const { planDeploy, planReplacement } = await import("./deploy-plan.ts");
   const plan = await (to
@@ -121,19 +136,34 @@ async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Prom
   return result;
 }
 
+async function probe(deploy: Deploy, request: DeployRequest): Promise<DeployResult> {
+  const { backend, publisher } = deploy;
+  const machines = (await import("./deploy-plan.ts")).readMachines(deploy, request.publish ?? []);
+  const previous: Machine[] = [];
+  for (const id of request.replace ?? []) {
+    const stored = await backend.get("machines", id);
+    if (stored?.nodeId === publisher.nodeId) previous.push(stored);
+  }
+  const upstream = upstreamIn({ ...publisher.appDefaults, ...request.probe });
+  await (await import("./trial-probes.ts")).awaitHealthy(deploy, { machines, previous, upstream });
+  return { machines: [], removed: [] };
+}
+
 /**
  * Rejects a second deploy instead of queueing it, because the first one's script is about to stop a process
  * that the second may need. It waits only for the rollback of an interrupted deploy.
  */
-async function lockApp(
-  { running }: Deploys,
-  { app, interruption: signal }: Deploy,
-): Promise<Disposable> {
+async function lockApp(state: Deploys, { app, interruption }: Deploy): Promise<Disposable> {
+  const { running } = state;
   for (let other = running.get(app); other !== undefined; other = running.get(app)) {
     const text = `another deploy of ${app} is in progress on this host; retry when it has finished`;
     if (!other.signal.aborted) throw new PatinaError("DEPLOY_BUSY", text);
     await other.done;
   }
+  return holdLock(state, app, interruption);
+}
+
+function holdLock({ running }: Deploys, app: string, signal: AbortSignal): Disposable {
   const { promise: done, resolve } = Promise.withResolvers<void>();
   running.set(app, { signal, done });
   return {

@@ -36,6 +36,7 @@ export async function awaitSourceChange(deploy: Deploy): Promise<DeployResult> {
     {
       next: declared.map((machine) => ({ machine, isNew: true, isAdmitted: true })),
       old: [],
+      previous: [...removed, ...olderContainers(deploy, declared)],
       removed: removed.filter(({ id }) => !released.has(id)),
     },
   );
@@ -106,6 +107,17 @@ async function followSources(deploy: Deploy) {
       await finished;
     }
   }
+}
+
+/** Returns all containers but the newest of each service, because they stay declared until they are stopped. */
+function olderContainers({ publisher }: Deploy, declared: readonly Machine[]): Machine[] {
+  const containers = declared
+    .filter(
+      ({ id }) => publisher.origins.get(objectKey("machines", id))?.claim?.source === "docker",
+    )
+    .toSorted((a, b) => a.updatedAtMs - b.updatedAtMs);
+  const byService = Map.groupBy(containers, ({ services }) => services[0]?.name);
+  return [...byService.values()].flatMap((all) => all.slice(0, -1));
 }
 
 /** Throws if the old version comes from the API, because no source removes it before the script stops it. */

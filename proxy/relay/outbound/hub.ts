@@ -78,7 +78,10 @@ export class Hub {
     this.#sessionsByHost.set(name, [...this.#sessionsOf(name), session]);
     // The first request shows the host that threads can reach it on this session.
     (this.#listening ??= listenAsHub(this.#server, stateFolder)).then(
-      () => session.requestStatus(),
+      () => {
+        setCondition(this.#options.log, "relay-hub-failed", null);
+        session.requestStatus();
+      },
       (error: unknown) => {
         this.#listening = null;
         this.#reportFailure(error);

@@ -3,7 +3,7 @@
  * `routing/regions/region-summary.ts` decides what to write.
  */
 import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises";
-import { raiseCondition } from "#model/conditions/conditions.ts";
+import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
@@ -182,6 +182,8 @@ export class RegionWriter {
           elsewhere,
         });
       }
+      case "unclaimed":
+        return clearCondition(log, "name-claimed", output.name);
       case "mixed": {
         const { id, region: other } = output.edge;
         const text =

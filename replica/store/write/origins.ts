@@ -21,6 +21,19 @@ export interface Origin {
   readonly local?: readonly string[] | undefined;
   /** The other IP addresses of a machine, each with the identities of the hosts to which it is bound. */
   readonly hostsByIp?: Readonly<Record<string, readonly string[]>> | undefined;
+  readonly handoverCordon?: HandoverCordon | undefined;
+  /** The report of a machine that was cordoned because another host or app has taken its address. */
+  readonly reusedAddress?: string | undefined;
+}
+
+/** Records that a handover has cordoned a machine, so that a rollback may uncordon it. */
+export interface HandoverCordon {
+  /** Among an app's machines, those with the highest number were in service last. It starts at 1. */
+  readonly order: number;
+  /** The IDs of the new machines. */
+  readonly successors: readonly string[];
+  /** The machine of another app of which this one is a copy, and whose requests must finish too. */
+  readonly original?: string | undefined;
 }
 
 /** Records that a source (a file, Docker or Consul) manages an object such as a machine. */
@@ -70,8 +83,11 @@ export function saveOrigin(database: Database.Database, nodeId: string, origin: 
   else database.prepare(PUT).run(...key, JSON.stringify(origin));
 }
 
-export function isBlankOrigin({ claim, names, local = [], hostsByIp }: Origin): boolean {
-  return claim === null && names.length === 0 && local.length === 0 && hostsByIp === undefined;
+export function isBlankOrigin(origin: Origin): boolean {
+  const { claim, names, local = [], hostsByIp, handoverCordon, reusedAddress } = origin;
+  return (
+    names.length + local.length === 0 && !(claim ?? hostsByIp ?? handoverCordon ?? reusedAddress)
+  );
 }
 
 /** Returns all rows of the table, so that `keepOrigins` can copy them to a restored database. */

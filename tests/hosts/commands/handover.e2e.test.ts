@@ -76,6 +76,28 @@ describe.each<Way>(["--to", "an edit", "apply"])("a deploy with %s", (way) => {
     expect(await site.versions()).toEqual(["new"]);
   });
 
+  test("sends no request to a version that responds with 500, unless the old one does too", async () => {
+    const site = await Site.start(way);
+    site.next.probeStatus = 500;
+    await untilFailure(site.change("--timeout", "1s"), "status 500");
+    expect([await site.versions(), site.next.visits]).toEqual([["old"], 0]);
+    site.old.probeStatus = 503;
+    expect(await callPatina(site.change())).toMatchObject({ code: 0 });
+    expect(await site.versions()).toEqual(["new"]);
+  });
+
+  test("restores the old version after a restart during the drain and a crash", async () => {
+    const site = await Site.start(way);
+    await site.open("/download");
+    const deploying = callPatina(site.change());
+    await site.untilDraining();
+    await worker.end();
+    expect((await deploying).code).not.toBe(0);
+    site.next.close();
+    await cluster.start("worker");
+    await expect.poll(() => site.versions(), POLL).toEqual(["old"]);
+  });
+
   test("keeps the old backend in service while an edge lags, and fails with that edge's name", async () => {
     const site = await Site.start(way);
     const database = new Database(edge.databaseFile);
@@ -187,6 +209,89 @@ describe.each<Way>(["an edit", "apply"])("a change of a site with %s", (way) => 
     expect(await deploying).toMatchObject({ code: 0 });
     expect(await site.versions()).toEqual(["new"]);
   });
+
+  test("returns to the old backend if the new one crashes after a change of the first hostname", async () => {
+    const site = await Site.start(way);
+    const renamed = `new.${site.hostname}`;
+    const download = await site.open("/download");
+    const change = () =>
+      site.command(site.next.port, { app: renamed, hostnames: [renamed, site.hostname] });
+    const deploying = callPatina(change());
+    await expect.poll(() => site.versions(), POLL).toEqual(["new"]);
+    site.next.close();
+    expect(await deploying).toMatchObject({ code: 12 });
+    await expect.poll(() => site.versions(), POLL).toEqual(["old"]);
+    expect((await edge.request(renamed, "/")).text).toBe("old");
+    download.destroy();
+    await site.next.listen();
+    expect(await callPatina(change())).toMatchObject({ code: 0 });
+    expect([await site.versions(), (await site.machines(renamed)).length]).toEqual([["new"], 1]);
+  });
+
+  test("waits for the old backend's requests after a change of the first hostname", async () => {
+    const site = await Site.start(way);
+    const download = await site.open("/download");
+    const app = `new.${site.hostname}`;
+    const change = () => site.command(site.next.port, { app, hostnames: [app, site.hostname] });
+    expect(await callPatina([...change(), "--drain-timeout", "1s"])).toMatchObject({
+      code: 12,
+      stderr: expect.stringContaining(`${site.old.port} is not drained`),
+    });
+    download.destroy();
+    expect(await callPatina(change())).toMatchObject({ code: 0 });
+    expect([await site.machines(), (await site.machines(app)).length]).toEqual([[], 1]);
+  });
+
+  test("fails if it replaces an access rule, and its backend is dead", async () => {
+    const site = await Site.start(way);
+    const change = (port: number, other: string) =>
+      site.command(port, { ip_allow: ["127.0.0.0/8", other] });
+    const readApp = async () => (await worker.api("GET", `/v1/apps/${site.app}`)).text;
+    expect(await callPatina(change(site.old.port, "10.0.0.0/8"))).toMatchObject({ code: 0 });
+    const before = [await readApp(), await site.machines()];
+    site.next.close();
+    const command = change(site.next.port, "192.0.2.0/24");
+    await untilFailure([...command, "--timeout", "1s"], "ECONNREFUSED");
+    // A watched file's new rule cannot wait, and the old backend must not serve under it.
+    if (way === "apply") expect([await readApp(), await site.machines()]).toEqual(before);
+    expect((await site.versions()).includes("old")).toBe(way === "apply");
+    await site.next.listen();
+    site.next.probeStatus = 501;
+    expect(await callPatina(command)).toMatchObject({ code: 0 });
+    expect([await readApp(), await site.machines()]).toMatchObject([
+      expect.stringContaining("192.0.2.0"),
+      [{}],
+    ]);
+    await edge.routes(site.hostname, "new");
+  });
+});
+
+test("apply returns a hostname to its earlier app if that app keeps another, and the new backend crashes", async () => {
+  const site = await Site.start("apply");
+  const hostnames = [`kept.${site.hostname}`, site.hostname];
+  expect(await callPatina(site.command(site.old.port, { hostnames }))).toMatchObject({ code: 0 });
+  const readApp = async () => (await worker.api("GET", `/v1/hostnames/${site.hostname}`)).text;
+  const command = site.command(site.next.port, { app: `${site.app}-renamed` });
+  site.next.onProbe = async () => {
+    if ((await readApp()).includes("renamed")) site.next.close();
+  };
+  await untilFailure([...command, "--timeout", "3s"], `leads to the app ${site.app} again`);
+  await expect.poll(() => site.versions(), POLL).toEqual(["old"]);
+});
+
+test("deploy --to-version sets the machine's version, unless a split names it or the old one", async () => {
+  const site = await Site.start("--to");
+  expect(await callPatina(site.change("--version", "v2"))).toMatchObject({
+    stderr: expect.stringContaining("--to-version"),
+  });
+  expect(await callPatina(site.change("--to-version", "v2"))).toMatchObject({ code: 0 });
+  expect(await callPatina(site.command(site.old.port))).toMatchObject({ code: 0 });
+  expect(await site.machines()).toMatchObject([{ version: "v2" }]);
+  await worker.put(`/v1/apps/${site.app}`, { settings: { split: { to: [{ version: "v2" }] } } });
+  expect(await callPatina(site.change("--to-version", "v3"))).toMatchObject({
+    code: 12,
+    stderr: expect.stringContaining("names the version v2"),
+  });
 });
 
 test("a third edit that never starts does not prevent the rollback of the second", async () => {
@@ -240,6 +345,15 @@ test("deploy --json says whether the old process may be stopped, and why not", a
   expect(await run()).toMatchObject({ may_stop_old: true, streams: 0 });
 });
 
+/** Repeats a failing command until it names the cause, because a short timeout can expire at an earlier step. */
+function untilFailure(command: string[], cause: string): Promise<unknown> {
+  return until(`the command fails with "${cause}"`, async () => {
+    const { code, stderr } = await callPatina(command);
+    expect(code).toBe(12);
+    return stderr.includes(cause);
+  });
+}
+
 class Site {
   readonly app = `site${(siteCount += 1)}`;
   readonly hostname = `${this.app}.test`;
@@ -267,7 +381,7 @@ class Site {
   }
 
   /** Writes the site's file, if it has one, and returns the arguments that deploy the port. */
-  command(port: number, fields: { app?: string; paths?: object } = {}): string[] {
+  command(port: number, fields: { app?: string; [name: string]: unknown } = {}): string[] {
     const { app = this.app } = fields;
     const hostnames = this.hostname;
     const config = ["--config", worker.configFile];
@@ -288,8 +402,8 @@ class Site {
     return [...texts];
   }
 
-  async machines(): Promise<object[]> {
-    const { text } = await worker.api("GET", `/v1/machines?app=${this.app}`);
+  async machines(app = this.app): Promise<object[]> {
+    const { text } = await worker.api("GET", `/v1/machines?app=${app}`);
     return (JSON.parse(text) as { machines: object[] }).machines;
   }
 
@@ -325,6 +439,10 @@ class Backend {
   isStarted = true;
   /** While this is true, the app's code does not respond, although Node still rejects invalid requests. */
   isHanging = false;
+  /** The status of the responses to `OPTIONS`. */
+  probeStatus = 200;
+  /** Runs before the response to `OPTIONS`. */
+  onProbe = (): Promise<void> => Promise.resolve();
   dropped = 0;
   visits = 0;
   readonly #sockets = new Set<Socket>();
@@ -338,16 +456,21 @@ class Backend {
         "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
       );
     });
-    this.#server.on("request", ({ url, socket }: IncomingMessage, response: ServerResponse) => {
-      this.visits += Number(url === "/visit");
-      this.dropped += Number(!this.isStarted || this.isHanging);
-      if (this.isHanging) return;
-      if (!this.isStarted) socket.destroy();
-      else if (url === "/events")
-        response.writeHead(200, { "content-type": "text/event-stream" }).write(":\n\n");
-      else if (url === "/download") response.write(text);
-      else response.end(text);
-    });
+    this.#server.on(
+      "request",
+      ({ method, url, socket }: IncomingMessage, response: ServerResponse) => {
+        this.visits += Number(url === "/visit");
+        this.dropped += Number(!this.isStarted || this.isHanging);
+        if (this.isHanging) return;
+        if (!this.isStarted) socket.destroy();
+        else if (method === "OPTIONS")
+          void this.onProbe().then(() => response.writeHead(this.probeStatus).end());
+        else if (url === "/events")
+          response.writeHead(200, { "content-type": "text/event-stream" }).write(":\n\n");
+        else if (url === "/download") response.write(text);
+        else response.end(text);
+      },
+    );
     onTestFinished(() => this.close());
   }
 

@@ -68,9 +68,7 @@ export class AppUpstreams {
     entry.readAtMs = Infinity;
     try {
       const { stored } = APP_SETTINGS.decodeColumn(await readColumn(appId));
-      const { upstream_host = null, upstream_tls = null } = { ...defaults, ...stored };
-      const { settings } = APP_SETTINGS.read({ upstream_host, upstream_tls });
-      const upstream = { host: settings.upstream_host || undefined, tls: settings.upstream_tls };
+      const upstream = upstreamIn({ ...defaults, ...stored });
       entry.upstream = Promise.resolve(upstream);
       return upstream;
     } catch (error) {
@@ -80,6 +78,13 @@ export class AppUpstreams {
       entry.readAtMs = performance.now();
     }
   }
+}
+
+/** Extracts the settings that decide how requests reach a machine from all of an app's settings. */
+export function upstreamIn(all: Readonly<Record<string, unknown>>): AppUpstream {
+  const { upstream_host = null, upstream_tls = null } = all;
+  const { settings } = APP_SETTINGS.read({ upstream_host, upstream_tls });
+  return { host: settings.upstream_host || undefined, tls: settings.upstream_tls };
 }
 
 /** Time for which passing checks can use outdated settings. */

@@ -6,7 +6,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { AppUpstream } from "./app-upstreams.ts";
-import { authorityOf, type CheckProbe } from "./check-probe.ts";
+import { authorityOf, type CheckProbe, statusFailure } from "./check-probe.ts";
 import { DONE } from "../../../http/core/header-lines.ts";
 import { type HeadLimits, RequestHead } from "../../../http/core/request-head.ts";
 import { FreeList } from "../../../exchange/free-list.ts";
@@ -65,7 +65,7 @@ export class CheckClient {
     );
     if (typeof response === "string") return response;
     if (isGrpc) return grpcFailureOf(response);
-    return response.status < 400 ? null : `status ${response.status}`;
+    return response.status < 400 ? null : statusFailure(response.status);
   }
 
   async #send(

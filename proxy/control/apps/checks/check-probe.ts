@@ -4,6 +4,7 @@ import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isSocketPlace, socketPathOf, splitVia } from "#model/rows/service-via.ts";
 import { CHECK_TYPES, type CheckDefinition } from "#replica/store/write/check-definition.ts";
 import { isOpenToChecks } from "../objects/documents/machine-address.ts";
+import type { AppUpstream } from "./app-upstreams.ts";
 import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
 
 export interface CheckProbe {
@@ -19,6 +20,8 @@ export interface CheckProbe {
   readonly definition: CheckDefinition;
   /** The app whose settings apply. Undefined for a check on a separate port, which gets no requests. */
   readonly appId?: string | undefined;
+  /** Replaces the stored settings of that app. */
+  readonly upstream?: AppUpstream | undefined;
   /** The DNS name under which a TLS service was published. */
   readonly serverName?: string | undefined;
   readonly skipsVerification?: true | undefined;
@@ -68,9 +71,21 @@ export function probeOf({
   };
 }
 
+/** Returns the reason for the failure of an HTTP check whose response has this status. */
+export function statusFailure(status: number): string {
+  return `${STATUS_PREFIX}${status}`;
+}
+
+/** Reverses `statusFailure`. Returns null for any other result of a probe. */
+export function statusIn(failure: string | null): number | null {
+  return failure?.startsWith(STATUS_PREFIX) ? Number(failure.slice(STATUS_PREFIX.length)) : null;
+}
+
 /** Returns the default `Host` header of a probe. */
 export function authorityOf(probe: CheckProbe): string {
   return isSocketPlace(probe)
     ? "localhost"
     : joinHostPort(probe.serverName ?? probe.host, probe.port);
 }
+
+const STATUS_PREFIX = "status ";

@@ -26,6 +26,8 @@ import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
 import type { MachineDocument, ServiceDocument } from "#replica/store/write/objects.ts";
 import { MachineLoop } from "#watchdog/machine-loop.ts";
 import type { OwnListeners } from "../../../listeners/own-listeners.ts";
+import type { AppUpstream } from "./app-upstreams.ts";
+import { probeResponse } from "./probe-response.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
 import type { LocalTargets } from "../../../relay/host/local-targets.ts";
@@ -136,13 +138,15 @@ export class CheckRunner {
     appId: string,
     service: ServiceDocument,
     definition: CheckDefinition,
+    upstream?: AppUpstream,
   ): Promise<string | null> {
-    const question = probeOf({ ...service, address: joinVia(service), appId, definition });
+    const probed = probeOf({ ...service, address: joinVia(service), appId, definition });
+    const question = probed && { ...probed, upstream };
     if (definition.type !== "tcp") return this.#answerTo(question, this.#options.probeHttp);
     if (definition.port !== null || !HTTP_PROTOCOLS.has(service.protocol))
       return this.#answerTo(question, probeTcp);
     return this.#answerTo(question, (probe, signal) =>
-      probeServer(probe, signal, 2 * definition.timeoutMs, { needsResponse: true }),
+      probeResponse(probe, signal, this.#options.probeHttp),
     );
   }
 

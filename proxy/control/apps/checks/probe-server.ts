@@ -15,24 +15,19 @@ import { authorityOf, type CheckProbe } from "./check-probe.ts";
 
 /**
  * Returns null if a server is running, and otherwise the reason for the failure. `connectMs` is the
- * connect timeout. If `needsResponse` is true, an open connection is not enough, and the request of
- * an HTTP/1.1 probe reaches the app's code. Resolves no later than when `signal` aborts.
+ * connect timeout. Resolves no later than when `signal` aborts.
  */
 export async function probeServer(
   question: CheckProbe,
   signal: AbortSignal,
   connectMs: number,
-  { needsResponse = false } = {},
 ): Promise<string | null> {
-  const openMs = needsResponse ? 2 * question.definition.timeoutMs : OPEN_MS;
-  const send = (request: string | null) => probe(question, signal, { request, connectMs, openMs });
+  const send = (request: string | null) => probe(question, signal, { request, connectMs });
   if (question.isTls) return await send(null);
   if (question.isHttp2) return await send(HTTP2_PREFACE);
   const headers = `Host: ${authorityOf(question)}\r\nUser-Agent: Patina-Check\r\nConnection: close\r\n`;
   // Most HTTP servers reject a request without Host themselves, so the app's code never sees it.
-  const failure = await send(
-    needsResponse ? `OPTIONS / HTTP/1.1\r\n${headers}\r\n` : "OPTIONS * HTTP/1.1\r\n\r\n",
-  );
+  const failure = await send("OPTIONS * HTTP/1.1\r\n\r\n");
   if (failure !== CLOSED || signal.aborted) return failure;
   // Some servers close the connection after a request that they do not support.
   return await send(`HEAD / HTTP/1.1\r\n${headers}\r\n`);
@@ -42,11 +37,7 @@ export async function probeServer(
 async function probe(
   { host, port, isHttp2 }: CheckProbe,
   signal: AbortSignal,
-  {
-    request,
-    connectMs,
-    openMs,
-  }: { readonly request: string | null; readonly connectMs: number; readonly openMs: number },
+  { request, connectMs }: { readonly request: string | null; readonly connectMs: number },
 ): Promise<string | null> {
   const { promise, resolve } = Promise.withResolvers<string | null>();
   const ALPNProtocols = [isHttp2 ? "h2" : "http/1.1"];
@@ -65,7 +56,7 @@ async function probe(
   socket.on("connect", () => {
     isConnected = true;
     clearTimeout(timer);
-    timer = setTimeout(resolve, openMs, null);
+    timer = setTimeout(resolve, OPEN_MS, null);
     if (request !== null) socket.write(request);
   });
   socket.on(request === null ? "secureConnect" : "data", () => resolve(null));

@@ -45,7 +45,9 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
       probeHttp: (probe, signal) =>
         probe.appId === undefined
           ? client.run(probe, signal)
-          : apps.run(probe.appId, (app) => client.run(probe, signal, app)),
+          : probe.upstream
+            ? client.run(probe, signal, probe.upstream)
+            : apps.run(probe.appId, (app) => client.run(probe, signal, app)),
       isMachineHost: machineHostTest(config.routing),
       targets,
       ownListeners: ownListenersOf({ config, mode }),

@@ -2,7 +2,8 @@
  * Reads and writes apps, hostnames, machines and nodes in the store. Each commit is reported to the
  * replica in the same event-loop iteration in which the store responds.
  */
-import { raiseCondition } from "#model/conditions/conditions.ts";
+import { PortConflicts } from "#model/conditions/port-conflicts.ts";
+import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { LostRule } from "#model/rows/lost-rules.ts";
@@ -100,9 +101,10 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       " to that node, stop it, or set routing.take_over_live_owners on this host";
     throw storeError("STORE_OWNER", text);
   };
+  const ports = options.log && new PortConflicts(options.log);
   const reportPortConflict = (error: unknown): never => {
-    if (error instanceof PatinaError && error.details["port"] !== undefined && options.log)
-      raiseCondition(options.log, "port-conflict", error.message, error.details);
+    if (error instanceof PatinaError && error.details["port"] !== undefined)
+      ports?.raise(error.message, error.details);
     throw error;
   };
   return {
@@ -130,6 +132,8 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       const version = reportCommit(
         await (kind === "hostnames" ? putting.catch(reportPortConflict) : putting),
       );
+      if (kind === "hostnames" && isPortClaim(document.id) && "appId" in document)
+        ports?.claimed(document.appId);
       return { version, existed: true };
     },
     patchApp: async (id, patch, authorize) => {
@@ -147,6 +151,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
       const { commit, existed } = await store.deleteObject(kind, id, stamp(), conditions);
       const version = reportCommit(commit);
+      if (kind === "hostnames") ports?.released(id);
       if (kind === "machines") options.onMachine?.({ id, services: [], checks: [] });
       return { version, existed };
     },

@@ -3,7 +3,6 @@
  * resolves the object's DNS names and records its origin.
  */
 import { evictOldest } from "#base/bounded-map.ts";
-import { clearCondition } from "#model/conditions/conditions.ts";
 import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
@@ -20,6 +19,7 @@ import {
 } from "../../../filters/protection-changes.ts";
 import { DIGEST_INTERIM, DIGEST_UNCONFIRMED } from "./claim-digests.ts";
 import { assertNoLateRule, describeRules } from "./claimed-rules.ts";
+import { CordonRecords } from "./cordon-records.ts";
 import { InheritedObjects } from "./inherited-objects.ts";
 import { MachineAddresses, type MachineAddressesOptions, namesIn } from "./machine-addresses.ts";
 import type { NameResolver } from "./name-resolver.ts";
@@ -49,10 +49,11 @@ export class Publisher {
   readonly records: OriginRecords;
   readonly addresses: MachineAddresses;
   readonly inherited: InheritedObjects;
+  readonly cordons: CordonRecords;
   /** The recently removed machines of sources, which may still have requests in flight, by ID. */
   readonly removedMachines = new Map<string, MachineDocument>();
-  /** When and for which new machines a handover has cordoned each machine, until anything else cordons or uncordons it. */
-  readonly handoverCordons = new Map<string, { atMs: number; successors: readonly string[] }>();
+  /** The services of each machine that respond to a probe with a server error, as their previous version did. */
+  readonly excusedServices = new Map<string, Set<string>>();
   readonly #options: PublisherOptions;
   #edited = new Set<string>();
 
@@ -65,6 +66,7 @@ export class Publisher {
     this.records = new OriginRecords(options.store, origins);
     this.addresses = new MachineAddresses({ ...options, origins: this.records });
     this.inherited = new InheritedObjects({ ...options, origins: this.records });
+    this.cordons = new CordonRecords({ ...options, origins: this.records });
     this.backend = this.#createApiBackend();
   }
 
@@ -140,6 +142,12 @@ export class Publisher {
     logRuleLoss(this.#options.log, loss);
   }
 
+  /** Returns a machine with the addresses that it would be published with, and writes nothing. Rejects like `put`. */
+  async preview(machine: MachineDocument): Promise<MachineDocument> {
+    this.#options.local?.assertAllowed(machine);
+    return this.addresses.prepare(machine, await this.addresses.resolve(machine), true).ready;
+  }
+
   saveOrigin(origin: Origin): Promise<void> {
     return this.records.save(origin);
   }
@@ -150,7 +158,7 @@ export class Publisher {
   }
 
   #createApiBackend(): ObjectBackend {
-    const { backend, log } = this.#options;
+    const { backend } = this.#options;
     return {
       ...backend,
       put: (kind, document, ...rest) =>
@@ -162,10 +170,10 @@ export class Publisher {
         return backend.patchApp(id, ...rest).finally(() => this.#noteEdit("apps", id));
       },
       act: async (action, ...rest) => {
-        if (action.kind === "cordon") this.handoverCordons.delete(action.id);
+        if (action.kind === "cordon" && action.isCordoned)
+          await this.cordons.beforeCordon(action.id);
         const result = await backend.act(action, ...rest);
-        if (action.kind === "cordon" && !action.isCordoned)
-          clearCondition(log, "machine-address-reused", action.id);
+        if (action.kind === "cordon" && !action.isCordoned) await this.cordons.clear(action.id);
         return result;
       },
       remove: async (kind, id, ...rest) => {
@@ -175,8 +183,8 @@ export class Publisher {
         const result = await backend.remove(kind, id, ...rest);
         if (machine !== null && !this.removedMachines.has(id))
           this.noteRemoval(this.addresses.withNames("machines", machine));
-        if (kind === "machines") this.handoverCordons.delete(id);
-        if (kind === "machines") clearCondition(log, "machine-address-reused", id);
+        if (kind === "machines") this.excusedServices.delete(id);
+        if (kind === "machines") await this.cordons.clear(id);
         await this.forget(kind, id);
         return result;
       },
@@ -231,7 +239,8 @@ export class Publisher {
       throw error;
     }
     const kept = claim ?? this.records.get(kind, id)?.claim ?? null;
-    await this.saveOrigin({ kind, id, claim: kept, names, ...records });
+    const cordon = kind === "machines" && this.cordons.fieldsOf(id);
+    await this.saveOrigin({ kind, id, claim: kept, names, ...records, ...cordon });
     return result;
   }
 }

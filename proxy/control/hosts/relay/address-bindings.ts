@@ -2,7 +2,6 @@
  * Binds the machines that this host publishes at other hosts' addresses to those hosts. No relay can vouch
  * for such a machine, so this host cordons it when its address passes to another host.
  */
-import { raiseCondition } from "#model/conditions/conditions.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { watchKeys } from "#replica/store/thread/table-follower.ts";
@@ -48,8 +47,7 @@ export async function watchAddressOwners(
       .toArray();
     if (origins.length === 0 || signal.aborted) return;
     const residents = await readResidents(context);
-    for (const { id } of origins)
-      await reviewMachine(id, residents, { ...parts, log: context.log });
+    for (const { id } of origins) await reviewMachine(id, residents, parts);
   });
   const run = (): void => void review().catch(onError);
   const watch = await watchKeys(context.replica.store, "nodes", { onKeys: run });
@@ -60,11 +58,12 @@ export async function watchAddressOwners(
 async function reviewMachine(
   id: string,
   residentsByIp: ReadonlyMap<string, readonly Resident[]>,
-  { publisher, log }: Pick<RelayTaskParts, "publisher"> & Pick<ControlContext, "log">,
+  { publisher }: Pick<RelayTaskParts, "publisher">,
 ): Promise<void> {
   const origin = publisher.origins.get(objectKey("machines", id));
   if (origin === undefined) return;
   const changes: Record<string, string[]> = {};
+  let report: string | undefined;
   for (const [ip, bound] of Object.entries(origin.hostsByIp ?? {})) {
     const residents = residentsByIp.get(ip) ?? [];
     const successor = successorAmong(residents, bound);
@@ -76,11 +75,11 @@ async function reviewMachine(
     )
       continue;
     await publisher.backend.act({ kind: "cordon", id, isCordoned: true });
-    const text = `the machine ${id} was cordoned, because its address ${ip} has passed to the new host ${successor.name}`;
-    raiseCondition(log, "machine-address-reused", text, { machine: id });
+    report = `the machine ${id} was cordoned, because its address ${ip} has passed to the new host ${successor.name}`;
   }
   if (Object.keys(changes).length > 0 && publisher.records.isCurrent(id, origin))
     await publisher.saveOrigin({ ...origin, hostsByIp: { ...origin.hostsByIp, ...changes } });
+  if (report !== undefined) await publisher.cordons.reportReusedAddress(id, report);
 }
 
 async function readResidents({ replica, find }: ControlContext): Promise<Map<string, Resident[]>> {

@@ -108,6 +108,24 @@ test("a rollback outlasts a restart, and happens only once", async () => {
   expect(await serving()).toEqual([NEW]);
 });
 
+test("an operator's cordon of a draining backend outlasts a restart", async () => {
+  await startDrain();
+  await host.api.json("POST", `/v1/machines/${await idOf(OLD)}/cordon`);
+  await restart({ backends: NEW });
+  host.closed.add(NEW);
+  await expect.poll(readReason, POLL).toContain("refused");
+  expect(await serving()).toEqual([NEW]);
+});
+
+test("a renamed site's old backend is not copied into an app with a weaker rule", async () => {
+  await edit({ app: undefined, backends: OLD, ...OFFICE });
+  const put = vi.spyOn(host.publisher, "putClaimed");
+  await edit({ app: undefined, hostnames: ["new.test", "shop.test"], backends: NEW });
+  await expect.poll(() => serving("shop.test"), POLL).toEqual([]);
+  const written = put.mock.calls.flatMap(([, one]) => ("services" in one ? addressOf(one) : []));
+  expect([...new Set(written)]).toEqual([NEW]);
+});
+
 test.each<[string, object, () => unknown]>([
   ["has stopped", {}, () => host.closed.add(OLD)],
   ["would have a weaker rule", OFFICE, () => undefined],

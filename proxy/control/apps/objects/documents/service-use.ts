@@ -13,13 +13,19 @@ export type ServiceUse = "named" | "fallback" | "unused";
 
 export function useOf(app: AppDocument, service: string): ServiceUse {
   const { routes, split } = settingsOf(app);
-  if (app.defaultService === service || names([routes, split], service)) return "named";
+  if (app.defaultService === service || names([routes, split], "service", service)) return "named";
   return app.defaultService || service.startsWith(SITE_PATH_SERVICE) ? "unused" : "fallback";
 }
 
-function names(value: unknown, service: string): boolean {
-  if (Array.isArray(value)) return value.some((one) => names(one, service));
-  return isObject(value) && (value["service"] === service || names(value["to"], service));
+/** Returns whether a rule or the split of an app names a machine version. */
+export function namesVersion(app: AppDocument, version: string): boolean {
+  const { routes, split } = settingsOf(app);
+  return names([routes, split], "version", version);
+}
+
+function names(value: unknown, field: "service" | "version", name: string): boolean {
+  if (Array.isArray(value)) return value.some((one) => names(one, field, name));
+  return isObject(value) && (value[field] === name || names(value["to"], field, name));
 }
 
 export function settingsOf({ settings }: AppDocument): Readonly<Record<string, unknown>> {

@@ -59,7 +59,7 @@ export class SiteWaits {
   findHandover(
     appId: string,
     machines: readonly MachineDocument[],
-    startMs: number,
+    { startMs, previous }: { startMs: number; previous: readonly MachineDocument[] },
   ): Handover | null {
     const { publisher, probes } = this.#options;
     const { handover, isFinished } = this.#use(JSON.stringify([machines, startMs]), (stopping) => {
@@ -68,6 +68,7 @@ export class SiteWaits {
         probes,
         next: machines.map((machine) => ({ machine, isNew: true, isAdmitted: true })),
         old: [],
+        previous,
         rules: {
           startMs,
           drainMs: 0,

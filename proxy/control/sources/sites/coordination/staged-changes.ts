@@ -10,9 +10,11 @@ import { useOf } from "../../../apps/objects/documents/service-use.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { authAppOf } from "../../../apps/objects/auth-app.ts";
-import { addressOf, isServing } from "../../../deploys/machine-health.ts";
+import { addressOf, isServing, type Machine } from "../../../deploys/machine-health.ts";
+import { copyToApp } from "../../../deploys/moved-machines.ts";
 import { sampleMachines } from "../../app-holds.ts";
 import { appIdOf, type Wanted } from "../../source-update.ts";
+import { isSiteMachine } from "../site-machines.ts";
 import { usesAuthServer } from "./service-use.ts";
 import type { SiteDefinition, SitesReview } from "./site-states.ts";
 import { withStricterSettings } from "./stricter-settings.ts";
@@ -68,8 +70,10 @@ export class StagedChanges {
       for (const appId of change.frozenApps.filter(isDeleted)) this.#successors.set(appId, id);
       if (change.moving.length > 0) moving.add(id);
       const awaited = change.awaited.map(({ document }) => document as MachineDocument);
-      const waitMs = await this.#prepare(definition.app, change, isDeleted);
-      const handover = review.waits.findHandover(id, awaited, waitMs);
+      const { waitMs, previous } = await this.#prepare(definition.app, change, isDeleted);
+      const handover = review.waits.findHandover(id, awaited, { startMs: waitMs, previous });
+      if (handover === null && moving.has(id))
+        await this.#copyReplaced(definition.app, previous, { next: awaited, waitMs });
       // A change that cannot wait any longer must not precede its machines.
       for (const one of handover === null || waitMs === 0 ? awaited : [])
         review.skipped.delete(objectKey("machines", one.id));
@@ -89,15 +93,19 @@ export class StagedChanges {
       for (const key of await this.#delayedBy(changes, pass)) review.skipped.add(key);
   }
 
-  /** Gives the apps that serve in the meantime the stricter rules of a change, and returns how long it may wait. */
+  /**
+   * Gives the apps that serve in the meantime the stricter rules of a change, and returns how long it may wait, and
+   * the machines of the deleted apps whose hostnames it takes.
+   */
   async #prepare(
     { document, unit }: Wanted,
     { awaited, frozenApps }: Change,
     isDeleted: (appId: string) => boolean,
-  ): Promise<number> {
+  ): Promise<{ waitMs: number; previous: Machine[] }> {
     const publisher = this.#publisher;
     const next = document as AppDocument;
     const addresses = awaited.map((one) => addressOf(one.document as MachineDocument));
+    const previous: Machine[] = [];
     let waitMs = WAIT_MAX_MS;
     for (const appId of new Set(frozenApps)) {
       // An app that only loses a hostname keeps its backends and its own rules.
@@ -105,6 +113,7 @@ export class StagedChanges {
       const own = { appId, nodeId: publisher.nodeId };
       const isMoved = appId !== next.id && isReplaced;
       for (const old of isMoved ? await sampleMachines(publisher.backend, own) : []) {
+        previous.push(old);
         if (addresses.includes(addressOf(old)) || !isServing(old, old.services[0]?.name ?? ""))
           continue;
         publisher.noteRemoval({ ...old, appId: next.id });
@@ -129,7 +138,22 @@ export class StagedChanges {
           digest: DIGEST_INTERIM,
         });
     }
-    return waitMs;
+    return { waitMs, previous };
+  }
+
+  /** Lets the source's handover drain the backends of a renamed site, and return to them if the new ones fail. */
+  async #copyReplaced(
+    { document, unit }: Wanted,
+    previous: readonly Machine[],
+    { next, waitMs }: { next: readonly MachineDocument[]; waitMs: number },
+  ): Promise<void> {
+    const publisher = this.#publisher;
+    const claim = { source: "files", unit, digest: DIGEST_INTERIM, isDraining: true } as const;
+    const isCordoned = waitMs === Infinity;
+    for (const old of previous.filter(({ id }) => isSiteMachine({ kind: "machines", id }))) {
+      const id = await copyToApp(publisher, old, { appId: document.id, next, isCordoned, claim });
+      if (id !== null && isCordoned) publisher.removedMachines.delete(old.id);
+    }
   }
 
   async #changeOf({ app, hostnames }: SiteDefinition, machines: Wanted[]): Promise<Change> {

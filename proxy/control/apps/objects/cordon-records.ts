@@ -74,7 +74,8 @@ export class CordonRecords {
   /** Call it after a machine has been uncordoned or removed. */
   async clear(id: string): Promise<void> {
     await this.#update(id, { handoverCordon: undefined, reusedAddress: undefined });
-    if (this.#reused.delete(id)) clearCondition(this.#options.log, "machine-address-reused", id);
+    this.#reused.delete(id);
+    clearCondition(this.#options.log, "machine-address-reused", id);
   }
 
   /** Clears the conditions of machines that SQL or another host has uncordoned or removed. Rejects if the store fails. */

@@ -10,6 +10,8 @@ export interface AppGrant {
   readonly custom_domains?: boolean | undefined;
   /** Networks in which the token may publish services. */
   readonly networks: readonly string[];
+  /** The hosts on which a cluster token may publish services. Absent in a host's token. */
+  readonly hosts?: readonly string[] | undefined;
   /** Ports and ranges that the token may use on loopback and on the host's own addresses. */
   readonly loopback_ports?: readonly string[] | undefined;
   /** The required beginning of the IDs of machines that the token creates. */
@@ -30,4 +32,27 @@ export type TokenInfo = Grant & {
   readonly name: string;
   readonly created_at: number;
   readonly expires_at: number | null;
+  /** Set if every member of the cluster accepts the token. */
+  readonly cluster?: true | undefined;
+  /** The cluster token that has created this one. */
+  readonly created_by?: string | undefined;
 };
+
+/** The beginning of a cluster token's secret. */
+export const CLUSTER_SECRET_PREFIX = "patina_cluster_";
+
+/** The length is tested too, because the random part of a host token's secret could start with `cluster_`. */
+export function isClusterSecret(secret: string): boolean {
+  return secret.startsWith(CLUSTER_SECRET_PREFIX) && secret.length > HOST_SECRET_LENGTH;
+}
+
+/** Distinguishes a token from an earlier one with the same name. */
+export function keyOf({ name, created_at: createdAt }: TokenInfo): string {
+  return `${name} ${createdAt}`;
+}
+
+export function nameOfKey(key: string): string {
+  return key.split(" ", 1)[0] ?? "";
+}
+
+const HOST_SECRET_LENGTH = 50;

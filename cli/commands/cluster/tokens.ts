@@ -1,4 +1,5 @@
-/** `patina tokens`: creates, lists and revokes the scoped tokens of a host's API. */
+/** `patina tokens`: creates, lists and revokes API tokens. */
+import { PatinaError } from "#base/errors.ts";
 import { ambiguousUnitWarning } from "#base/text/duration.ts";
 import { usageError } from "../../errors.ts";
 import { fitColumns, minuteText } from "../../terminal/fitted-table.ts";
@@ -16,10 +17,22 @@ interface Token {
   readonly custom_domains?: boolean;
   readonly networks?: readonly string[];
   readonly loopback_ports?: readonly string[];
+  readonly hosts?: readonly string[];
+  readonly cluster?: boolean;
   readonly expires_at: number | null;
+  readonly last_used_at?: number | null;
+}
+
+/** The result of a change. It names the members that have not confirmed one to a cluster token. */
+interface Outcome {
+  readonly unconfirmed?: readonly string[];
+  readonly offline?: readonly string[];
+  readonly warnings?: readonly string[];
 }
 
 interface CreateOptions extends ObjectOptions {
+  readonly cluster?: boolean;
+  readonly host?: readonly string[];
   readonly admin?: boolean;
   readonly readOnly?: boolean;
   readonly metrics?: boolean;
@@ -50,6 +63,8 @@ export async function create(name: string, options: CreateOptions): Promise<void
     throw usageError(
       "--loopback-port needs --app, and --network with 127.0.0.1 or an address of the host",
     );
+  if (networks === undefined && options.host !== undefined)
+    throw usageError("--host needs --app and --network");
   const quotas = {
     machines_max: quotaOf("--machines-max", options.machinesMax, app),
     hostnames_max: quotaOf("--hostnames-max", options.hostnamesMax, app),
@@ -63,18 +78,25 @@ export async function create(name: string, options: CreateOptions): Promise<void
     hostnames,
     custom_domains: options.customDomains,
     networks,
+    hosts: options.host,
     loopback_ports: options.loopbackPort,
     machine_prefix: machinePrefix,
   };
-  const created = await callJson<Token & { token: string; warnings?: string[] }>(
-    apiTarget(options),
-    {
-      method: "POST",
-      path: "/v1/tokens",
-      body: { name, scope, ...grant, ...quotas, expires_in: options.expires },
+  const created = await callJson<Token & Outcome & { token: string }>(apiTarget(options), {
+    method: "POST",
+    path: "/v1/tokens",
+    body: {
+      name,
+      scope,
+      cluster: options.cluster,
+      ...grant,
+      ...quotas,
+      expires_in: options.expires,
     },
-  );
+  });
   remark((created.warnings ?? []).map((line) => `warning: ${line}`));
+  if (created.unconfirmed?.length)
+    remark(`warning: these members do not accept the token yet: ${created.unconfirmed.join(", ")}`);
   if (options.json === true) return printJson(created);
   print(created.token);
   remark("Store the token now, because it cannot be shown again.");
@@ -88,25 +110,59 @@ export async function create(name: string, options: CreateOptions): Promise<void
 
 export async function list(options: ObjectOptions): Promise<void> {
   const call = { method: "GET", path: "/v1/tokens" } as const;
-  const { tokens } = await callJson<{ tokens: Token[] }>(apiTarget(options), call);
-  if (options.json === true) return printJson({ tokens });
+  const result = await callJson<{ tokens: Token[]; unreachable?: string[] }>(
+    apiTarget(options),
+    call,
+  );
+  const { tokens, unreachable = [] } = result;
+  if (options.json === true) return printJson(result);
   if (tokens.length === 0) return remark('this host has no tokens; see "patina tokens create"');
+  const head = ["token", "scope", "grants", "expires (UTC)", "valid on", "last used (UTC)"];
   const rows = tokens.map((token) => [
     token.name,
     token.app === undefined ? token.scope : `${token.scope} ${token.app}`,
     grantsText(token),
     expiryText(token.expires_at),
+    token.cluster === true ? "cluster" : "this host",
+    typeof token.last_used_at === "number" ? minuteText(token.last_used_at) : "-",
   ]);
-  printFirst(rows, (shown) =>
-    print(fitColumns([["token", "scope", "grants", "expires (UTC)"], ...shown])),
-  );
+  printFirst(rows, (shown) => print(fitColumns([head, ...shown])));
+  if (unreachable.length > 0)
+    remark(`warning: the last use omits ${unreachable.join(", ")}, which did not respond`);
 }
 
-export function revoke(names: readonly string[], options: ObjectOptions): Promise<void> {
-  return writeEach(names, options, async (api, name) => {
-    const path = objectPath("tokens", name);
-    return { response: await callJson(api, { method: "DELETE", path }), text: "revoked" };
+/** Revokes all of the tokens before it fails for a live member that has not confirmed one. */
+export async function revoke(
+  names: readonly string[],
+  options: ObjectOptions & { readonly cluster?: boolean },
+): Promise<void> {
+  const failures: string[] = [];
+  await writeEach(names, options, async (api, name) => {
+    const path = objectPath("tokens", name) + (options.cluster === true ? "?cluster=true" : "");
+    const response = await callJson<Outcome>(api, { method: "DELETE", path });
+    const { unconfirmed = [], offline = [], warnings = [] } = response;
+    remark(warnings.map((line) => `warning: ${line}`));
+    if (offline.length > 0)
+      remark(
+        `warning: ${name} is revoked on these offline members only when they return: ${offline.join(", ")}`,
+      );
+    if (unconfirmed.length > 0)
+      failures.push(
+        `these members have not confirmed the revocation of ${name}: ${unconfirmed.join(", ")}`,
+      );
+    return { response, text: "revoked" };
   });
+  if (failures.length === 0) return;
+  const fix = "repeat the command to wait again; a member of version 0.8 accepts no cluster token";
+  throw new PatinaError("TOKEN_UNCONFIRMED", [...failures, fix].join("\n"));
+}
+
+export async function confirm(options: ObjectOptions): Promise<void> {
+  const call = { method: "POST", path: "/v1/tokens/-/confirm" } as const;
+  const result = await callJson<{ confirmed: number }>(apiTarget(options), call);
+  if (options.json === true) return printJson(result);
+  if (result.confirmed === 0) return print("No cluster token is waiting for a confirmation.");
+  print(`The members now accept the cluster tokens in patina tokens list (${result.confirmed}).`);
 }
 
 /** Converts a quota flag to its API field. Undefined selects the default, and null means no limit. */
@@ -126,6 +182,7 @@ function grantsText(token: Token): string {
       ...hostnames,
       ...networks,
       ...(ports.length === 0 ? [] : [`ports=${ports.join(",")}`]),
+      ...(token.hosts?.length ? [`hosts=${token.hosts.join(",")}`] : []),
     ].join(" ") || "-"
   );
 }

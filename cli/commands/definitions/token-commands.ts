@@ -1,4 +1,4 @@
-/** Defines the commands that manage the scoped tokens of a host's API. */
+/** Defines the commands that manage API tokens. */
 import type { Command } from "commander";
 import { addApiGroup } from "./object-commands.ts";
 
@@ -7,8 +7,9 @@ export function addTokenCommands(patina: Command): void {
   const tokens = addApiGroup(patina, "tokens", "create, list and revoke API tokens with scopes");
   tokens
     .command("create")
-    .description("create a token for this host's API, and print it")
+    .description("create a token for this host or its cluster, and print it")
     .argument("<name>", "a name by which to list and revoke the token")
+    .option("--cluster", "make every member accept the token; run this on a signer")
     .option("--metrics", "allow only scraping the metrics of apps")
     .option("--read-only", "allow reading all data, including with SQL")
     .option("--app <app>", "allow managing one app")
@@ -16,6 +17,11 @@ export function addTokenCommands(patina: Command): void {
     .option("--hostname <name>", "let the app use this hostname or *.domain (repeatable)", append)
     .option("--custom-domains", "let the app add any public hostname that is free")
     .option("--network <cidr>", "let the app run services in this network (repeatable)", append)
+    .option(
+      "--host <name>",
+      "with --cluster, a host on which --network applies (repeatable)",
+      append,
+    )
     .option("--loopback-port <range>", "let the app use these ports of the host itself", append)
     .option("--machine-prefix <text>", 'required start of new machine IDs (default: "APP-")')
     .option("--machines-max <count>", 'machine quota, or "none" (default: 1000)')
@@ -28,8 +34,24 @@ export function addTokenCommands(patina: Command): void {
     );
   tokens
     .command("list", { isDefault: true })
-    .description("list this host's tokens, without their secrets")
+    .description("list the tokens and their last use, without their secrets")
     .action(async (_options, command: Command) => (await load()).list(command.optsWithGlobals()));
+  tokens
+    .command("history")
+    .description("list what a token has done on all members, newest first")
+    .argument("<name>", "the name of a current or revoked token")
+    .option("--since <time>", "earliest time: an age (30m), a UTC time (14:03) or an ISO 8601 time")
+    .option("--before <time>", "list only entries before this time, in the same formats")
+    .option("--limit <count>", "maximum number of requests and changes, up to 1000", "200")
+    .action(async (name: string, _options, command: Command) =>
+      (await import("../monitor/token-history.ts")).history(name, command.optsWithGlobals()),
+    );
+  tokens
+    .command("confirm")
+    .description("accept the cluster tokens again after a restore without a surviving member")
+    .action(async (_options, command: Command) =>
+      (await load()).confirm(command.optsWithGlobals()),
+    );
   tokens
     .command("admin")
     .description("print the admin token from this host's files")
@@ -40,6 +62,7 @@ export function addTokenCommands(patina: Command): void {
     .command("revoke")
     .description("revoke tokens and abort their open requests")
     .argument("<names...>", "the names of the tokens")
+    .option("--cluster", "revoke the cluster token if this host has a token of the same name")
     .action(async (names: string[], _options, command: Command) =>
       (await load()).revoke(names, command.optsWithGlobals()),
     );

@@ -8,19 +8,15 @@ import { callJson, type ObjectOptions } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
 import { warnOfMissingEdges } from "./missing-edges.ts";
 
-interface HistoryOptions extends ObjectOptions {
+export interface HistoryOptions extends ObjectOptions {
   readonly since?: string;
   readonly before?: string;
   readonly limit: string;
 }
 
 export async function history(app: string | undefined, options: HistoryOptions): Promise<void> {
-  const query = new URLSearchParams({ limit: options.limit });
+  const query = pageQueryOf(options);
   if (app !== undefined) query.set("app", app);
-  for (const name of ["since", "before"] as const) {
-    const typed = options[name];
-    if (typed !== undefined) query.set(name, String(timeOfFlag(`--${name}`, typed)));
-  }
   const call = { method: "GET", path: `/v1/history?${query.toString()}` } as const;
   const result = await callJson<History>(apiTarget(options), call);
   warnOfMissingEdges(result.missing_edges);
@@ -28,8 +24,23 @@ export async function history(app: string | undefined, options: HistoryOptions):
   const recorder = result.missing_edges ? "the edges have" : "this edge has";
   if (result.changes.length === 0 && result.next === null)
     return remark(`${recorder} recorded no matching changes`);
-  print(formatListing([["time (UTC)", "writer", "app", "change"], ...result.changes.map(rowOf)]));
+  print(
+    formatListing([
+      ["time (UTC)", "writer", "token", "app", "change"],
+      ...result.changes.map(rowOf),
+    ]),
+  );
   if (result.next !== null) remark("there are earlier changes; use --before or --limit");
+}
+
+/** Returns the query parameters for `--since`, `--before` and `--limit`. */
+export function pageQueryOf(options: HistoryOptions): URLSearchParams {
+  const query = new URLSearchParams({ limit: options.limit });
+  for (const name of ["since", "before"] as const) {
+    const typed = options[name];
+    if (typed !== undefined) query.set(name, String(timeOfFlag(`--${name}`, typed)));
+  }
+  return query;
 }
 
 /** Like `readTime`, but throws `USAGE` for an invalid value. */
@@ -55,15 +66,23 @@ export function readTime(typed: string, nowMs: number): number | null {
   return date === undefined ? timeMs + Math.floor((nowMs - timeMs) / DAY_MS) * DAY_MS : timeMs;
 }
 
-function rowOf({ time, writer, app, kind, object, action, fields }: HistoryEntry): string[] {
+function rowOf(entry: HistoryEntry): string[] {
+  const { time, writer, token = "-", app } = entry;
+  return [secondText(time), writer, token, app || "-", describeChange(entry)];
+}
+
+export function secondText(timeMs: number): string {
+  return new Date(timeMs).toISOString().slice(0, 19).replace("T", " ");
+}
+
+export function describeChange({ kind, object, action, fields }: HistoryEntry): string {
   const details = fields.map((field) =>
     action === "changed"
       ? `${field.name} ${field.old ?? "(none)"} -> ${field.new ?? "(none)"}`
       : `${field.name} ${field.new ?? field.old}`,
   );
   const what = kind === "bulk" ? `${object}, not listed singly` : `${kind} ${object} ${action}`;
-  const when = new Date(time).toISOString().slice(0, 19).replace("T", " ");
-  return [when, writer, app || "-", details.length === 0 ? what : `${what}: ${details.join(", ")}`];
+  return details.length === 0 ? what : `${what}: ${details.join(", ")}`;
 }
 
 const TIME = /^(\d{4}-\d\d-\d\d)?[T ]?(\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?(Z|[+-]\d\d:\d\d)?$/;

@@ -14,6 +14,7 @@ interface Stored {
   readonly id: number;
   readonly time: number;
   readonly app: string;
+  readonly write: string;
   readonly isBulk: boolean;
   /** The entries that compete with this one for a share of the log. */
   readonly group: string;
@@ -40,10 +41,10 @@ export class HistoryLog {
 
   /** Returns the new entry's ID. */
   add(entry: NewEntry, id = this.#lastId + 1): number {
-    const { time, app, kind } = entry;
+    const { time, app, kind, write } = entry;
     const group = groupOf(entry);
     const json = JSON.stringify(entry);
-    const stored: Stored = { id, time, app, isBulk: kind === "bulk", group, json };
+    const stored: Stored = { id, time, app, write, isBulk: kind === "bulk", group, json };
     const members = this.#groups.getOrInsertComputed(group, () => new Set()).add(stored);
     if (members.size > this.#shareOf(group)) this.#oversized.add(members);
     this.#entries.set((this.#lastId = id), stored);
@@ -64,8 +65,9 @@ export class HistoryLog {
 
   query(query: HistoryQuery): HistoryPart {
     const { app, includesBulk, sinceMs, beforeMs, cursor, limit } = query;
+    const writes = query.writes && new Set(query.writes);
     const selected = [...this.#entries.values()].filter((one) => {
-      if (one.time >= beforeMs) return false;
+      if (one.time >= beforeMs || writes?.has(one.write) === false) return false;
       return app === null || one.app === app || (includesBulk && one.isBulk && one.app === "");
     });
     if (typeof cursor === "string") return partOf(selected, cursor, query);

@@ -143,6 +143,12 @@ export const HistoryEntry = z.object({
       "The name of the host that wrote the change, or its actor ID if the name is unknown.",
     ),
   write: z.string().describe("Identifies the transaction, as `ACTOR:VERSION`."),
+  token: z
+    .string()
+    .optional()
+    .describe(
+      "The token that made the change. Absent for a host's admin token, for a source, and while the writer does not respond.",
+    ),
   node: z
     .string()
     .optional()

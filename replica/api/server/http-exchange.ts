@@ -10,6 +10,8 @@ export interface ApiResponse {
   readonly req: ApiMessage;
   readonly destroyed: boolean;
   readonly headersSent: boolean;
+  /** Valid once `headersSent` is true. A wrapper of the response may lack it. */
+  readonly statusCode?: number;
   setHeader(name: string, value: string): unknown;
   writeHead(status: number, headers: OutgoingHttpHeaders): unknown;
   flushHeaders(): void;
@@ -40,6 +42,10 @@ export class Http2Response {
 
   get headersSent(): boolean {
     return this.#response.headersSent;
+  }
+
+  get statusCode(): number {
+    return this.#response.statusCode;
   }
 
   setHeader(name: string, value: string): void {

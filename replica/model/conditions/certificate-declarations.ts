@@ -1,4 +1,4 @@
-/** Declares the conditions of certificates and their renewal, which `declarations.ts` includes. */
+/** Declares the conditions of certificates, their renewal and signed tokens, which `declarations.ts` includes. */
 import type { ConditionDeclaration } from "./declaration-format.ts";
 
 const FILE_REMEDY =
@@ -36,6 +36,14 @@ export const CERTIFICATE_DECLARATIONS = {
     meaning: "Stored certificates are not valid yet",
     remedy:
       "Correct the clocks of all hosts. The edges then replace the certificates of the internal CA",
+  },
+  "cluster-tokens-unconfirmed": {
+    severity: "error",
+    label: "TOKENS",
+    kind: "certificate",
+    meaning: "The host rejects cluster tokens, because it may lack revocations",
+    remedy:
+      "Make a surviving member reachable. If there is none, revoke the tokens that must stay invalid, and run `patina tokens confirm`",
   },
   "certificate-early": {
     severity: "problem",

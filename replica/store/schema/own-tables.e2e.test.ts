@@ -192,7 +192,7 @@ const USERS: SchemaFile = {
 };
 const MOVED = `SELECT name FROM sqlite_master
   WHERE name GLOB 'patina_*' AND name NOT GLOB 'patina_certificates*'
-    AND name NOT GLOB 'patina_cache_purges*'`;
+    AND name NOT GLOB 'patina_cache_purges*' AND name NOT GLOB 'patina_tokens*'`;
 /**
  * User indexes on a built-in table, with names that cannot be carried over when the table is
  * renamed.

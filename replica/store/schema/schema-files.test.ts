@@ -16,6 +16,7 @@ test("the built-in schema passes validation", () => {
     "nodes",
     "patina_cache_purges",
     "patina_certificates",
+    "patina_tokens",
     "services",
   ]);
 });

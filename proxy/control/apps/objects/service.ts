@@ -14,9 +14,10 @@ import type {
 import { AddressLimits } from "../tokens/address-limits.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import { whileValid, withRevocation } from "../tokens/deletion-backends.ts";
-import { TOKENS_SERVICE } from "../tokens/service.ts";
+import { listAppTokens, TOKENS_SERVICE } from "../tokens/service.ts";
 import type { TokenState } from "../tokens/token-routes.ts";
 import { chargeForSettings } from "../tokens/write-quota.ts";
+import { recordingWrites } from "../tokens/history/recording-backend.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
 import { awaitMember, restrictToMachines } from "./restricted-backend.ts";
 import { ABSENT_HOSTS_ROLE, MACHINE_UPLINK_ROLE } from "./host-roles.ts";
@@ -106,7 +107,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       },
       log,
     });
-    const listTokens = () => find(TOKENS_SERVICE)?.tokens?.appTokens ?? [];
+    const listTokens = () => listAppTokens(find(TOKENS_SERVICE));
     const addresses = new AddressLimits({ config, targets, store, publisher, listTokens, log });
     resources.defer(() => addresses.stop());
     machineListeners.add(addresses.machineWritten);
@@ -183,11 +184,12 @@ function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
 
 /** Returns the object backend for a request, which for an app token contains only that app. */
 export function backendFor(token: ServiceRequest["token"], objects: Objects): ObjectBackend {
-  const { backend, publisher, regions, addresses, reservedDomains, findTokens } = objects;
+  const { publisher, regions, addresses, reservedDomains, findTokens } = objects;
   const state = findTokens();
+  const backend = recordingWrites(objects.backend, token, state?.history);
   if (token?.scope !== "app")
     return withRevocation(withSuccession(backend, publisher.expiredHosts), state);
-  const reserved = { domains: reservedDomains, tokens: state?.tokens?.appTokens ?? [] };
+  const reserved = { domains: reservedDomains, listTokens: () => listAppTokens(state) };
   const charged = chargeForSettings(whileValid(backend, token, state), token);
   return confineToApp(charged, token, regions, addresses, reserved);
 }

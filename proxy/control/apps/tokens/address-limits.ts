@@ -5,6 +5,7 @@
 import { raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { joinHostPort } from "#base/net/host-port.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
 import { placeText, splitVia } from "#model/rows/service-via.ts";
@@ -20,7 +21,7 @@ import { type MachineListener, pacedScan, readOwnServices } from "../objects/own
 import { objectKey } from "../objects/object-key.ts";
 import type { Publisher } from "../objects/publisher.ts";
 import { findAddressUsers } from "./address-users.ts";
-import { assertPortGranted } from "./app-limits.ts";
+import { assertHostGranted, assertPortGranted } from "./app-limits.ts";
 import { BOUND_SERVICES, boundStateOf, DETACHED, withBindings } from "./container-binding.ts";
 import { ReadPacer } from "./read-pacer.ts";
 import type { AppGrant } from "../../token-info.ts";
@@ -73,6 +74,7 @@ export class AddressLimits {
    */
   async admit(grant: AppGrant, machine: MachineDocument): Promise<MachineDocument> {
     const { config, targets } = this.#options;
+    if (machine.services.length > 0) assertHostGranted(grant, config.replica.node);
     const isLocalUser = ({ protocol, connectAs }: ServiceDocument): boolean =>
       connectAs === "local" && isTcpProtocol(protocol);
     // The port may belong to a database that the operator shares among apps.
@@ -84,6 +86,7 @@ export class AddressLimits {
     for (const { service, ...place } of placesOf(machine)) {
       const isOwn = await this.#isHostAddress(place.host);
       if (isOwn && this.#limitsPorts(grant, place.host)) assertPortGranted(grant, place);
+      if (!isOwn && grant.hosts !== undefined) await this.#assertNotMember(place.host);
       if (!isOwn && targets.isOnBridge(place.host)) started ??= await this.#readStarted();
       if (this.#isTaken({ ...place, app: grant.app }, isOwn, started ?? []))
         throw scopeError(`${place.host} (port ${place.port}) leads to a container of another app`);
@@ -134,6 +137,17 @@ export class AddressLimits {
       (grant.loopback_ports ?? grant.machines_max ?? grant.writes_per_minute) === undefined;
     if (predatesPorts && relay.mode === "off") return false;
     return LOOPBACK.has(host) || local_services.token_ports === "granted";
+  }
+
+  /** Only a host itself can check its ports and containers, so a cluster token cannot publish it elsewhere. */
+  async #assertNotMember(ip: string): Promise<void> {
+    const { store, config } = this.#options;
+    const prefix = joinHostPort(ip, 0).slice(0, -1);
+    const [[name] = []] = await store.select(MEMBER_AT, [prefix, config.replica.node]);
+    if (name !== undefined)
+      throw scopeError(
+        `${ip} is the address of the host ${String(name)}; publish the machine there`,
+      );
   }
 
   /** Returns false if only another write can make a machine reachable, so that a token can always stop one. */
@@ -303,5 +317,7 @@ function placesOf({ services, checks }: MachineDocument): (Place & { service: st
   });
 }
 
+const MEMBER_AT = `SELECT id FROM patina_nodes
+  WHERE kind IN ('edge', 'worker') AND substr(address, 1, length(?1)) = ?1 AND id <> ?2 LIMIT 1`;
 /** Delay before the first review, which needs the tokens, and after a failed one. */
 const REVIEW_DELAY_MS = 5_000;

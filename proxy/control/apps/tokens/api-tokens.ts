@@ -1,5 +1,5 @@
 /**
- * Stores the scoped tokens that this host's API accepts, as SHA-256 hashes in a file. They are not in
+ * Stores the scoped tokens that only this host accepts, as SHA-256 hashes in a file. They are not in
  * the database, so no other member can create one, and restoring a backup does not undo a revocation.
  * A token has 256 random bits, so a fast hash is enough.
  *
@@ -15,7 +15,8 @@ import { serialQueue } from "#base/serial-task.ts";
 import { readStateFile } from "#base/state-file.ts";
 import { deletionTimeOf } from "#model/rows/app-deletions.ts";
 import type { StoredToken } from "./token-documents.ts";
-import type { AppGrant, TokenInfo } from "../../token-info.ts";
+import { keyOf, type AppGrant, type TokenInfo } from "../../token-info.ts";
+import { OpenRequests } from "./open-requests.ts";
 
 /** Loaded on first use, so that a host without tokens does not build the schemas. */
 export const loadTokenDocuments = lazyImport(() => import("./token-documents.ts"));
@@ -36,8 +37,7 @@ export class ApiTokens {
   /** The deletions of its app that preceded each app token, by the token's hash. */
   #pastDeletions = new Map<string, readonly string[]>();
   readonly #validByHash = new Map<string, StoredToken>();
-  /** Callbacks that abort the open requests of each token, by its name. */
-  readonly #abortsByName = new Map<string, Set<() => void>>();
+  readonly #requests = new OpenRequests();
   /**
    * The reason why the token file is unreadable. While this is set, the file must not be
    * overwritten.
@@ -90,14 +90,7 @@ export class ApiTokens {
 
   /** Calls `abort` when the token is revoked or expires. Returns a function that cancels this. */
   watch({ name, expires_at: expiresAt }: TokenInfo, abort: () => void): () => void {
-    const aborts = this.#abortsByName.get(name) ?? new Set();
-    this.#abortsByName.set(name, aborts.add(abort));
-    const leftMs = expiresAt === null ? null : Math.min(expiresAt - Date.now(), TIMER_MS_MAX);
-    const timer = leftMs === null ? undefined : setTimeout(abort, Math.max(leftMs, 0));
-    return () => {
-      clearTimeout(timer);
-      aborts.delete(abort);
-    };
+    return this.#requests.watch(name, expiresAt, abort);
   }
 
   /** Returns all tokens, including expired ones, ordered by name. */
@@ -198,8 +191,7 @@ export class ApiTokens {
   async #remove(tokens: readonly StoredToken[], reason: string): Promise<void> {
     for (const { name, sha256 } of tokens) {
       this.#validByHash.delete(sha256);
-      for (const abort of this.#abortsByName.get(name) ?? []) abort();
-      this.#abortsByName.delete(name);
+      this.#requests.abort(name);
     }
     await this.#save(this.#stored.filter((one) => !tokens.includes(one)));
     for (const { name } of tokens)
@@ -263,11 +255,6 @@ export class ApiTokens {
   }
 }
 
-/** Distinguishes a token from an earlier one with the same name. */
-function keyOf({ name, created_at: createdAt }: TokenInfo): string {
-  return `${name} ${createdAt}`;
-}
-
 /** `readTokenFiles` validates the rest, and is loaded only if the file exists. */
 function asListOrObject(content: unknown): object | null {
   return typeof content === "object" ? content : null;
@@ -288,5 +275,3 @@ const METRICS_SUFFIX = "-metrics";
 const DELETIONS_SUFFIX = "-deletions";
 const PROTECTED_SUFFIX = "-protected";
 const TOKENS_MAX = 10_000;
-/** The longest delay that `setTimeout` supports, about 25 days. */
-const TIMER_MS_MAX = 2 ** 31 - 1;

@@ -42,7 +42,7 @@ export function confineToApp(
   grant: AppGrant,
   regions?: Regions,
   addresses?: Pick<AddressLimits, "admit">,
-  reserved: Reservations = { domains: [], tokens: [] },
+  reserved: Reservations = { domains: [], listTokens: () => [] },
 ): ObjectBackend {
   const scope = new AppScope(backend, grant, regions, reserved);
   // Removals and cordons are not counted, so that a quota never keeps a machine in service.

@@ -15,6 +15,7 @@ import type { DirectMessages } from "#replica/types.ts";
 import { evenPauses, RequestChannel } from "../../request-channel.ts";
 import { jsonTopic } from "../../request-topic.ts";
 import type { ApiTokens } from "./api-tokens.ts";
+import type { ClusterTokens } from "./cluster/cluster-tokens.ts";
 
 interface AppDeletionsOptions {
   readonly store: Pick<StoreClient, "watchTable" | "select" | "getObject">;
@@ -24,6 +25,7 @@ interface AppDeletionsOptions {
   readonly node: string;
   /** Null if this host has no scoped tokens, and only responds to other hosts. */
   readonly tokens: ApiTokens | null;
+  readonly cluster?: Pick<ClusterTokens, "apps" | "applyDeletions"> | null;
   readonly log: Logger;
 }
 
@@ -43,7 +45,11 @@ export class AppDeletions {
     this.#follower = new TableFollower({
       store,
       table: "apps",
-      readAll: () => this.revokeEnded(options.tokens?.apps ?? []),
+      readAll: () =>
+        this.revokeEnded([
+          ...(options.tokens?.apps ?? []),
+          ...(options.cluster?.apps.keys() ?? []),
+        ]),
       readKeys: (keys) =>
         this.revokeEnded(
           (JSON.parse(keys) as unknown[][])
@@ -61,11 +67,11 @@ export class AppDeletions {
   /** Resolves when the tokens of the apps that were deleted earlier are rejected, unless the store fails. */
   static async start(options: AppDeletionsOptions): Promise<AppDeletions> {
     const deletions = new AppDeletions(options);
-    if (options.tokens === null) return deletions;
+    if (!options.tokens && !options.cluster) return deletions;
     await deletions.#follower.start();
     // The follower reports a failure, and retries without delaying the host's startup.
     await deletions
-      .revokeEnded(options.tokens.apps)
+      .revokeEnded(options.tokens?.apps ?? [])
       .catch(() => void deletions.#follower.restart());
     return deletions;
   }
@@ -87,9 +93,12 @@ export class AppDeletions {
 
   /** Revokes the tokens that these apps had before a deletion. */
   async revokeEnded(apps: Iterable<string>): Promise<void> {
-    const { tokens } = this.#options;
-    const withTokens = [...apps].filter((app) => tokens?.apps.has(app));
-    if (withTokens.length > 0) await tokens?.applyDeletions(await this.#read(withTokens));
+    const { tokens, cluster } = this.#options;
+    const withTokens = [...apps].filter((app) => tokens?.apps.has(app) || cluster?.apps.has(app));
+    if (withTokens.length === 0) return;
+    const deletions = await this.#read(withTokens);
+    cluster?.applyDeletions(deletions);
+    if (withTokens.some((app) => tokens?.apps.has(app))) await tokens?.applyDeletions(deletions);
   }
 
   stop(): void {

@@ -46,8 +46,8 @@ export function assertKnownFields(kind: keyof typeof FIELDS, document: object | 
 export interface Reservations {
   /** The value of `api.reserved_domains`. */
   readonly domains: readonly string[];
-  /** This host's app tokens. A name that is granted to an app stays free for that app. */
-  readonly tokens: readonly AppGrant[];
+  /** Returns the app tokens that this host accepts. A name that is granted to an app stays free for that app. */
+  readonly listTokens: () => readonly AppGrant[];
 }
 
 /**
@@ -57,7 +57,7 @@ export interface Reservations {
 export function assertHostnameGranted(
   grant: AppGrant,
   hostname: string,
-  { domains, tokens, isNew }: Reservations & { readonly isNew: boolean },
+  { domains, listTokens, isNew }: Reservations & { readonly isNew: boolean },
 ): void {
   if (listsHostname(grant, hostname)) return;
   if (grant.custom_domains !== true)
@@ -75,7 +75,10 @@ export function assertHostnameGranted(
     );
   if (!isPublicName(hostname)) throw scopeError(`${hostname} is not a public domain name`);
   const isOthers = (other: AppGrant) => other.app !== grant.app && listsHostname(other, hostname);
-  if (domains.some((domain) => isWithin(hostname, domain)) || (isNew && tokens.some(isOthers)))
+  if (
+    domains.some((domain) => isWithin(hostname, domain)) ||
+    (isNew && listTokens().some(isOthers))
+  )
     throw scopeError(`${hostname} is reserved by the platform`);
 }
 
@@ -109,6 +112,14 @@ export function assertServicesGranted({ networks }: AppGrant, { services }: Mach
     const text = `${service.address} is not an IP address in the token's networks`;
     throw scopeError(`${text}; it has ${listed(networks)}`);
   }
+}
+
+/** A local address means something else on each host, so a cluster token's networks apply only on its hosts. */
+export function assertHostGranted({ hosts }: AppGrant, node: string): void {
+  if (hosts === undefined || hosts.includes(node)) return;
+  throw scopeError(
+    `the token grants no address on the host ${node} (--host); it has ${listed(hosts)}`,
+  );
 }
 
 /** An edge or a relay can reach every port of its host, including those of other apps and of databases. */

@@ -1,4 +1,4 @@
-/** Declares the errors of scoped tokens. The API server itself declares `TOKEN_SCOPE`. */
+/** Declares the errors and the table of tokens. The API server itself declares `TOKEN_SCOPE`. */
 import type { ServiceDeclarations } from "../../service-declarations.ts";
 
 export const TOKENS_DECLARATIONS: ServiceDeclarations = {
@@ -30,11 +30,30 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
     },
     TOKEN_CONFLICT: {
       meaning:
-        "the token cannot be created: its name is in use, the host has too many tokens, or" +
+        "the token cannot be created: its name is in use, the host or cluster has too many tokens, or" +
         " `api.authz.required` is false",
       effect: "none",
       retryable: false,
       httpStatus: 409,
+    },
+    TOKEN_SIGNER: {
+      meaning: "this host cannot create cluster tokens, because it is not a signer",
+      effect: "none",
+      retryable: false,
+      httpStatus: 409,
+    },
+    TOKEN_UNAVAILABLE: {
+      meaning:
+        "this host cannot check cluster tokens before its first sync, or after a restore until they are confirmed",
+      effect: "none",
+      retryable: true,
+      httpStatus: 503,
+    },
+    TOKEN_UNCONFIRMED: {
+      meaning: "a live member has not confirmed the revocation of a cluster token",
+      effect: "the revocation is stored, and continues to replicate",
+      retryable: true,
+      exit: "refused",
     },
     TOKEN_FILE: {
       meaning: "the file with the scoped tokens cannot be read or written",
@@ -43,4 +62,11 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
       httpStatus: 503,
     },
   },
+  tables: [
+    {
+      name: "patina_tokens",
+      schema: new URL("../../../../replica/schema/patina_tokens.sql", import.meta.url),
+      isUrgent: true,
+    },
+  ],
 };

@@ -12,7 +12,7 @@ export function withRevocation(backend: ObjectBackend, state: TokenState | null)
     async remove(kind, id, conditions) {
       if (kind !== "apps") return await backend.remove(kind, id, conditions);
       // An app without settings needs no row, but its tokens must end too.
-      const needsRow = state?.tokens?.apps.has(id) !== true;
+      const needsRow = !state?.tokens?.apps.has(id) && !state?.cluster?.apps.has(id);
       const deletion = { id: newDeletionId(Date.now()), needsRow };
       const written = await backend.remove(kind, id, { ...conditions, deletion });
       await state?.deletions?.revokeEnded([id]);
@@ -36,7 +36,8 @@ export function whileValid(
       const stored = await backend.get(kind, id);
       if (kind !== "apps") return stored;
       await state?.deletions?.revokeEnded([grant.app]);
-      if (state?.tokens?.isRevoked(grant) === true) throw scopeError("the token has been revoked");
+      const issuer = "cluster" in grant ? state?.cluster : state?.tokens;
+      if (issuer?.isRevoked(grant) === true) throw scopeError("the token has been revoked");
       return stored;
     },
   };

@@ -1,28 +1,50 @@
-/** Validates the body of `POST /v1/tokens`, and the file in which tokens are stored. */
+/** Validates the body of `POST /v1/tokens`, and the stored tokens. */
 import { z } from "zod";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { readNetwork } from "#base/net/network-set.ts";
+import { name as nodeName } from "#replica/config-fields.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "../objects/documents/hostname.ts";
 import { parse } from "../objects/documents/validation.ts";
 import type { TokenInfo } from "../../token-info.ts";
+import type { TokenRecord } from "./cluster/token-rows.ts";
 
 export type StoredToken = TokenInfo & { readonly sha256: string };
 
-/** Validates a request for a new token. The error lists every invalid field. */
+/** Validates a request for a new token. The error lists every invalid field. `creator` is the request's token. */
 export function readTokenRequest(
   body: unknown,
   nowMs: number,
+  creator: TokenInfo | null = null,
 ): Result<TokenInfo, readonly string[]> {
   const parsed = parse(REQUEST, body);
   if (!parsed.ok) return parsed;
-  const { expires_in: lifetimeMs, ...fields } = parsed.value;
-  const times = { created_at: nowMs, expires_at: lifetimeMs === null ? null : nowMs + lifetimeMs };
-  if (fields.scope !== "app") return { ok: true, value: { ...fields, ...times } };
-  const { machine_prefix = `${fields.app}-`, loopback_ports = [] } = fields;
-  return { ok: true, value: { ...fields, machine_prefix, loopback_ports, ...times } };
+  const { expires_in: lifetimeMs, cluster = creator?.cluster, ...fields } = parsed.value;
+  if (creator?.cluster === true && cluster !== true)
+    return failure(["cluster: a cluster token can create only cluster tokens"]);
+  const common = {
+    created_at: nowMs,
+    expires_at: lifetimeMs === null ? null : nowMs + lifetimeMs,
+    ...(cluster === true && { cluster, created_by: creator?.name }),
+  };
+  if (fields.scope !== "app") return success({ ...fields, ...common });
+  const { hosts, ...grant } = fields;
+  const { machine_prefix = `${grant.app}-`, loopback_ports = [], networks } = grant;
+  const token = { ...grant, machine_prefix, loopback_ports, ...common };
+  if (cluster !== true)
+    return hosts === undefined ? success(token) : failure(["hosts: only for a cluster token"]);
+  if (networks.length === 0 || hosts?.length) return success({ ...token, hosts: hosts ?? [] });
+  return failure([
+    "hosts: an address can mean something else on each host, so name the hosts on which the networks apply (--host)",
+  ]);
+}
+
+/** Returns the token in a verified record, or null if it has a field that this version does not know. */
+export function readClusterToken({ id, token }: TokenRecord): StoredToken | null {
+  if (!isObject(token)) return null;
+  return CLUSTER_TOKEN.safeParse({ ...token, sha256: id }).data ?? null;
 }
 
 /**
@@ -147,19 +169,34 @@ const quotas = {
   // A proxy thread compiles the most expensive settings of this size in about 20 ms.
   settings_bytes_max: quota(0, 16_384),
 };
+const reach = {
+  cluster: z
+    .boolean()
+    .optional()
+    .describe("Whether every member accepts the token. The default is true for a cluster token."),
+};
+const hosts = z
+  .array(nodeName)
+  .max(100, "at most 100")
+  .describe("The hosts on which a cluster token may publish services in its networks.");
 export const REQUEST = z.discriminatedUnion(
   "scope",
   [
-    z.strictObject({ ...unlimited, ...lifetime }, "only name, scope and expires_in for this scope"),
+    z.strictObject(
+      { ...unlimited, ...reach, ...lifetime },
+      "only name, scope, cluster and expires_in for this scope",
+    ),
     z.strictObject(
       {
         ...ofApp,
         ...newerFields,
         ...lifetime,
         ...quotas,
+        ...reach,
+        hosts: hosts.optional(),
         machine_prefix: z.union([id, z.literal("")]).optional(),
       },
-      "only name, scope, app, hostnames, custom_domains, networks, machine_prefix, machines_max," +
+      "only name, scope, cluster, app, hostnames, custom_domains, networks, hosts, machine_prefix, machines_max," +
         " hostnames_max, loopback_ports, writes_per_minute, settings_bytes_max and expires_in",
     ),
   ],
@@ -183,6 +220,12 @@ export const TOKENS = z.array(
     }),
   ]),
 );
+const [ofAnyScope, ofAppScope] = TOKENS.element.options;
+const ofCluster = { cluster: z.literal(true), created_by: z.string().optional() };
+const CLUSTER_TOKEN = z.discriminatedUnion("scope", [
+  ofAnyScope.extend(ofCluster),
+  ofAppScope.extend({ ...ofCluster, hosts }),
+]);
 const FILE_VERSION = 2;
 const FILE = z.strictObject({ version: z.literal(FILE_VERSION), tokens: TOKENS });
 const METRICS_FILE = z.array(z.strictObject({ name: id, scope: z.literal("metrics"), ...stored }));

@@ -1,20 +1,16 @@
 /**
- * A host's identity is its record with the signature of its cluster's CA, as one string:
- *
- *     patina-host1.RECORD.SIGNATURE      (JSON and ECDSA over SHA-256, both in base64url)
+ * A host's identity is its record with the signature of its cluster's CA, in the form of `signed-record.ts`.
  *
  * Every certificate from a signer contains it as a comment, which older releases ignore. It can be
  * verified without the certificate, so members can store it in a row although any member can write rows.
  */
-import { sign, verify, type X509Certificate } from "node:crypto";
+import type { X509Certificate } from "node:crypto";
 import { hostRecord, type HostRecord } from "./protocol.ts";
-import { parseJson } from "./record-files.ts";
+import { isSignedBy, readRecordValue, signRecord } from "../../signed-record.ts";
 
 /** Returns the identity of a host. `keyPem` is the private key of a CA. */
 export function signIdentity(host: HostRecord, keyPem: string): string {
-  const signed = `patina-host1.${Buffer.from(JSON.stringify(host)).toString("base64url")}`;
-  const signature = sign("sha256", Buffer.from(signed), { key: keyPem, ...P1363 });
-  return `${signed}.${signature.toString("base64url")}`;
+  return signRecord(LABEL, host, keyPem);
 }
 
 /** Returns the unverified identity in a certificate, or null if it has none. */
@@ -28,9 +24,8 @@ export function identityTextOf(certificate: X509Certificate): string | null {
 
 /** Returns the record in an identity without verifying it, or null if it is malformed. */
 export function readIdentity(text: string): HostRecord | null {
-  const [, , record] = IDENTITY.exec(text) ?? [];
-  if (record === undefined) return null;
-  return parseJson(Buffer.from(record, "base64url").toString(), hostRecord);
+  if (!IDENTITY.test(text)) return null;
+  return hostRecord.safeParse(readRecordValue(LABEL, text)).data ?? null;
 }
 
 /** Returns the record in an identity, or null unless one of the CAs has signed it. */
@@ -38,12 +33,7 @@ export function verifyIdentity(
   text: string,
   authorities: readonly X509Certificate[],
 ): HostRecord | null {
-  const [, signed = "", , signature = ""] = IDENTITY.exec(text) ?? [];
-  const isSigned = authorities.some(
-    ({ publicKey: key }) =>
-      key.asymmetricKeyType === "ec" &&
-      verify("sha256", Buffer.from(signed), { key, ...P1363 }, Buffer.from(signature, "base64url")),
-  );
+  const isSigned = authorities.some(({ publicKey }) => isSignedBy(text, publicKey));
   return isSigned ? readIdentity(text) : null;
 }
 
@@ -52,7 +42,7 @@ export function ownRecordOf(certificate: X509Certificate): HostRecord | null {
   return readIdentity(identityTextOf(certificate) ?? "");
 }
 
-const P1363 = { dsaEncoding: "ieee-p1363" } as const;
-const IDENTITY = /^(patina-host1\.([\w-]{1,2048}))\.([\w-]{1,128})$/;
+const LABEL = "patina-host1";
+const IDENTITY = /^patina-host1\.[\w-]{1,2048}\.[\w-]{1,128}$/;
 /** The DER encoding of the comment extension's OID, 2.16.840.1.113730.1.13. */
 const COMMENT_OID = Buffer.from("06096086480186f842010d", "hex");

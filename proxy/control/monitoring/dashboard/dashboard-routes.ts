@@ -15,6 +15,7 @@ import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { limitOf, matches, pageOf, readFlag } from "../../list-pages.ts";
 import { isPosition } from "../../../table-builder/history/change-order.ts";
 import type { HistoryPart, HistoryQuery } from "../../../table-builder/views/view-queries.ts";
+import type { TokenHistory } from "../../apps/tokens/history/token-history.ts";
 import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
 import { combineHistory, PAGE_MAX } from "../edges/cluster-history.ts";
 
@@ -23,6 +24,7 @@ export interface DashboardState {
   readonly data: DashboardOptions | null;
   readonly hasAuth: boolean;
   readonly edges?: ClusterEdges | null;
+  readonly tokenHistory?: Pick<TokenHistory, "nameTokens"> | undefined;
 }
 
 /** A request for dashboard data on an edge. */
@@ -236,7 +238,12 @@ function explain(backend: DashboardBackend, parameters: URLSearchParams): Promis
 async function sendHistory(request: ServiceRequest, state: DashboardState): Promise<void> {
   request.response.setHeader("cache-control", "no-store");
   const query = historyQueryOf(request);
-  const own = () => withBackend(state.data, (backend) => backend.history(query));
+  const own = async (): Promise<HistoryPart> => {
+    const page = await withBackend(state.data, (backend) => backend.history(query));
+    const ownApp = request.token?.scope === "app" ? request.token.app : null;
+    const changes = await state.tokenHistory?.nameTokens(page.changes, ownApp);
+    return changes === undefined ? page : { ...page, changes };
+  };
   await serveRead<HistoryPart>(request, state.edges, {
     own,
     part: own,

@@ -3,6 +3,7 @@ import { lazyImport } from "#base/lazy-import.ts";
 import { isApiOpen } from "#replica/api/api-access.ts";
 import type { ApiHandlers } from "#replica/api/server/api-server.ts";
 import type { HostSessions } from "./api-schemas.ts";
+import { TOKENS_SERVICE } from "../../apps/tokens/service.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../../service.ts";
 import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
@@ -66,6 +67,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       ...common,
       site,
       sessions,
+      tokenHistory: find(TOKENS_SERVICE)?.history,
       data: { host: { node, region, kind: "edge" }, backend: () => member.backend() },
     };
   },

@@ -114,7 +114,10 @@ const COLUMNS: readonly Column<HistoryEntry>[] = [
     cell: ({ kind, object }) => withDetail(h("b", null, object), capitalize(kind)),
   },
   { title: "App", cell: ({ app }) => appLink(app) },
-  { title: "Written by", cell: ({ writer }) => writer },
+  {
+    title: "Written by",
+    cell: ({ writer, token }) => (token ? `${writer}, token ${token}` : writer),
+  },
   {
     title: "Fields",
     kind: "wide",

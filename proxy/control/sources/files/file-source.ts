@@ -74,6 +74,7 @@ export class FileSource {
   #skipWarnings: readonly string[] = [];
   /** The units and problems of the last update, to detect that there is nothing to report. */
   #reported = "";
+  /** The CPU time of the last listing. Elapsed time would delay edits on a busy host, however few its files. */
   #listingMs = 0;
   #isReadable = false;
   /** False if the last scan has seen a change that the next one must confirm. */
@@ -117,7 +118,7 @@ export class FileSource {
       if (update !== null) {
         last = update;
         report(update);
-        await this.#pause();
+        await sleep(this.pauseMs);
       } else if (fingerprint !== null && last !== null && this.#isReadable) {
         const unread = [...(last.unread ?? []), { apps: null, reason: null }];
         return {
@@ -143,19 +144,19 @@ export class FileSource {
       const update = this.scan();
       if (update !== null) return update;
       if (this.#isSettled) this.onScanned(startedNs);
-      await this.#pause();
+      await sleep(this.pauseMs);
     }
     return null;
   }
 
-  /** Waits for the next scan. With thousands of files, it waits longer instead of occupying a core. */
-  #pause(): Promise<void> {
-    return sleep(Math.min(Math.max(SCAN_MIN_MS, this.#listingMs * 10), SCAN_MAX_MS));
+  /** The time until the next scan. It grows with thousands of files, which would otherwise occupy a core. */
+  get pauseMs(): number {
+    return Math.min(Math.max(SCAN_MIN_MS, this.#listingMs * 10), SCAN_MAX_MS);
   }
 
   /** Scans the directory once. Returns null if nothing has changed. */
   scan(): SourceUpdate | null {
-    const startedMs = performance.now();
+    const usageBefore = process.threadCpuUsage();
     const skipped = new Set<string>();
     let listing: Map<string, string>;
     this.#isReadable = false;
@@ -173,7 +174,8 @@ export class FileSource {
       if (dependencies.length > 0 && listing.has(name))
         listing.set(name, `${listing.get(name)} ${fingerprintFiles(dependencies)}`);
     }
-    this.#listingMs = performance.now() - startedMs;
+    const { user, system } = process.threadCpuUsage(usageBefore);
+    this.#listingMs = (user + system) / 1_000;
     const warnings = this.#reportSkipped(skipped);
     if (listing.size === 0)
       return this.#failed(

@@ -14,6 +14,7 @@ import { createLogger } from "#base/logger.ts";
 import { type CheckDefinition, PORT_CHECK } from "#replica/store/write/check-definition.ts";
 import type { AppUpstream } from "./app-upstreams.ts";
 import { probeOf } from "./check-probe.ts";
+import { probeResponse } from "./probe-response.ts";
 import { hostnameRow, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { until } from "#tests/support/request-fixture.ts";
 import { proxySection } from "../../../config/config.ts";
@@ -317,6 +318,24 @@ test.each([
 function nameRow(status: string) {
   return rowOf("checks", ["m", SERVER_NAME_SERVICE, "web"], { status });
 }
+
+test.each([...HTTP_PROTOCOLS])(
+  "over %s, a deploy's probe without a check fails for 500, and passes for 404",
+  async (protocol, { isHttp2 }) => {
+    const client = clientOf(verifying);
+    const results = [];
+    for (const status of [500, 404]) {
+      const port = await listen(protocol, (socket) => {
+        if (isHttp2) serveFrames(socket, (id) => [headers(id, [`:status: ${status}`], true)]);
+        else socket.once("data", () => socket.end(`HTTP/1.1 ${status} X\r\n\r\n`));
+      });
+      const probe = probeOf({ definition: PORT_CHECK, address: `127.0.0.1:${port}`, protocol })!;
+      const { signal } = new AbortController();
+      results.push(await probeResponse(probe, signal, (one) => client.run(one, signal)));
+    }
+    expect(results).toEqual(["status 500", null]);
+  },
+);
 
 function clientOf(proxy: ProxyConfig = {}, isEdge = true): CheckClient {
   const log = createLogger({

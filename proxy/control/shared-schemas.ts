@@ -5,9 +5,12 @@ import { PAGE_MAX } from "./list-pages.ts";
 
 export const ApiError = z.object({
   error: z.string().describe("The cause, and usually the fix."),
-  code: z.string().optional().describe("A stable error code, such as `STORE_OWNER`."),
+  code: z.string().describe("A stable error code, such as `STORE_OWNER`."),
   places: z.array(z.string()).optional().describe("For status 422, every invalid field."),
 });
+
+/** The JSON errors of Corrosion's routes, most of which have no code. */
+export const CorrosionError = ApiError.partial({ code: true });
 
 export const emptyObject = z.object({});
 

@@ -42,6 +42,8 @@ const DEVIATIONS: ReadonlyMap<string, Deviation> = new Map<string, Deviation>([
     "two statements, second fails: nothing is written",
     { ...refusal("no such table: nope", "statement 2"), status: 500 },
   ],
+  // Such a path is more likely a mistyped route of Patina's than one of Corrosion's.
+  ["unknown path", { body: '"code":"API_NO_ROUTE"', isContained: true }],
   ["constraint error", refusal("UNIQUE constraint failed: t.id")],
   ["syntax error", refusal("incomplete input")],
   ["select in a transaction", refusal("Execute returned results - did you mean to call query?")],

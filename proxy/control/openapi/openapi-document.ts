@@ -7,10 +7,11 @@ import { z } from "zod";
 import { assert } from "#base/errors.ts";
 import type { ApiDescription, Operation } from "#replica/api/api-description.ts";
 import { REPLICA_ROUTES } from "#replica/api/routes/replica-routes.ts";
+import { isCorrosionPath } from "#replica/api/server/error-bodies.ts";
 import type { ApiRoute } from "#replica/api/server/route-table.ts";
 import type { ControlService } from "../service.ts";
 import { loadServices } from "../services.ts";
-import { ApiError } from "../shared-schemas.ts";
+import { ApiError, CorrosionError } from "../shared-schemas.ts";
 import { convertSchemas, type JsonSchemas } from "./json-schemas.ts";
 import * as replicaDescription from "./replica-operations.ts";
 
@@ -21,7 +22,7 @@ type Route = Omit<ApiRoute, "handle">;
 
 /** Returns the document as JSON. A route without a description is listed without schemas. */
 export async function printOpenApiDocument(services?: readonly RouteGroup[]): Promise<string> {
-  const named: Record<string, z.ZodType> = { ApiError };
+  const named: Record<string, z.ZodType> = { ApiError, CorrosionError };
   const entries: { tag: string; route: Route; operation: Operation }[] = [];
   const groups: readonly RouteGroup[] = [...(services ?? (await loadServices())), REPLICA];
   for (const { name: tag, routes = [], describe } of groups) {
@@ -37,6 +38,7 @@ export async function printOpenApiDocument(services?: readonly RouteGroup[]): Pr
   }
   const schemas = convertSchemas(named, [
     ApiError,
+    CorrosionError,
     ...entries.flatMap(({ operation }) => schemasIn(operation)),
   ]);
   const paths: Record<string, Record<string, object>> = {};
@@ -47,7 +49,12 @@ export async function printOpenApiDocument(services?: readonly RouteGroup[]): Pr
   const document = {
     openapi: "3.1.0",
     info: infoObject(),
-    servers: [{ url: "/", description: "The `api.addr` of an edge or agent." }],
+    servers: [
+      {
+        url: "/",
+        description: "The `api.addr` of an edge or agent, or a site with `backends: api`.",
+      },
+    ],
     // The empty requirement stands for an API with `api.authz.required = false`.
     security: [{ token: [] }, {}],
     paths,
@@ -87,17 +94,21 @@ function operationObject(route: Route, operation: Operation, schemas: JsonSchema
     "x-token-scopes": scopes,
     parameters: [...inPath, ...inQuery],
     requestBody: body && { required: true, content: { [JSON_TYPE]: { schema: schemas.of(body) } } },
-    responses: responsesObject(operation, schemas),
+    responses: responsesObject(operation, schemas, isCorrosionPath(route.path)),
   };
 }
 
 function responsesObject(
   { response, headers, failures = {} }: Operation,
   schemas: JsonSchemas,
+  isCorrosion: boolean,
 ): object {
   const failure = (schema: z.ZodType): object => ({
-    description: "The request failed. The body may also be plain text, or empty.",
-    content: { [JSON_TYPE]: { schema: schemas.of(schema) }, "text/plain": { schema: STRING } },
+    description: `The request failed.${isCorrosion ? " The body may also be plain text, or empty." : ""}`,
+    content: {
+      [JSON_TYPE]: { schema: schemas.of(schema) },
+      ...(isCorrosion && { "text/plain": { schema: STRING } }),
+    },
   });
   const headerEntries = Object.entries(headers ?? {}).map(([name, description]) => [
     name,
@@ -110,7 +121,7 @@ function responsesObject(
       content: contentOf(response, schemas),
     },
     ...Object.fromEntries(Object.entries(failures).map(([status, one]) => [status, failure(one)])),
-    default: failure(ApiError),
+    default: failure(isCorrosion ? CorrosionError : ApiError),
   };
 }
 

@@ -1,7 +1,7 @@
 /** Describes the replica's own routes, most of which follow Corrosion's API. */
 import { z } from "zod";
 import type { ApiDescription } from "#replica/api/api-description.ts";
-import { ApiError, timeoutParameter, version, WRITE_HEADERS } from "../shared-schemas.ts";
+import { CorrosionError, timeoutParameter, version, WRITE_HEADERS } from "../shared-schemas.ts";
 
 const SqlValue = z
   .union([z.null(), z.boolean(), z.number(), z.string(), z.array(z.int().min(0).max(255))])
@@ -107,7 +107,7 @@ const resumeQuery = {
   skip_rows: z.boolean().optional().describe("Skips the initial rows."),
 };
 const STREAM_HEADERS = { "corro-query-id": "The subscription's ID." };
-const transactionFailure = z.union([TransactionResult, ApiError]);
+const transactionFailure = z.union([TransactionResult, CorrosionError]);
 const threshold = (what: string) => z.int().optional().describe(`Fails if ${what} is higher.`);
 
 export const SCHEMAS = {
@@ -178,7 +178,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
       failure_status: z.int().min(200).max(599).default(503),
     },
     response: ReplicaHealth,
-    failures: { 503: z.union([ReplicaHealth, ApiError]) },
+    failures: { 503: z.union([ReplicaHealth, CorrosionError]) },
   },
   "POST /v1/table_stats": {
     id: "countRows",

@@ -6,9 +6,8 @@ import { STREAM_ROUTES } from "./stream-routes.ts";
 import { WAIT_ROUTE } from "./wait-route.ts";
 
 export const REPLICA_ROUTES: readonly ApiRoute[] = [
-  ...[...STATEMENT_ROUTES, ...STREAM_ROUTES, ...STATE_ROUTES].map((route) => ({
-    ...route,
-    isCorrosion: route.path !== "/v1/status",
-  })),
+  ...STATEMENT_ROUTES,
+  ...STREAM_ROUTES,
+  ...STATE_ROUTES,
   WAIT_ROUTE,
 ];

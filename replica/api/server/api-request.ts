@@ -5,6 +5,7 @@
 import { assert } from "#base/errors.ts";
 import type { ApiBackend } from "../api-types.ts";
 import type { BodyReader } from "../body/body-reader.ts";
+import { printProblem, withErrorCode } from "./error-bodies.ts";
 import { Http2Response, type ApiMessage, type ApiResponse } from "./http-exchange.ts";
 import { HttpProblem } from "./http-problem.ts";
 
@@ -64,6 +65,15 @@ export interface ApiLimits {
 /** The header in which a member lists `ApiRequest.via`, as percent-encoded names with commas between them. */
 export const VIA_HEADER = "patina-via";
 
+/**
+ * Returns the client's IP address. Only the connections from a site's edge and from members have no address, and
+ * both set `X-Forwarded-For`.
+ */
+export function clientAddressOf({ socket, headers }: ApiMessage): string | null {
+  const forwarded = String(headers["x-forwarded-for"] ?? "").split(",");
+  return socket.remoteAddress ?? (forwarded.at(-1)?.trim() || null);
+}
+
 /** Returns whether every member of the cluster accepts the token. */
 export function isClusterToken(token: ApiToken | null): boolean {
   return token !== null && "cluster" in token && token.cluster === true;
@@ -98,14 +108,19 @@ export function pathParameter(
   }
 }
 
-/** Sends a JSON response. Values created with `JSON.rawJSON` are written verbatim. */
+/** Sends a JSON response. Values created with `JSON.rawJSON` are written verbatim, and an error gets a `code`. */
 export function sendJson(
   response: ApiResponse,
   status: number,
   value: unknown,
   headers?: Readonly<Record<string, string>>,
 ): void {
-  sendJsonText(response, status, JSON.stringify(value), headers);
+  sendJsonText(
+    response,
+    status,
+    JSON.stringify(withErrorCode(response.req, status, value)),
+    headers,
+  );
 }
 
 /** Like `sendJson`, for a value that is already serialized. */
@@ -167,13 +182,14 @@ export function sendRejection(
   { lingerMs }: ApiLimits,
 ): void {
   const { req } = response;
+  const { body, type } = printProblem(req, problem);
   response.writeHead(problem.status, {
-    ...(problem.message === "" ? {} : { "content-type": "text/plain; charset=utf-8" }),
-    "content-length": Buffer.byteLength(problem.message),
+    ...(type && { "content-type": type }),
+    "content-length": Buffer.byteLength(body),
     ...problem.headers,
   });
   // With Content-Length set, the client has a complete response even before `end` is called.
-  response.write(problem.message);
+  response.write(body);
   if (req.complete) return void response.end();
   const abortTimer = setTimeout(() => response.destroy(), lingerMs);
   // In HTTP/2, ending the response leaves the connection open, and clients wait for the response to

@@ -150,7 +150,10 @@ test("requests beyond 128 concurrent ones on a route get 503 until a slot is fre
       return answer;
     }),
   );
-  expect(shed.text).toMatch(/^max concurrency limit reached: \d+ requests at a time on \w+$/);
+  expect(JSON.parse(shed.text)).toEqual({
+    error: expect.stringMatching(/^max concurrency limit reached: \d+ requests at a time on \w+$/),
+    code: "API_BUSY",
+  });
   expect(shed.headers["retry-after"]).toBe("1");
   // Each route has its own limit.
   expect((await api.call({ path: "/v1/status" })).status).toBe(200);

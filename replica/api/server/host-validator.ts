@@ -57,10 +57,7 @@ export class HostValidator {
         " api.allowed_hosts to allow it";
     const times = this.#repeats.count(performance.now());
     if (times > 0) this.#log.warn?.("api-host-refused", text, { times });
-    const body = JSON.stringify({ error: text, code });
-    throw new HttpProblem(API_ERRORS[code].httpStatus, body, {
-      "content-type": "application/json",
-    });
+    throw new HttpProblem(API_ERRORS[code].httpStatus, text, {}, code);
   }
 }
 

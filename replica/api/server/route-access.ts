@@ -5,6 +5,7 @@
 import { PatinaError } from "#base/errors.ts";
 import type { ApiBackend } from "../api-types.ts";
 import { type ApiToken, isClusterToken } from "./api-request.ts";
+import { isCorrosionPath } from "./error-bodies.ts";
 import type { ApiRoute } from "./route-table.ts";
 
 /** Throws `TOKEN_SCOPE` unless the scope allows the request. `route` is undefined if none matches. */
@@ -30,7 +31,7 @@ export function assertClusterRequest(token: ApiToken | null, route: ApiRoute | u
     const fix = "create one with `patina tokens create --cluster`";
     throw scopeError(`this address accepts only cluster tokens; ${fix}`);
   }
-  if (route?.isCorrosion === true)
+  if (route !== undefined && isCorrosionPath(route.path))
     throw scopeError(`${route.path} is served only on a host's api.addr`);
 }
 

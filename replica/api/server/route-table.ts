@@ -17,8 +17,6 @@ export interface ApiRoute {
   readonly pool?: string;
   /** Maximum number of requests in progress in the route's pool. Defaults to 128, as in Corrosion. */
   readonly concurrentMax?: number;
-  /** Whether the route is Corrosion's. It then keeps Corrosion's errors, and only `api.addr` serves it. */
-  readonly isCorrosion?: boolean;
   /** Runs first for a cluster token. Resolves with true if it has passed the request to another member. */
   forward?(request: ApiRequest): Promise<boolean>;
   handle(request: ApiRequest): Promise<void> | void;

@@ -292,7 +292,8 @@ test.each([
   ["/v1/status", "POST", "GET"],
 ])("%s rejects %s with 405 and an Allow header", async (path, method, allow) => {
   const answer = await api.call({ method, path });
-  expect([answer.status, answer.headers["allow"], answer.text]).toEqual([405, allow, ""]);
+  const text = path === "/v1/queries" ? "" : expect.stringContaining('"code":"API_METHOD"');
+  expect([answer.status, answer.headers["allow"], answer.text]).toEqual([405, allow, text]);
 });
 
 function idsOf(body: Record<string, unknown> | null, kind: string): string[] {

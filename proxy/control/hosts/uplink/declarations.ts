@@ -24,6 +24,12 @@ export const UPLINK_DECLARATIONS: ServiceDeclarations = {
       httpStatus: 403,
       exit: "refused",
     },
+    UPLINK_NO_RESPONSE: {
+      meaning: "a restricted host is not connected, or did not send its requests",
+      effect: "none",
+      retryable: true,
+      httpStatus: 502,
+    },
     UPLINK_MACHINES_ONLY: {
       meaning: "a restricted host was asked to publish something other than a machine",
       effect: "none",

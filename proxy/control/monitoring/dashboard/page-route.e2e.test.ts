@@ -63,7 +63,10 @@ test.each([
   "/dashboard/..%2freplica.ts",
   "/dashboard//main.ts",
 ])("%s is not a file of the page and gets 404", async (path) => {
-  expect(await guarded.call({ path })).toMatchObject({ status: 404, text: "" });
+  expect(await guarded.call({ path })).toMatchObject({
+    status: 404,
+    text: expect.stringContaining("API_NO_ROUTE"),
+  });
 });
 
 test("the API still needs the token in the Authorization header", async () => {

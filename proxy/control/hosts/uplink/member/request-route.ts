@@ -20,6 +20,7 @@ export const REQUEST_ROUTE: ServiceRoute<RestrictedHosts> = {
     else
       sendJson(request.response, 502, {
         error: `cannot fetch the requests of ${name}: ${fetched.error}`,
+        code: "UPLINK_NO_RESPONSE",
       });
   },
 };

@@ -5,7 +5,7 @@
 import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { DASHBOARD_PATH } from "#model/rows/dashboard-address.ts";
+import { isBuiltInPath } from "#model/rows/dashboard-address.ts";
 import { placeText } from "#model/rows/service-via.ts";
 import { isOutboundService } from "#routing/table/service-place.ts";
 import type { Place, Via } from "#routing/types.ts";
@@ -90,9 +90,7 @@ export class RelayDialer implements HostDialer {
         identity: options.tls.identity ?? upstream.host,
       };
       const connect = (): void => events.onSocket(dial({ ...options, tls, upstream: hop }));
-      return upstream.host === DASHBOARD_PATH
-        ? awaitDashboard(hop.host, events, connect)
-        : connect();
+      return isBuiltInPath(upstream.host) ? awaitDashboard(hop.host, events, connect) : connect();
     }
     if (peers === null) {
       this.#report(host, "RELAY_NO_CERTIFICATE");

@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
-import { DASHBOARD_PATH, dashboardSocketOf } from "#model/rows/dashboard-address.ts";
+import { dashboardSocketOf, isBuiltInPath } from "#model/rows/dashboard-address.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
 import { isApiOpen } from "#replica/api/api-access.ts";
 import type { Place } from "#routing/types.ts";
@@ -107,7 +107,7 @@ export class LocalTargets {
   resolve(place: Place): Place | null {
     const { host, port } = place;
     if (isSocketPlace(place) && this.socketProblemOf(host) !== null) return null;
-    if (host === DASHBOARD_PATH) return { host: dashboardSocketOf(this.#stateFolder), port };
+    if (isBuiltInPath(host)) return { host: dashboardSocketOf(this.#stateFolder), port };
     if (isSocketPlace(place)) return place;
     if (!this.isLocal(place)) return null;
     if (host !== this.endpoint.host || this.hasAddress(host)) return place;
@@ -129,9 +129,9 @@ export class LocalTargets {
   /** Returns why a service may not use a Unix socket, or null if it may. */
   socketProblemOf(path: string): string | null {
     const { admin, gossip, replica, routing, sources } = this.#config;
-    if (path === DASHBOARD_PATH) {
+    if (isBuiltInPath(path)) {
       return isApiOpen(this.#config.api)
-        ? "a site cannot publish the dashboard while api.authz.required is false"
+        ? "a site cannot publish the dashboard or the API while api.authz.required is false"
         : null;
     }
     const isAdmin =

@@ -1,8 +1,9 @@
 /**
  * Finds the services that are an edge's dashboard. Each edge has its own token, so an edge that publishes its
- * dashboard in an app must not send that app's requests to the dashboards of other edges.
+ * dashboard in an app must not send that app's requests to the dashboards of other edges. The API's site is
+ * treated in the same way, which saves a hop.
  */
-import { DASHBOARD_PATH } from "#model/rows/dashboard-address.ts";
+import { isBuiltInPath } from "#model/rows/dashboard-address.ts";
 import { portAt, readPlace } from "../memory/addresses.ts";
 import { SERVICE } from "../memory/layout.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
@@ -38,7 +39,7 @@ export function dashboardHostOf(
 ): string | undefined {
   if (portAt(memory, service + SERVICE.address) !== 0) return undefined;
   const place = readPlace(memory, service + SERVICE.address);
-  return place?.host === DASHBOARD_PATH ? place.via?.name : undefined;
+  return place && isBuiltInPath(place.host) ? place.via?.name : undefined;
 }
 
 /** Keeps changes to large apps cheap. A dashboard's app has other machines only for its site's `paths`. */

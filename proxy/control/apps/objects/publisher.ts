@@ -3,7 +3,7 @@
  * resolves the object's DNS names and records its origin.
  */
 import { evictOldest } from "#base/bounded-map.ts";
-import { DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
+import { API_ADDRESS, DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss } from "#model/rows/lost-rules.ts";
 import { guardedRulesOf } from "#model/rows/route-guards.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
@@ -216,7 +216,8 @@ export class Publisher {
     const isDeclared = !("nodeId" in document);
     if (isDeclared && "services" in document) this.#options.local?.assertAllowed(document);
     if (isDeclared && claim?.source !== "files" && usesDashboard(document)) {
-      const text = "only a site in the edge's own watched directory can publish the dashboard";
+      const text =
+        "only a site in the edge's own watched directory can publish the dashboard or the API";
       throw storeError("STORE_OBJECT", text);
     }
     const names = hasNames ? await this.addresses.resolve(document as MachineDocument) : [];
@@ -245,11 +246,15 @@ export class Publisher {
   }
 }
 
-/** Returns whether a document is a machine that leads to its host's dashboard. */
+/** Returns whether a document is a machine that leads to its host's dashboard or API. */
 export function usesDashboard(document: Document): boolean {
-  return (
-    "services" in document && document.services.some((one) => one.address === DASHBOARD_ADDRESS)
-  );
+  return builtInAddressOf(document) !== undefined;
+}
+
+/** Returns the address with which a machine leads to its host's dashboard or API, if it does. */
+export function builtInAddressOf(document: Document): string | undefined {
+  const addresses = "services" in document ? document.services.map(({ address }) => address) : [];
+  return addresses.find((address) => address === DASHBOARD_ADDRESS || address === API_ADDRESS);
 }
 
 const REMOVED_MACHINES_MAX = 1_000;

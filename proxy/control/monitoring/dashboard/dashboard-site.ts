@@ -1,29 +1,31 @@
 /**
- * Serves the dashboard to a site, on a Unix socket. The socket exists only while this edge's own files declare
- * such a site, so a replicated row cannot open it. It passes on only the routes that the page uses.
+ * Serves the dashboard and the API to their sites, on a Unix socket. The socket exists only while this edge's own
+ * files declare such a site, so a replicated row cannot open it. The dashboard gets only the routes that it uses.
  */
 import { once } from "node:events";
 import { chmod, rename, rm } from "node:fs/promises";
-import type { IncomingMessage, RequestListener, Server, ServerResponse } from "node:http";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { dirname, join } from "node:path";
 import { normaliseHost } from "#base/net/host-port.ts";
 import { http } from "#base/net/node-http.ts";
-import { dashboardSocketOf } from "#model/rows/dashboard-address.ts";
+import { API_ADDRESS, dashboardSocketOf } from "#model/rows/dashboard-address.ts";
+import { sendJson } from "#replica/api/server/api-request.ts";
+import type { Replica } from "#replica/replica.ts";
 
 export class DashboardSite {
   readonly #path: string;
-  readonly #serveApi: RequestListener;
-  #hostnames: ReadonlySet<string> = new Set();
+  readonly #serveApi: Replica["serveApi"];
+  #hostnames: ReadonlyMap<string, string> = new Map();
   #server: Server | null = null;
 
   /** `serveApi` must require a token. */
-  constructor(stateFolder: string, serveApi: RequestListener) {
+  constructor(stateFolder: string, serveApi: Replica["serveApi"]) {
     this.#path = dashboardSocketOf(stateFolder);
     this.#serveApi = serveApi;
   }
 
-  /** Opens or closes the socket. Calls must not overlap. */
-  async setHostnames(hostnames: ReadonlySet<string>): Promise<void> {
+  /** Opens or closes the socket. `hostnames` maps to the addresses of the sites' backends. Calls must not overlap. */
+  async setHostnames(hostnames: ReadonlyMap<string, string>): Promise<void> {
     this.#hostnames = hostnames;
     if (hostnames.size > 0) this.#server ??= await this.#listen();
     else if (this.#server !== null) {
@@ -57,12 +59,20 @@ export class DashboardSite {
 
   #serve(request: IncomingMessage, response: ServerResponse): void {
     const { url = "", method, headers } = request;
+    const address = this.#hostnames.get(normaliseHost(headers.host ?? ""));
+    if (address === undefined) {
+      const error = "this edge's files do not publish the dashboard or the API under this hostname";
+      return sendJson(response, 421, { error });
+    }
+    if (headers["x-forwarded-proto"] !== "https")
+      return sendJson(response, 403, { error: "this site needs HTTPS", code: "API_HTTPS" });
+    if (address === API_ADDRESS) {
+      // An edge resends a PUT or a DELETE if a reused connection closes without a response.
+      response.setHeader("connection", "close");
+      return this.#serveApi(request, response, "site");
+    }
     const respond = (status: number, text: string, more = {}): void =>
       void response.writeHead(status, { "content-type": "text/plain", ...more }).end(text);
-    if (!this.#hostnames.has(normaliseHost(headers.host ?? "")))
-      return respond(421, "This edge's files do not publish the dashboard under this hostname.\n");
-    if (headers["x-forwarded-proto"] !== "https")
-      return respond(403, "The dashboard is served only over HTTPS.\n");
     // The API parses the target in the same way, so that both see the same path.
     const path = URL.parse(url, "http://localhost")?.pathname ?? "";
     if (path === "/") return respond(302, "", { location: "./dashboard/" });
@@ -81,5 +91,5 @@ const ROUTES = new RegExp(
     "POST /v1/quarantine/[^/]+/release",
   ].join("|")})$`,
 );
-/** Keeps the public from using up the descriptors of the replica. The edge reuses its connections. */
-const CONNECTIONS_MAX = 256;
+/** Keeps the public from using up the descriptors of the replica. Each drain and deploy needs one. */
+const CONNECTIONS_MAX = 1_024;

@@ -1,7 +1,7 @@
-/** The rules of the file source. It replaces other objects of its host, and only it can publish the dashboard. */
+/** The rules of the file source. It replaces other objects of its host, and only it can publish the dashboard or the API. */
 import { errorText } from "#base/errors.ts";
 import type { DashboardSite } from "../../monitoring/dashboard/dashboard-site.ts";
-import { usesDashboard } from "../../apps/objects/publisher.ts";
+import { builtInAddressOf } from "../../apps/objects/publisher.ts";
 import type { SourcePolicy } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
 import { FileSteps, type MemberFiles } from "./file-steps.ts";
@@ -17,27 +17,33 @@ export function createFilesPolicy(
     async admit({ declarations }) {
       const admitted = new Map(declarations);
       const problems: string[] = [];
-      const hostnames = new Set<string>();
+      const hostnames = new Map<string, string>();
       for (const [unit, all] of declarations) {
-        const sites = new Set(
-          all.flatMap((one) => (usesDashboard(one.document) ? (one.site ?? []) : [])),
-        );
+        const sites = new Map<string | undefined, string>();
+        for (const { document, site } of all) {
+          const address = builtInAddressOf(document);
+          if (address !== undefined && site !== undefined) sites.set(site, address);
+        }
         if (sites.size === 0) continue;
-        const isOfDashboard = ({ site }: Declaration): boolean => sites.has(site ?? "");
+        const isOfDashboard = ({ site }: Declaration): boolean => sites.has(site);
         if (dashboard === undefined) {
           admitted.set(
             unit,
             all.filter((one) => !isOfDashboard(one)),
           );
           problems.push(
-            `${unit}: the dashboard is not published, because that needs an edge whose API requires a token`,
+            `${unit}: the dashboard or the API is not published, because that needs an edge whose API requires a token`,
           );
         }
-        for (const one of all)
-          if (one.kind === "hostnames" && isOfDashboard(one)) hostnames.add(one.document.id);
+        for (const { kind, site, document } of all) {
+          const address = sites.get(site);
+          if (kind === "hostnames" && address !== undefined) hostnames.set(document.id, address);
+        }
       }
       await dashboard?.setHostnames(hostnames).catch((error: unknown) => {
-        problems.push(`the dashboard's socket cannot be opened: ${errorText(error)}`);
+        problems.push(
+          `the socket of the dashboard and the API cannot be opened: ${errorText(error)}`,
+        );
       });
       return { admitted, problems, appByProblem: new Map(), isWaiting: false };
     },

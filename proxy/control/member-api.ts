@@ -9,6 +9,8 @@ export interface Member {
   /** The kind in the `nodes` table, such as `edge`, `worker` or `restricted`. */
   readonly kind: string;
   readonly isUp: boolean;
+  /** The gossip address of a member, or the IP address of a restricted host. */
+  readonly address: string;
 }
 
 export interface MemberCall {
@@ -56,9 +58,11 @@ export interface Members {
     names: readonly string[],
     call: MemberCall | ((name: string) => MemberCall),
   ): Promise<{ replies: Map<string, MemberReply>; failures: MemberFailure[] }>;
+  /** Waits briefly for the recent writes that the sender of a forwarded request had seen. */
+  catchUp(request: Caller): Promise<void>;
   /** Sends the request unchanged, and streams the member's response to the client. */
   forward(request: ApiRequest, name: string): Promise<void>;
-  /** Returns the owner of an object, or the coordinator if this host knows neither the object nor its owner. */
+  /** Returns the owner of an object, or the coordinator if this host does not know the object or its owner. */
   ownerOf(request: Caller, kind: "apps" | "hostnames" | "machines", id: string): Promise<string>;
   /**
    * Returns the member that receives the writes to unknown objects. All members choose the same one, so two of

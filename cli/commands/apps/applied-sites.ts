@@ -31,7 +31,8 @@ import type {
 } from "#replica/store/write/objects.ts";
 import { remark } from "../../terminal/output.ts";
 import { type ApiOptions, getIfExists } from "../client/api-client.ts";
-import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
+import { callJson, listObjects, nodeQuery, objectPath } from "../client/objects-client.ts";
+import { hasClusterToken } from "../client/targets.ts";
 import { requestDeploy } from "./deploy.ts";
 
 export interface AppliedSites {
@@ -111,7 +112,7 @@ export async function matchBackends(
     );
     const { order = "normal", owner } =
       (await compareApps(api, objects, { from: app, to: app })) ?? {};
-    if (order === "evict" && old.length > 0 && owner !== node)
+    if (order === "evict" && old.length > 0 && owner !== node && !hasClusterToken(api))
       throw new PatinaError(
         "API_REFUSED",
         `the app ${app} belongs to ${owner}, so apply the file there first; nothing was written`,
@@ -215,7 +216,7 @@ function machineOf({ site, declaration: { kind, document } }: FileObject): Machi
 }
 
 async function listSourceMachines(api: ApiOptions, app: string): Promise<string[]> {
-  const path = `/v1/apps/${encodeURIComponent(app)}/handover`;
+  const path = `/v1/apps/${encodeURIComponent(app)}/handover${nodeQuery(api)}`;
   const { machines } = await callJson<AppHandover>(api, { method: "GET", path });
   return machines.map(({ id }) => id);
 }

@@ -14,7 +14,7 @@ import {
   UNUSED_RULE,
 } from "#proxy/control/apps/objects/documents/rule-warnings.ts";
 import { diffObjects } from "#proxy/control/apps/objects/documents/object-diff.ts";
-import { listObjects, objectPath } from "../client/objects-client.ts";
+import { listObjects, objectPath, withNode } from "../client/objects-client.ts";
 import type { AppDocument, HostnameDocument } from "#replica/store/write/objects.ts";
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";
 import { awaitReplacement, confirm, handOver, probeFirst } from "./applied-handovers.ts";
@@ -27,6 +27,7 @@ import {
 } from "./applied-sites.ts";
 import type { DeployLimits } from "./deploy.ts";
 import { loadFiles, requireObjects } from "./object-files.ts";
+import { hostOfSites } from "./site-host.ts";
 import { assertRulesWork } from "./rule-checks.ts";
 
 interface ApplyOptions extends DeployLimits {
@@ -169,9 +170,10 @@ function batchesOf(objects: readonly FileObject[]): FileObject[][] {
   return batches;
 }
 
-async function applyObject({ declaration, body }: FileObject, run: Run): Promise<Outcome> {
+async function applyObject({ declaration, body: written }: FileObject, run: Run): Promise<Outcome> {
   const { api, dryRun } = run;
   const { kind, document } = declaration;
+  const body = withNode(api, kind, written);
   const label = `${NOUNS[kind]} ${document.id}`;
   const url = `/v1/${kind}/${encodeURIComponent(document.id)}`;
   try {
@@ -284,25 +286,12 @@ async function loadObjects(
   await assertRulesWork(path, objects, api);
   if (objects.every(({ site }) => site === undefined)) return { objects, handovers: [] };
   // A site's machines must get the same IDs as from the host's watched directory.
-  const node = await nodeOf(api);
+  const node = await hostOfSites(api, objects);
   const named = loadFiles([path], node);
   if (named.errors.length > 0) throw usageError(named.errors.join("\n"));
   const defaults = readSiteDefaults();
   const all = named.objects.map((object) => withSiteDefaults(object, defaults));
   return await matchBackends(all, api, node);
-}
-
-/** Returns the name of the host that serves the API. */
-async function nodeOf(api: ApiOptions): Promise<string> {
-  const status = await requireSuccess(await callApi(api, { method: "GET", path: "/v1/status" }));
-  const { actor } = JSON.parse(status) as { actor: string };
-  const nodes = await listObjects<{ id: string; actor: string }>(api, "nodes", {});
-  const own = nodes.find((node) => node.actor === actor);
-  if (own !== undefined) return own.id;
-  throw new PatinaError(
-    "API_REFUSED",
-    "this host has not published its name, which the machines of a site need; see patina status",
-  );
 }
 
 const CREATED: Outcome = { result: "created", lines: [], warnings: [] };

@@ -12,7 +12,7 @@ import type {
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiOptions, callApi } from "../client/api-client.ts";
 import { type ObjectOptions, objectPath, requireSupported } from "../client/objects-client.ts";
-import { apiTarget } from "../client/targets.ts";
+import { apiTargetWithNode } from "../client/targets.ts";
 
 export interface DeployLimits {
   readonly timeout?: string;
@@ -29,7 +29,7 @@ export async function deploy(
     if (to === undefined && (check ?? service ?? version) !== undefined)
       throw usageError("--check, --service and --to-version need --to; a site has its own check");
     const body = { to, check, service, version };
-    const response = await requestDeploy(apiTarget(options), app, body, options);
+    const response = await requestDeploy(apiTargetWithNode(options), app, body, options);
     const result = await followDeploy(response, json === true ? remark : print);
     if (json === true) printJson({ ...result, may_stop_old: true });
     else print(`${app}: deployed`);
@@ -51,7 +51,7 @@ export function requestDeploy(
     ...(drainTimeout && { drain_timeout: drainTimeout }),
   });
   const path = `${objectPath("apps", app)}/deploy?${query.toString()}`;
-  return callApi(api, { method: "POST", path, body, isLong: true });
+  return callApi(api, { method: "POST", path, body: { ...body, node: api.node }, isLong: true });
 }
 
 /** Passes a deploy's progress to `report`, and returns its result. Throws the deploy's error. */

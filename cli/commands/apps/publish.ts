@@ -18,6 +18,7 @@ import { usageError } from "../../errors.ts";
 import { holdsAccessRule } from "#proxy/control/apps/objects/documents/unknown-fields.ts";
 import { unquoteValues } from "#proxy/control/sources/files/quoted-values.ts";
 import { callApi, requireSuccess, type ApiOptions } from "../client/api-client.ts";
+import { withNode } from "../client/objects-client.ts";
 import { print, remark } from "../../terminal/output.ts";
 
 /**
@@ -43,7 +44,11 @@ export async function publish(
     if (index > 0 && perSecond < Infinity) await wait(1_000 / perSecond);
     const path = `/v1/${kind}/${encodeURIComponent(id)}${strict ? "?strict=true" : ""}`;
     try {
-      const response = await callApi(options, { method: "PUT", path, body: document });
+      const response = await callApi(options, {
+        method: "PUT",
+        path,
+        body: withNode(options, kind, document),
+      });
       const { status } = response;
       const received = await response.text();
       const located = status === 422 ? withPositions(received, locate) : received;

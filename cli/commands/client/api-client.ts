@@ -13,6 +13,8 @@ export interface ApiOptions {
   readonly token?: string;
   /** CA certificate (PEM) for HTTPS. Null uses the system's CAs, and undefined means plain HTTP. */
   readonly caPem?: string | null;
+  /** The host that `--node` names for new machines, deploys and takeovers. */
+  readonly node?: string;
 }
 
 export interface ApiCall {

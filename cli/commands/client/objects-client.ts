@@ -1,6 +1,7 @@
 /** Calls the API's object routes on behalf of the commands that list and change objects. */
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import { usageError } from "../../errors.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiCall, callApi, requireSuccess, type ApiOptions } from "./api-client.ts";
@@ -23,15 +24,19 @@ export async function callJson<Body>(api: ApiOptions, call: ApiCall): Promise<Bo
   return JSON.parse(await requireSupported(await callApi(api, call))) as Body;
 }
 
-/** Like `requireSuccess`, but explains the empty 404 with which a replica rejects an unknown route. */
+/** Like `requireSuccess`, but explains the 404 for an unknown route, which is empty up to version 0.8. */
 export async function requireSupported(
   response: Parameters<typeof requireSuccess>[0],
 ): Promise<string> {
   const text = await response.text();
-  if (response.status === 404 && text === "") {
+  if (isUnknownRoute(response.status, text)) {
     throw new PatinaError("API_REFUSED", "this replica's version lacks the command; upgrade it");
   }
   return await requireSuccess({ status: response.status, text: () => Promise.resolve(text) });
+}
+
+export function isUnknownRoute(status: number, body: string): boolean {
+  return status === 404 && (body === "" || parseObject(body)?.["code"] === "API_NO_ROUTE");
 }
 
 /** Fetches the pages of a listing, optionally for one app or one owner, until it has more than `enough` items. */
@@ -68,6 +73,16 @@ export function objectPath(kind: string, id: string): string {
     throw usageError(visibleText(`"${id}" is not a valid ${kind.slice(0, -1)} ID`));
   }
   return `/v1/${kind}/${encodeURIComponent(id)}`;
+}
+
+/** Adds the host of `--node` to a machine's document, unless the document names one. */
+export function withNode({ node }: ApiOptions, kind: string, document: unknown): unknown {
+  return kind === "machines" && node !== undefined ? { node, ...(document as object) } : document;
+}
+
+/** Returns the query string for `--node`. */
+export function nodeQuery({ node }: ApiOptions): string {
+  return node === undefined ? "" : `?node=${encodeURIComponent(node)}`;
 }
 
 /** Returns the query string for `--take-over`. */
@@ -113,6 +128,7 @@ export function removeObjects(
 export function actOnObjects(
   action: {
     readonly kind: string;
+    /** The last segment of the path, with its query. */
     readonly name: string;
     readonly texts: readonly [string, string];
   },

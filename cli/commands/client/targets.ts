@@ -11,6 +11,7 @@ import { adminPathOf } from "#proxy/process/effective-config.ts";
 import { globalReplicaConfig } from "#proxy/process/replicas/global-replica-config.ts";
 import type { PatinaConfig } from "#proxy/config/config.ts";
 import { sitesSection } from "#proxy/config/sites-section.ts";
+import { isClusterSecret } from "#proxy/control/token-info.ts";
 import { isApiOpen } from "#replica/api/api-access.ts";
 import { checkpointsSection, type CheckpointsConfig, openApiSection } from "#replica/config.ts";
 import type { ApiOptions } from "./api-client.ts";
@@ -71,6 +72,22 @@ export function apiTarget(options: GlobalOptions & { readonly token?: string }):
     ...(known === undefined ? {} : { token: known }),
     ...caOptionOf(options, scheme === "https://"),
   };
+}
+
+/** Like `apiTarget`, for a command with `--node`. Throws `USAGE` if the token cannot act on another host. */
+export function apiTargetWithNode(
+  options: Parameters<typeof apiTarget>[0] & { readonly node?: string | undefined },
+): ApiOptions {
+  const api = apiTarget(options);
+  if (options.node === undefined) return api;
+  if (hasClusterToken(api)) return { ...api, node: options.node };
+  throw usageError(
+    "--node needs a cluster token; other tokens act on the host that serves the API",
+  );
+}
+
+export function hasClusterToken({ token = "" }: ApiOptions): boolean {
+  return isClusterSecret(token);
 }
 
 /**

@@ -21,6 +21,7 @@ export function addTakeOverCommand(parent: Command, kind: "apps" | "hostnames"):
     .description(`make this host the owner of ${kind}`)
     .argument(`[${kind}...]`, `the ${kind} to take over`)
     .option("--from <node>", `take over all ${kind} of this node`)
+    .option("--node <node>", "with a cluster token, the new owner")
     .action(async (ids: string[], _options, command: Command) =>
       (await import("../apps/take-over.ts")).takeOver(kind, ids, command.optsWithGlobals()),
     );
@@ -42,6 +43,7 @@ function addDeployCommand(patina: Command): void {
       "--to <address>",
       "the new version's port, address or URL; without it, wait for a change to a file or a container",
     )
+    .option("--node <node>", "with a cluster token, the host to deploy on")
     .option("--check <path>", "path of the HTTP health check, instead of the old machine's")
     .option("--service <name>", "the service to replace, if the app has several")
     .option("--to-version <version>", "the new machine's version, instead of the old one's")
@@ -79,7 +81,7 @@ function addMachineCommands(patina: Command): void {
     machines
       .command(verb)
       .description(description)
-      .argument("<machines...>", "IDs of this host's machines")
+      .argument("<machines...>", "IDs of this host's machines, or of any with a cluster token")
       .action(async (ids: string[], _options, command: Command) =>
         (await load())[verb](ids, command.optsWithGlobals()),
       );

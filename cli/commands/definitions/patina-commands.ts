@@ -21,16 +21,18 @@ export function addPatinaCommands(patina: Command): void {
         ' arrays "apps", "hostnames" and "machines"',
     )
     .option("--token <token>", "bearer token for the replica's API")
+    .option("--node <node>", "with a cluster token, the host of the machines")
     .option("--strict", "reject a document that has an unknown field, instead of warning")
     .action(async (file: string, options: { strict?: boolean }, command: Command) => {
       const { publish } = await import("../apps/publish.ts");
-      const { apiTarget } = await import("../client/targets.ts");
-      await publish(file, apiTarget(command.optsWithGlobals()), options);
+      const { apiTargetWithNode } = await import("../client/targets.ts");
+      await publish(file, apiTargetWithNode(command.optsWithGlobals()), options);
     });
   patina
     .command("apply")
     .description("validate and publish the sites and other objects in files")
     .argument("<path>", "a TOML, YAML or JSON file, or a directory of such files")
+    .option("--node <node>", "with a cluster token, the host of the machines")
     .option("--dry-run", "show what would change, without writing anything")
     .option("--timeout <duration>", "how long to wait for a site's new backend, up to 10m", "60s")
     .option(
@@ -40,10 +42,10 @@ export function addPatinaCommands(patina: Command): void {
     .option("--token <token>", "bearer token for the replica's API")
     .action(async (path: string, options: { dryRun?: boolean }, command: Command) => {
       const { apply } = await import("../apps/apply.ts");
-      const { apiTarget, siteDefaultsTarget } = await import("../client/targets.ts");
-      const globals: Parameters<typeof apiTarget>[0] = command.optsWithGlobals();
+      const { apiTargetWithNode, siteDefaultsTarget } = await import("../client/targets.ts");
+      const globals: Parameters<typeof apiTargetWithNode>[0] = command.optsWithGlobals();
       const readSiteDefaults = () => siteDefaultsTarget(globals);
-      await apply(path, apiTarget(globals), { ...options, readSiteDefaults });
+      await apply(path, apiTargetWithNode(globals), { ...options, readSiteDefaults });
     });
   const showStalls = async (
     id: string | undefined,

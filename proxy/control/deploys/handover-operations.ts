@@ -22,6 +22,9 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "GET /v1/apps/{id}/handover": {
     id: "getHandover",
     summary: "List the machines that this host's sources publish or replace for an app",
+    query: {
+      node: z.string().optional().describe("With a cluster token, the host whose sources to read."),
+    },
     response: Handover,
   },
 };

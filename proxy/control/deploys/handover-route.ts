@@ -1,7 +1,9 @@
 /** `GET /v1/apps/{id}/handover`, which reports whether this host's sources are still replacing an app's machines. */
 import { PatinaError } from "#base/errors.ts";
 import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
+import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
+import type { DeployHostParts } from "./deploy-hosts.ts";
 import type { Handover } from "./handover.ts";
 
 export interface SourceMachine {
@@ -36,15 +38,21 @@ export interface HandoverReader {
 /** The sources start after the API, and then replace `sources`. */
 interface HandoverState {
   sources: HandoverReader;
+  readonly parts: DeployHostParts | null;
 }
 
 const HANDOVER_ROUTE: ServiceRoute<HandoverState> = {
   method: "GET",
   path: "/v1/apps/{id}/handover",
   needsRows: false,
-  allow: { read: [], app: [] },
+  allow: { read: ["node"], app: ["node"] },
   // The wait must not use up the limit of the other requests for apps.
   pool: "apps/handover",
+  async forwardTo(request, { parts }, members) {
+    const node = request.url.searchParams.get("node") ?? undefined;
+    const { hostOfDeploy } = await import("./deploy-hosts.ts");
+    return parts && (await hostOfDeploy(request, { node }, { parts, members }));
+  },
   async handle(request, { sources }) {
     const { token, response } = request;
     const appId = pathParameter(request, "id", "the id");
@@ -71,10 +79,12 @@ export const HANDOVER_SERVICE: ControlService<HandoverState> = {
   name: "handover",
   routes: [HANDOVER_ROUTE],
   describe: () => import("./handover-operations.ts"),
-  start({ config: { sources }, cluster }) {
+  start({ config: { sources }, cluster, replica: { store }, find }) {
+    const objects = find(OBJECTS_SERVICE);
     const hasSources = cluster !== "global" && (sources.files ?? sources.docker ?? sources.consul);
     const handover = { ...STARTING, pending: Boolean(hasSources) };
     return {
+      parts: objects && { targets: objects.targets, store },
       sources: { readHandover: async () => handover, retryHandover: async () => undefined },
     };
   },

@@ -10,6 +10,9 @@ const text = z.string().min(1).max(1024).optional();
 
 export const DeployRequest = z
   .strictObject({
+    node: text.describe(
+      "The host to deploy on. A cluster token needs it for a local address, or if several hosts have the app.",
+    ),
     to: text.describe("The new address. Without it, the deploy waits for a source's change."),
     check: text.describe("The path of the new machine's HTTP check."),
     service: text.describe("The service to replace, if the app has several."),

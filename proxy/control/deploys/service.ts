@@ -8,6 +8,7 @@ import { lazyImport } from "#base/lazy-import.ts";
 import { readTimeout } from "#replica/api/routes/wait-route.ts";
 import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
 import { scopeError } from "#replica/api/server/route-access.ts";
+import type { Members } from "../member-api.ts";
 import type { ControlService, ServiceRequest } from "../service.ts";
 import { HANDOVER_SERVICE } from "./handover-route.ts";
 import { upstreamIn } from "../apps/checks/app-upstreams.ts";
@@ -15,12 +16,14 @@ import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { parse } from "../apps/objects/documents/validation.ts";
 import { backendFor, type Objects, OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import type { Deploy, DeployHost } from "./deploy.ts";
+import type { DeployHostParts } from "./deploy-hosts.ts";
 import type { Machine } from "./machine-health.ts";
 import type { DeployEvent, DeployRequest, DeployResult } from "./operations.ts";
 
 interface Deploys {
   readonly host: DeployHost;
   readonly objects: Objects;
+  readonly store: DeployHostParts["store"];
   /** The deploy that is changing machines for each app. */
   readonly running: Map<string, { readonly signal: AbortSignal; readonly done: Promise<void> }>;
 }
@@ -36,11 +39,12 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
       needsRows: false,
       allow: { app: ["timeout", "drain_timeout"] },
       pool: "apps/deploy",
+      forwardTo,
       handle,
     },
   ],
   describe: loadOperations,
-  start({ config, cluster, find, resources, log }) {
+  start({ config, cluster, replica, find, resources, log }) {
     const objects = find(OBJECTS_SERVICE);
     const checks = find(CHECKS_SERVICE)?.runner;
     const handover = find(HANDOVER_SERVICE);
@@ -55,7 +59,7 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
       isRestricted: config.uplink !== undefined,
       stopping: stopping.signal,
     };
-    const state = { host, objects, running: new Map() };
+    const state = { host, objects, store: replica.store, running: new Map() };
     // A source resumes its own handovers.
     const interrupted = [...host.publisher.origins.values()].flatMap(
       ({ id, claim, handoverCordon }) => (handoverCordon && !claim ? id : []),
@@ -71,6 +75,21 @@ export const DEPLOYS_SERVICE: ControlService<Deploys> = {
   },
 };
 
+async function forwardTo(
+  request: ServiceRequest,
+  { objects: { targets }, store }: Deploys,
+  members: Members,
+): Promise<string | null> {
+  const { bodies, message } = request;
+  await bodies.buffer(message);
+  const { value } = await bodies.read(message, { kind: "json" });
+  const body = parse((await loadOperations()).DeployRequest, value);
+  const { hostOfDeploy } = await import("./deploy-hosts.ts");
+  return body.ok
+    ? await hostOfDeploy(request, body.value, { parts: { targets, store }, members })
+    : null;
+}
+
 async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
   const { bodies, message, response, token, url } = request;
   const app = pathParameter(request, "id", "the id");
@@ -83,6 +102,9 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
   const body = parse((await loadOperations()).DeployRequest, value);
   if (!body.ok)
     return sendJson(response, 422, { error: "the deploy is invalid", places: body.error });
+  const { node = state.host.publisher.nodeId } = body.value;
+  if (node !== state.host.publisher.nodeId)
+    throw scopeError("a deploy on another host needs a cluster token");
   const closed = new AbortController();
   response.once("close", () => closed.abort());
   if (response.destroyed) return;

@@ -24,6 +24,20 @@ export const MEMBERS_DECLARATIONS: ServiceDeclarations = {
       httpStatus: 501,
       exit: "refused",
     },
+    MEMBER_REQUIRED: {
+      meaning: "the request must name a host in `node`, for example because its address is local",
+      effect: "none",
+      retryable: false,
+      httpStatus: 422,
+      exit: "refused",
+    },
+    MEMBER_UNKNOWN: {
+      meaning: "the request names a host that is not in this cluster",
+      effect: "none",
+      retryable: false,
+      httpStatus: 422,
+      exit: "refused",
+    },
     MEMBER_RESTRICTED: {
       meaning: "the request concerns a restricted host, which accepts only its own API's requests",
       effect: "none",

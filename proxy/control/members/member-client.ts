@@ -7,9 +7,9 @@ import {
   type OutgoingHttpHeaders,
 } from "node:http2";
 import { PatinaError } from "#base/errors.ts";
-import { readVersion, VERSION_HEADER, withTimeout } from "#replica/api/routes/wait-route.ts";
 import {
   type ApiRequest,
+  clientAddressOf,
   isClusterToken,
   VIA_HEADER,
   writeText,
@@ -18,8 +18,14 @@ import { scopeError } from "#replica/api/server/route-access.ts";
 import type { Replica } from "#replica/replica.ts";
 import type { Caller, MemberCall, MemberFailure, MemberReply, Members } from "../member-api.ts";
 import type { MemberDirectory } from "./member-directory.ts";
-import { noResponseError, notSentError, restrictedError } from "./member-errors.ts";
+import {
+  noResponseError,
+  notSentError,
+  restrictedError,
+  unknownHostError,
+} from "./member-errors.ts";
 import type { MemberSessions } from "./member-sessions.ts";
+import { WriteOrder } from "./write-order.ts";
 
 interface Outgoing {
   readonly method: string;
@@ -36,23 +42,26 @@ interface Incoming {
   readonly parts: AsyncIterable<Buffer>;
 }
 
-type Source = Pick<Replica, "store" | "versions">;
+type Source = Pick<Replica, "store" | "versions" | "actorId">;
 
 export class MemberClient implements Members {
   readonly self: string;
   readonly #directory: MemberDirectory;
   readonly #sessions: MemberSessions;
   readonly #replica: Source;
+  readonly #writes: WriteOrder;
 
   constructor(directory: MemberDirectory, sessions: MemberSessions, replica: Source) {
     this.self = directory.self;
     this.#directory = directory;
     this.#sessions = sessions;
     this.#replica = replica;
+    this.#writes = new WriteOrder(replica);
   }
 
   readonly find: Members["find"] = (name) => this.#directory.find(name);
   readonly list: Members["list"] = (kind) => this.#directory.list(kind);
+  readonly catchUp: Members["catchUp"] = (request) => this.#writes.catchUp(request);
 
   readonly ownerOf: Members["ownerOf"] = async (request, kind, id) => {
     const owner = (await this.#replica.store.getObject(kind, id))?.nodeId;
@@ -76,7 +85,10 @@ export class MemberClient implements Members {
     const body = Buffer.from(value === undefined ? "" : JSON.stringify(value));
     const type = value === undefined ? undefined : "application/json";
     const signal = AbortSignal.any([signalOf(request), AbortSignal.timeout(timeoutMs)]);
-    return this.#send(request, name, { method, path, type, body, signal }).then(readReply);
+    return this.#send(request, name, { method, path, type, body, signal }).then((incoming) => {
+      this.#writes.record(incoming.headers);
+      return readReply(incoming);
+    });
   }
 
   readonly callAll: Members["callAll"] = async (request, names, call) => {
@@ -107,7 +119,7 @@ export class MemberClient implements Members {
     if (headers["content-type"] !== "application/x-ndjson") {
       // Until the head has been sent, an incomplete response can be replaced with an error.
       const body = Buffer.concat(await Array.fromAsync(parts));
-      await this.#awaitWrite(request, headers[VERSION_HEADER]);
+      await this.#writes.follow(request, headers);
       response.writeHead(status, Object.fromEntries(passed));
       await writeText(request, body);
       return void response.end();
@@ -122,20 +134,6 @@ export class MemberClient implements Members {
     }
   }
 
-  /** Waits briefly for a forwarded write to replicate here, so that the client's next request sees it. */
-  async #awaitWrite(request: ApiRequest, header: string | string[] | undefined): Promise<void> {
-    if (typeof header !== "string") return;
-    const version = readVersion(header);
-    try {
-      await withTimeout(request, REPLICATION_MS, (signal) =>
-        this.#replica.versions.wait(version, signal),
-      );
-    } catch (error) {
-      // The write has succeeded, even if it is late or quarantined here.
-      if (!(error instanceof PatinaError)) throw error;
-    }
-  }
-
   async #send(request: Caller, name: string, outgoing: Outgoing): Promise<Incoming> {
     const { method, path, type, body, signal } = outgoing;
     const notSent = (reason: string) => notSentError(name, method, { kind: "failed", reason });
@@ -144,7 +142,7 @@ export class MemberClient implements Members {
     if (request.via.length >= HOPS_MAX)
       throw notSent(`the members ${[...new Set(request.via)].join(", ")} disagree about the owner`);
     const member = await this.find(name);
-    if (member === null) throw notSent("it is not a member of this cluster");
+    if (member === null) throw unknownHostError(name);
     if (member.kind === "restricted") throw restrictedError(name);
     const session = await this.#sessions.acquire(member.actorId, signal);
     if (!session.ok) throw notSentError(name, method, session.error);
@@ -154,6 +152,8 @@ export class MemberClient implements Members {
       ":path": path,
       authorization: request.message.headers.authorization,
       "content-type": type,
+      "x-forwarded-for": clientAddressOf(request.message) ?? undefined,
+      ...(method !== "GET" && this.#writes.headers()),
       [VIA_HEADER]: [...request.via, this.self].map((one) => encodeURIComponent(one)).join(","),
     };
     const stream = session.value.request(headers, { endStream: body.length === 0 });
@@ -208,6 +208,5 @@ function signalOf({ message, response }: Caller): AbortSignal {
 
 const SIGNALS = new WeakMap<Caller["message"], AbortSignal>();
 const CALL_MS = 10_000;
-const REPLICATION_MS = 2_000;
 /** A write passes at most a former owner and the coordinator, but a route such as a host's drain adds its own calls. */
 const HOPS_MAX = 6;

@@ -24,7 +24,7 @@ export class MemberDirectory {
   async find(name: string): Promise<Member | null> {
     const [row] = await this.#replica.store.select(`${HOSTS} WHERE id = ?`, [name]);
     if (row !== undefined) return this.#toMember(row);
-    return name === this.self ? this.#toMember([name, "", ""]) : null;
+    return name === this.self ? this.#toMember([name, "", "", ""]) : null;
   }
 
   async list(kind?: "edge"): Promise<Member[]> {
@@ -45,11 +45,12 @@ export class MemberDirectory {
     return live.toSorted((one, other) => rankOf(one) - rankOf(other));
   }
 
-  #toMember([id, kind, actor]: readonly SqlValue[]): Member {
+  #toMember([id, kind, actor, address]: readonly SqlValue[]): Member {
     const name = String(id);
     const actorId = name === this.self ? this.#replica.actorId : String(actor);
-    return { name, kind: String(kind), actorId, isUp: this.#replica.apiStreams.isUp(actorId) };
+    const isUp = this.#replica.apiStreams.isUp(actorId);
+    return { name, kind: String(kind), actorId, isUp, address: String(address) };
   }
 }
 
-const HOSTS = "SELECT CAST(id AS TEXT), kind, lower(actor_id) FROM patina_nodes";
+const HOSTS = "SELECT CAST(id AS TEXT), kind, lower(actor_id), address FROM patina_nodes";

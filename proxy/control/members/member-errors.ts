@@ -1,5 +1,6 @@
 /** The errors of a request to another member. Each names the host, and states whether a write may have happened. */
 import { PatinaError } from "#base/errors.ts";
+import { printShort } from "#base/text/print-short.ts";
 import type { ConnectFailure } from "#replica/driver/api-streams.ts";
 
 export function notSentError(node: string, method: string, cause: ConnectFailure): PatinaError {
@@ -21,6 +22,11 @@ export function noResponseError(node: string, method: string): PatinaError {
       : `the request was sent to the host ${node}, which did not finish its response;` +
         " the write may have happened, so read the object before you repeat it";
   return new PatinaError("MEMBER_NO_RESPONSE", text, { details: { node } });
+}
+
+export function unknownHostError(node: string): PatinaError {
+  const text = `this cluster has no host named ${printShort(node)}`;
+  return new PatinaError("MEMBER_UNKNOWN", text, { details: { node } });
 }
 
 /** `command` has the same effect as the request, if it is run on that host. */

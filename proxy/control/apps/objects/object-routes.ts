@@ -215,6 +215,7 @@ async function writePatch(
     ...kubernetesWarnings({ id }),
   ];
   const warnings = [...new Set(all)];
+  request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
   sendJson(request.response, 200, warnings.length === 0 ? { version } : { version, warnings });
 }
 

@@ -29,6 +29,15 @@ const AppSettings = z.strictObject(
 const ServiceDocument = DOCUMENTS.machines.shape.services.unwrap().element;
 const CheckDocument = DOCUMENTS.machines.shape.checks.unwrap().element;
 const AppDocument = DOCUMENTS.apps.extend({ settings: AppSettings.nullable().default(null) });
+const MachineDocument = z.object({
+  ...DOCUMENTS.machines.shape,
+  node: z
+    .string()
+    .optional()
+    .describe(
+      "The host of a new machine. A cluster token needs it for a local address, and other tokens ignore it.",
+    ),
+});
 
 const stored = { id: z.string(), updated_at: z.int() };
 const owned = { ...stored, node: z.string().describe("The host that owns the object.") };
@@ -86,7 +95,14 @@ const DrainResult = z.object({
   ),
 });
 const ranges = z.array(z.string()).describe("IP addresses or networks, such as `192.0.2.0/24`.");
+const newOwner = {
+  node: z
+    .string()
+    .optional()
+    .describe("With a cluster token, the host that takes the object over."),
+};
 const takeOver = {
+  ...newOwner,
   take_over: z.boolean().optional().describe("Writes even if another host owns the object."),
 };
 const write = { response: WriteResult, headers: WRITE_HEADERS };
@@ -95,7 +111,7 @@ export const SCHEMAS = {
   NodeDocument: DOCUMENTS.nodes,
   AppDocument,
   HostnameDocument: DOCUMENTS.hostnames,
-  MachineDocument: DOCUMENTS.machines,
+  MachineDocument,
   ServiceDocument,
   CheckDocument,
   AppSettings,
@@ -119,6 +135,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     summary: "Change individual settings of an app",
     body: PATCH.extend({ set: AppSettings.optional() }),
     response: WriteResult.extend({ warnings: PutResult.shape.warnings.optional() }),
+    headers: WRITE_HEADERS,
   },
   "POST /v1/machines/{id}/cordon": {
     id: "cordonMachine",
@@ -141,11 +158,13 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "POST /v1/apps/{id}/take-over": {
     id: "takeOverApp",
     summary: "Make this host the owner of an app",
+    query: newOwner,
     ...write,
   },
   "POST /v1/hostnames/{id}/take-over": {
     id: "takeOverHostname",
     summary: "Make this host the owner of a hostname",
+    query: newOwner,
     ...write,
   },
   "GET /v1/blocklist": {

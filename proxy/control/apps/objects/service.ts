@@ -35,6 +35,7 @@ import { LoopbackNames } from "./loopback-names.ts";
 import { Publisher } from "./publisher.ts";
 import { closeSettingsThreads } from "./settings-runner.ts";
 import { withSuccession } from "./succession.ts";
+import { forwardingOf } from "./write-hosts.ts";
 import { LocalServices } from "./local-services.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
 
@@ -45,6 +46,7 @@ export interface Objects {
   readonly regions: OtherRegions;
   readonly machineListeners: Set<MachineListener>;
   readonly addresses: AddressLimits;
+  readonly targets: LocalTargets;
   readonly reservedDomains: readonly string[];
   /** Returns the scoped tokens, whose service starts after this one but before the API. */
   readonly findTokens: () => TokenState | null;
@@ -121,6 +123,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       regions,
       machineListeners,
       addresses,
+      targets,
       reservedDomains: [
         ...(config.api.reserved_domains ?? []),
         ...config.certificates.internal_zones,
@@ -173,6 +176,7 @@ function followNames(publisher: Publisher, periodMs: number, log: Logger): Perio
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
+    ...forwardingOf(route),
     handle: (request, objects) =>
       route.handle({
         ...request,

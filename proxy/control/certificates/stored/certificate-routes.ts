@@ -16,8 +16,10 @@ import { limitOf } from "../../list-pages.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../../apps/objects/documents/hostname.ts";
+import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
 import { pathParameter, sendJson, type ApiRequest } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
+import { toCoordinator as forwardTo } from "../../members/service.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import type { HostnameViews } from "../domains/hostname-views.ts";
 
@@ -35,16 +37,22 @@ export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
     allow: { read: ["after", "limit"], app: [] },
     handle: get,
   },
-  { method: "PUT", path: "/v1/certificates/{hostname}", handle: withBackend(put) },
-  { method: "DELETE", path: "/v1/certificates/{hostname}", handle: withBackend(remove) },
-  { method: "POST", path: "/v1/certificates/{hostname}/renew", allow: { app: [] }, handle: renew },
+  { method: "PUT", path: "/v1/certificates/{hostname}", forwardTo, handle: withBackend(put) },
+  { method: "DELETE", path: "/v1/certificates/{hostname}", forwardTo, handle: withBackend(remove) },
+  {
+    method: "POST",
+    path: "/v1/certificates/{hostname}/renew",
+    allow: { app: [] },
+    forwardTo,
+    handle: renew,
+  },
   {
     method: "GET",
     path: "/v1/certificates/-/root",
     allow: { read: [] },
     handle: withBackend(root),
   },
-  { method: "POST", path: "/v1/certificates/-/reseal", handle: withBackend(reseal) },
+  { method: "POST", path: "/v1/certificates/-/reseal", forwardTo, handle: withBackend(reseal) },
 ];
 
 export interface CertificateState {
@@ -93,7 +101,11 @@ async function reseal({ response, url }: ApiRequest, backend: CertificateBackend
 async function put(request: ApiRequest, backend: CertificateBackend): Promise<void> {
   const hostname = hostnameOf(request);
   const { value } = await request.bodies.read(request.message, { kind: "json" });
-  sendJson(request.response, 200, await backend.put(hostname, readUpload(value)));
+  sendWritten(request, await backend.put(hostname, readUpload(value)));
+}
+
+function sendWritten(request: ApiRequest, body: object): void {
+  sendJson(request.response, 200, body, { [VERSION_HEADER]: versionHeader(request, null) });
 }
 
 async function get(request: ServiceRequest, state: CertificateState): Promise<void> {
@@ -128,11 +140,11 @@ async function remove(
     throw new HttpProblem(400, `source: found ${source}; allowed: uploaded or acme`);
   }
   const wasComplete = completeness.isComplete;
-  if (await backend.remove(hostname, source)) return sendJson(response, 200, {});
+  if (await backend.remove(hostname, source)) return sendWritten(request, {});
   // A host that has not synced since its startup may be an old copy that lacks the certificate.
   if (!wasComplete) {
     await completeness.awaitComplete();
-    if (await backend.remove(hostname, source)) return sendJson(response, 200, {});
+    if (await backend.remove(hostname, source)) return sendWritten(request, {});
   }
   sendJson(response, 404, { error: `${hostname} has no ${source} certificate` });
 }

@@ -5,6 +5,7 @@
 import { APPROVAL_PREFIX, approvalRowId } from "#model/rows/approvals.ts";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { SETTINGS_LENGTH_MAX } from "#model/settings/settings-schema.ts";
+import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
 import { type ApiRequest, pathParameter, sendJson } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import { parse } from "../../apps/objects/documents/validation.ts";
@@ -49,7 +50,12 @@ async function put(request: ApiRequest, state: GrantsState): Promise<void> {
 async function write(request: ApiRequest, { grants }: GrantsState, column: string | null) {
   const idOf = (name: string) => checkId(name, pathParameter(request, name, `the ${name}`));
   const version = await grants.writeApproval({ app: idOf("app"), host: idOf("name") }, column);
-  sendJson(request.response, 200, { version });
+  sendJson(
+    request.response,
+    200,
+    { version },
+    { [VERSION_HEADER]: versionHeader(request, version) },
+  );
 }
 
 function checkId(name: string, value: string): string {

@@ -9,6 +9,7 @@ import type { Logger } from "#base/logger.ts";
 import { LruCache } from "#base/lru-cache.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { Repeats } from "#base/repeats.ts";
+import { clientAddressOf } from "#replica/api/server/api-request.ts";
 import type { ApiMessage, ApiResponse } from "#replica/api/server/http-exchange.ts";
 import type { ActorId, DirectMessages } from "#replica/types.ts";
 import type { Frame } from "../../../large-responses.ts";
@@ -89,7 +90,7 @@ export class TokenHistory {
     const { method = "", url = "" } = message;
     const isRead = method === "GET" || token.scope === "read" || token.scope === "metrics";
     if (!this.#log.use(token, { isRead })) return;
-    const client = message.socket.remoteAddress ?? null;
+    const client = clientAddressOf(message);
     // A query can contain secrets, such as the headers of a request to explain.
     const path = (url.split("?", 1)[0] ?? "").slice(0, PATH_LENGTH_MAX);
     response.once("close", () => {

@@ -18,7 +18,6 @@ import { BootstrapNames } from "./bootstrap.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import type { ReplicaCore } from "./core/replica-core.ts";
 import { createCore } from "./create-core.ts";
-import { hasCopiedName } from "./database/copied-name.ts";
 import { createDriver, type DriverOptions } from "./create-driver.ts";
 import { reloadSchema } from "./admin/admin-commands.ts";
 import type { AdminServer } from "./admin/admin-server.ts";
@@ -87,6 +86,8 @@ export interface ReplicaOptions extends ApiOptions, DriverOptions, GossipTranspo
    * `gossip.bootstrap` while the database has started empty and has not caught up.
    */
   readonly listKnownMembers?: () => Promise<readonly string[]>;
+  /** Returns whether a signer has recorded this host's move from an address. It is then not a clone. */
+  readonly hasJoinedSince?: (formerAddress: Address) => Promise<boolean>;
   /** Options for the admin socket. If omitted, no socket is opened. */
   readonly admin?: AdminOptions;
 }
@@ -138,8 +139,8 @@ export interface Replica {
   onTransaction(listener: () => void): void;
   /** Returns the round-trip time to a member, or null if it has not been measured. */
   rttMs(member: ActorId): number | null;
-  /** Returns the gossip addresses of the other members that are alive or suspect. */
-  memberAddresses(): Address[];
+  /** Writes this host's `nodes` row if it differs. A failure is logged. */
+  publishNode(): void;
   /** Returns the members, heads and needed versions as a JSON-serializable value. */
   status(): unknown;
   /**
@@ -164,7 +165,7 @@ export interface Replica {
   revokeKeys(pins: ReadonlySet<string>): void;
   /** Stops reporting isolation until a peer has responded, because all others have been removed. */
   expectNoPeer(): void;
-  /** Sets a further test that rejects peers during their handshake. It must not throw. */
+  /** Sets a further test that rejects peers, and applies it to the open connections. It must not throw. */
   rejectCertificates(isRejected: (certificate: X509Certificate) => boolean): void;
   /** Sets the handler for the streams on which `patina hosts remove` delivers removals. */
   onRemovalStream(handler: (stream: BiStream) => void): void;
@@ -293,8 +294,7 @@ class RunningReplica implements Replica {
     this.#apiStreams = new ApiStreams({ ...this.#options, swim: core.swim, transport, serve });
     driver.attach(transport);
     if (!standalone) await renewIfCloned({ ...this.#options, ...parts, ...history });
-    const isCopy = hasCopiedName({ db: this.#options.db, replica: this.#options.identity });
-    this.#node = new OwnNode({ ...this.#options, ...parts, driver, hasCopiedName: isCopy });
+    this.#node = new OwnNode({ ...this.#options, ...parts, driver });
     this.#api = await this.#openApi(core, driver);
   }
 
@@ -392,8 +392,8 @@ class RunningReplica implements Replica {
     return this.#core?.rings.rttMs(this.#core.swim.memberById(member)?.actor.addr ?? "") ?? null;
   }
 
-  memberAddresses(): Address[] {
-    return this.#core?.swim.peers.map(({ actor }) => actor.addr) ?? [];
+  publishNode(): void {
+    void logFailure(this.#node?.publish(), "own-node-not-published", this.#options.log);
   }
 
   status(): unknown {
@@ -455,6 +455,7 @@ class RunningReplica implements Replica {
 
   rejectCertificates(isRejected: (certificate: X509Certificate) => boolean): void {
     this.#isRejected = isRejected;
+    this.revokeKeys(this.#revokedKeys);
   }
 
   onRemovalStream(handler: (stream: BiStream) => void): void {
@@ -506,14 +507,13 @@ class RunningReplica implements Replica {
   }
 
   #createDriver(core: ReplicaCore): ReplicaDriver {
-    const { log } = this.#options;
     return createDriver(this.#options, {
       core,
       store: this.#store,
       metrics: this.#metrics,
       snapshots: () => this.#snapshots,
       onApiStream: (stream) => this.apiStreams.accept(stream),
-      publishNode: () => void logFailure(this.#node?.publish(), "own-node-not-published", log),
+      publishNode: () => this.publishNode(),
       onChangesets: (changesets) => {
         this.#options.onChangesets?.(changesets);
         this.#inspect?.(changesets);

@@ -9,7 +9,7 @@ import { hostname } from "node:os";
 import { basename, dirname, extname, join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { cloneSuffixOf } from "#replica/database/copied-name.ts";
+import { cloneSuffixOf } from "#replica/store/copied-name.ts";
 import type { PatinaConfig } from "#proxy/config/config.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
 

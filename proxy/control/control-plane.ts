@@ -36,7 +36,8 @@ export class ControlPlane {
       for (const service of some) {
         const resources = new DisposableStack();
         this.#resources.set(service, resources);
-        const instance = await service.start({ ...host, find, resources });
+        const isSkipped = service.needsOwnName === true && host.replica.store.copyReason !== null;
+        const instance = isSkipped ? null : await service.start({ ...host, find, resources });
         this.#instances.set(service, instance);
         for (const key of [service, ...(service.roles ?? [])])
           this.#instancesByKey.set(key, instance);
@@ -106,7 +107,9 @@ export function apiHandlersOf(
       },
     })),
   );
-  const hookOf = <Name extends "authenticate" | "findPage">(name: Name): ServiceHooks[Name] => {
+  const hookOf = <Name extends "authenticate" | "admitWrite" | "findPage">(
+    name: Name,
+  ): ServiceHooks[Name] => {
     const hooks = [...instances.values()].flatMap((instance) =>
       instance?.[name] ? [instance] : [],
     );
@@ -117,6 +120,7 @@ export function apiHandlersOf(
     routes,
     errors: SERVICE_ERRORS,
     authenticate: hookOf("authenticate"),
+    admitWrite: hookOf("admitWrite"),
     findPage: hookOf("findPage"),
   };
 }

@@ -31,6 +31,8 @@ export interface ControlService<State extends object = object> {
   readonly routes?: readonly ServiceRoute<State>[];
   /** Whether the routes write cluster-wide data, so that a restricted host must reject them. */
   readonly needsMembership?: boolean;
+  /** Whether the service acts in the host's name, so that a clone or a superseded copy must not start it. */
+  readonly needsOwnName?: boolean;
   /** Loads the description of the routes for the OpenAPI document. */
   readonly describe?: () => Promise<ApiDescription>;
   /** Returns null if this host does not run the service. An exception fails the host's startup. */
@@ -112,8 +114,8 @@ export interface ControlContext {
     | undefined;
   /** Reports that the database is current, on a host whose data source is not the replica's peers. */
   readonly reportCurrent: () => void;
-  /** Reports whether this host has been removed from the cluster, in which case it is not ready. */
-  readonly reportRemoved: (isRemoved: boolean) => void;
+  /** Reports whether this host has been removed from the cluster or superseded. It is then not ready. */
+  readonly reportRemoved: (isRemoved: boolean, reason?: string) => void;
   /** Reports why this host cannot do one of its jobs, or null once it can. An agent is then not ready. */
   readonly reportImpairment?: (job: "signer" | "uplink", reason: string | null) => void;
   /** Reports that the Kubernetes source has checked the saved endpoints. A starting edge waits for that. */

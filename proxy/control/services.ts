@@ -33,6 +33,8 @@ interface ServiceEntry extends ServiceDeclarations {
  * need, come first.
  */
 export const SERVICES: readonly ServiceEntry[] = [
+  // It decides whether the services with `needsOwnName` start.
+  { load: async () => (await import("./hosts/copies/service.ts")).COPIES_SERVICE },
   {
     ...MEMBERS_DECLARATIONS,
     load: async () => (await import("./members/service.ts")).MEMBERS_SERVICE,

@@ -28,7 +28,8 @@ export class Readiness {
   #storeFault: string | null = null;
   #isolation: IsolationState | null = null;
   #staleness: Staleness | null = null;
-  #isRemoved = false;
+  /** The reason why the host is no longer part of the cluster, or null. */
+  #removal: string | null = null;
   #isDraining = false;
   #awaitsEndpoints: boolean;
   #awaitsSync = false;
@@ -84,7 +85,8 @@ export class Readiness {
   ): void {
     if (event.kind === "storeFault") this.#storeFault = event.reason;
     else if (event.kind === "isolation") this.#isolation = event.state;
-    else if (event.kind === "removed") this.#isRemoved = event.isRemoved;
+    else if (event.kind === "removed")
+      this.#removal = event.isRemoved ? (event.reason ?? REMOVED) : null;
     else if (event.kind === "impaired") this.#impairments.set(event.job, event.reason);
     else this.#staleness = event.state;
     this.#update();
@@ -144,7 +146,7 @@ export class Readiness {
     const isCutOff = isolated !== null && this.#needsPeers && !this.#impairments.has("signer");
     const failure = isReady && !this.#isEdge && (impaired[0]?.[1] ?? (isCutOff && ISOLATED));
     const wait = isReady && this.#waitReason();
-    const reason = this.#isRemoved ? "removed from the cluster" : failure || wait;
+    const reason = this.#removal ?? (failure || wait);
     this.#listener(reason ? { ...state, isOutOfService: true, reason } : state, isAvailable);
   }
 }
@@ -156,4 +158,5 @@ export function staleDetails(first: FirstTable): ReadyState["details"] {
   return { table: "stale", source, ...saved };
 }
 
+const REMOVED = "removed from the cluster";
 const ISOLATED = "isolated from the cluster";

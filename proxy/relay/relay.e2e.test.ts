@@ -184,7 +184,7 @@ test("the relay disconnects an edge whose name a later host has taken", async ()
   const link = await open();
   const bus = new ThreadBus(platform.config("worker"));
   onTestFinished(() => bus.close());
-  bus.publish(PEER_SUPERSEDED, keyOf("first"));
+  bus.publish(PEER_SUPERSEDED, platform.certificate("first", "tls/client.pem").fingerprint256);
   await link.ending;
   expect((await open()).result).toBe("RELAY_REJECTED");
 });

@@ -12,6 +12,7 @@ import {
   checkHost,
   type Host,
   type HostPolicy,
+  type IdentifiedHost,
   identifyHost,
   type Revocations,
 } from "../tls/host-verifier.ts";
@@ -29,11 +30,11 @@ export class PeerGate {
   readonly #policy: HostPolicy;
   readonly #removals: RemovalStore;
   readonly #bus: ThreadBus;
-  readonly #peerByConnection = new Map<PeerConnection, { host: Host; der: Uint8Array }>();
+  readonly #peerByConnection = new Map<PeerConnection, { host: IdentifiedHost; der: Uint8Array }>();
   readonly #superseded = new LruCache<string, true>(PEERS_MAX);
   readonly #revocations: Revocations = {
     isRemoved: (pin) => this.#removals.wasRemoved(pin),
-    isSuperseded: (_certificate, pin) => this.#superseded.get(pin) === true,
+    isSuperseded: ({ fingerprint256 }) => this.#superseded.get(fingerprint256) === true,
   };
   #authorities: readonly X509Certificate[] = [];
   #known = new LruCache<string, KnownCertificate>(PEERS_MAX);
@@ -49,7 +50,7 @@ export class PeerGate {
     this.#bus = new ThreadBus(config);
     this.#bus.subscribe(PEER_SUPERSEDED, (superseded) => {
       this.#superseded.set(superseded, true);
-      this.#closeIf(({ pin }) => pin === superseded);
+      this.#closeIf(({ certificate }) => certificate.fingerprint256 === superseded);
     });
     this.#bus.subscribe(PEERS_WANTED, () => {
       for (const der of new Set(this.#peerByConnection.values().map((peer) => peer.der)))
@@ -98,7 +99,7 @@ export class PeerGate {
     this.#bus.close();
   }
 
-  #closeIf(isRejected: (host: Host) => boolean): void {
+  #closeIf(isRejected: (host: IdentifiedHost) => boolean): void {
     for (const [connection, { host }] of this.#peerByConnection)
       if (isRejected(host)) connection.destroy();
   }

@@ -3,7 +3,7 @@ import { eventTopic } from "../threads/thread-bus.ts";
 
 /** A peer has presented this verified DER certificate. */
 export const PEER_SEEN = eventTopic<Uint8Array>("relay-peer-seen");
-/** A later host has taken the name of the peer whose key has this pin. */
+/** A later host or copy has superseded the certificate with this SHA-256 fingerprint. */
 export const PEER_SUPERSEDED = eventTopic<string>("relay-peer-superseded");
 /** The replica's thread has started, and has missed the peers that connected before. */
 export const PEERS_WANTED = eventTopic<null>("relay-peers-wanted");

@@ -68,8 +68,8 @@ export const HOST_POLICIES = {
 /** The caller's knowledge of the hosts that have left the cluster. */
 export interface Revocations {
   readonly isRemoved: (pin: string) => boolean;
-  /** Returns whether a later host has taken the name. It is called only for a verified certificate. */
-  readonly isSuperseded: (certificate: X509Certificate, pin: string) => boolean;
+  /** Returns whether a later host has taken the name, or a later copy has joined. The certificate is verified. */
+  readonly isSuperseded: (certificate: X509Certificate) => boolean;
 }
 
 interface HostEvidence extends Revocations {
@@ -130,7 +130,7 @@ export function checkHost(
 ): Result<IdentifiedHost, HostRejection> {
   // These reasons come first, because no renewal or change of the clock would help.
   if (isRemoved(host.pin)) return reject("removed", "the host has been removed from the cluster");
-  if (isSuperseded(host.certificate, host.pin))
+  if (isSuperseded(host.certificate))
     return reject("superseded", `another host has taken the name ${host.name}`);
   if (issuerCheckedBy === "tls") return success(host);
   if (nowMs < host.validFromMs && acceptsEarly !== true) {

@@ -13,7 +13,7 @@ import {
   encodeSyncMessage,
   encodeSyncStart,
 } from "../core/wire/sync-messages.ts";
-import { saveCopiedName } from "../database/copied-name.ts";
+import { saveCopiedName } from "../store/copied-name.ts";
 import { storeError } from "../store/errors.ts";
 import { nameInFile } from "../store/schema/own-tables.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
@@ -30,6 +30,7 @@ interface CloneProbeOptions {
   readonly log: Logger;
   /** The last local version that peers may have received from this database. */
   readonly sharedHead: number;
+  readonly hasJoinedSince?: ((formerAddress: Address) => Promise<boolean>) | undefined;
 }
 
 /** Requests a new actor ID and throws `STORE_RENEWED` if the original still runs at the former address. */
@@ -38,16 +39,19 @@ export async function renewIfCloned(options: CloneProbeOptions): Promise<void> {
   const former = await formerNode(options);
   if (former === null || !(await isRunningAt(former.address, options))) return;
   const { node, address } = former;
+  const isCurrent = (await options.hasJoinedSince?.(address)) === true;
   log.error(
     "replica-cloned",
     `the host at ${address} has this replica's ID, so this database is a clone; the replica restarts` +
-      " with a new ID. This host must not keep the original's name",
+      ` with a new ID. ${isCurrent ? "This host has joined later, and keeps its name" : "This host must not keep the original's name"}`,
     { address, actorId: core.swim.self.id },
   );
   // The new ID comes last, because the clone is no longer detected once it has that ID.
-  saveCopiedName(options.db.path, node);
-  for (const origin of await store.readOrigins())
-    await store.saveOrigin({ ...origin, claim: null, names: [] });
+  if (!isCurrent) {
+    saveCopiedName(options.db.path, node);
+    for (const origin of await store.readOrigins())
+      await store.saveOrigin({ ...origin, claim: null, names: [] });
+  }
   await store.requestNewIdentity(sharedHead);
   throw storeError("STORE_RENEWED", "the database is a clone; restarting with a new actor ID");
 }

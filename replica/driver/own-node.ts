@@ -21,8 +21,6 @@ import type { ActorId } from "../types.ts";
 export interface OwnNodeOptions {
   readonly identity: ReplicaIdentityConfig;
   readonly kind: "edge" | "worker";
-  /** Whether this host is a clone, whose name and row belong to the original. */
-  readonly hasCopiedName: boolean;
   readonly core: ReplicaCore;
   readonly driver: ReplicaDriver;
   readonly store: StoreClient;
@@ -78,7 +76,7 @@ export class OwnNode {
   /** With `auto`, this host is never the first to write to `nodes` in a cluster that has had Corrosion. */
   async #mayPublish(): Promise<boolean> {
     const { identity, core, driver, store, log } = this.#options;
-    if (this.#options.hasCopiedName) return false;
+    if (store.copyReason) return false;
     if (identity.publish_node !== "auto") return identity.publish_node !== false;
     if ((await store.select("SELECT 1 FROM patina_nodes LIMIT 1", [])).length > 0) return true;
     if (!driver.history.isComplete && !core.completeness.expectsNoPeer) return false;

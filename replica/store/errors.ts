@@ -53,6 +53,12 @@ export const STORE_ERRORS = {
     retryable: false,
     httpStatus: 409,
   },
+  STORE_COPY: {
+    meaning: "this host is a clone or a superseded copy of another, which owns its name",
+    effect: "nothing changed",
+    retryable: false,
+    httpStatus: 409,
+  },
   STORE_CHANGED: {
     meaning:
       "another request changed the app, hostname or machine while this request was being" +

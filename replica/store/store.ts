@@ -30,6 +30,7 @@ import {
   type DefinedCheck,
 } from "./write/check-definitions.ts";
 import { readClusterId, saveClusterId } from "./cluster-id.ts";
+import { copiedNameReason } from "./copied-name.ts";
 import { renewTriggers } from "./crsqlite/crr-triggers.ts";
 import { isStorageFailure, toStoreError } from "./errors.ts";
 import type { DeferredChangesLimits, DeferredReport } from "./merge/deferred-changes.ts";
@@ -211,6 +212,7 @@ export class Store {
       this.#deferred = new DeferredChanges(this.#database, options.deferredLimits);
       this.#definitions = new CheckDefinitions(this.#database);
       this.ledger.needsVersionRecovery = this.#open.run.needsVersionRecovery;
+      this.ledger.copyReason = copiedNameReason(options.path, options.nodeId);
       const writes = this.#writeContext();
       this.early = new EarlyWrites(writes);
       this.hosted = new HostedObjects(writes);

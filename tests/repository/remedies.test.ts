@@ -38,6 +38,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "removed-host-remains": "readmits a restricted host although its only peer was removed",
   "replica-incomplete": "tells systemd that it waits for data",
   "own-host-removed": "after a long shutdown the signer renews itself",
+  "own-host-moved": "until a join moves the name back",
   "node-name-conflict": "a restart with another replica.node ends a conflict",
   "clock-skew": {
     untested: "timedatectl would change the clock of the computer that runs the tests",

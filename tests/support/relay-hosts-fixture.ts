@@ -54,7 +54,7 @@ export class RelayHosts {
   }
 
   async start(host: string, options: StartOptions = {}): Promise<void> {
-    const command = host === "first" ? "run" : "agent";
+    const command = this.platform.config(host).signer ? "run" : "agent";
     const patina = startPatina([command, "--config", this.configFile(host)], {
       ...options,
       env: { ...TOLERANT_CONFIG, ...options.env },

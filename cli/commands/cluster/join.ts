@@ -11,6 +11,7 @@ import { ignoredProxyWarning, proxyOf } from "#proxy/sockets/outbound-socket.ts"
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import type { PatinaConfig } from "#proxy/config/config.ts";
 import { SIGNERS_MAX } from "#proxy/config/enrollment-sections.ts";
+import { readOwnMove } from "#proxy/control/hosts/copies/own-move.ts";
 import { ipOfHost } from "#proxy/control/hosts/enrollment/signer/certified-record.ts";
 import {
   decodeToken,
@@ -41,9 +42,9 @@ import * as boot from "../../enrollment/boot.ts";
 import { isTranslated } from "../../enrollment/host-address.ts";
 import { addressesOf, TLS_DIRECTORY } from "../../enrollment/host-config.ts";
 import * as files from "../../enrollment/host-files.ts";
+import { replaceProcess } from "./replace-process.ts";
 import { requireOwner } from "../../enrollment/signing-host.ts";
 import { print, remark } from "../../terminal/output.ts";
-import { runningOn, upgrade } from "../run/upgrade.ts";
 
 interface JoinOptions extends files.HostOptions {
   readonly signer?: string[];
@@ -172,12 +173,13 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
   if (needsSigner || named === null)
     boot.rejectCopy(paths, config, named ?? (config.uplink ? undefined : attempt.options.name));
   const source = { ...config, stateFolder };
+  const move = await readOwnMove(stateFolder, standing.record);
   const token = tokenForSigners(attempt, config, known);
   const request = { boot: { isMoved }, token, localAddress, signers };
   const renew = () => renewCertificates(source, { ...request, nowMs: Date.now() });
   // A host that has kept its address must be able to start while all signers are down.
   const canStart = (error: unknown): boolean =>
-    !needsSigner && added.length === 0 && canStartDespite(error, standing);
+    !needsSigner && move === null && added.length === 0 && canStartDespite(error, standing);
   const isTemporary = (error: unknown): boolean => !canStart(error) && waiting.isTemporary(error);
   try {
     const { signer, host, arrival } = await boot.retry(renew, { ...waiting, isTemporary });
@@ -195,6 +197,8 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
     const change = certified === before.certified ? "" : `, which replaces ${before.certified}`;
     const outcome = standing.isExpired ? "has new certificates" : "has already joined";
     print(`This host ${outcome} as ${config.replica.node}, ${placeOf(certified)}${change}.`);
+    if (move !== null)
+      await replaceProcess(config, { ...attempt.options, config: paths.configFile });
   } catch (error) {
     if (statusesOf(error).includes(protocol.STATUS_REPLACED))
       return await joinAgain(attempt, config);
@@ -210,6 +214,8 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
 }
 
 interface Standing {
+  /** The record in the host's certificate. */
+  readonly record: protocol.HostRecord | null | undefined;
   readonly isExpired: boolean;
   /** Whether the host is known to have been removed or replaced. */
   readonly isRejected: boolean;
@@ -226,7 +232,7 @@ function standingOf(certificateFile: string, stateFolder: string, token: JoinTok
   if (isRemoved && record && termsOf(token) !== null)
     throw new PatinaError("SIGNER_REFUSED", removed(record).message);
   const isExpired = certificate !== undefined && certificate.validToDate.getTime() < Date.now();
-  return { isExpired, isRejected: isRemoved || own.isRejected };
+  return { record, isExpired, isRejected: isRemoved || own.isRejected };
 }
 
 /** Returns whether a host that has kept its address may start after a failed renewal. */
@@ -283,8 +289,7 @@ async function joinAgain(attempt: Attempt, config: PatinaConfig): Promise<void> 
   await announceArrival(paths.configFile, grant);
   print(`Joined again as ${node} ${placeOf(ips.certified)}, with new keys.`);
   // A running process would keep the identity of its former keys.
-  const options = { ...attempt.options, config: paths.configFile, set: [] };
-  if (runningOn(config.db.path, options) !== null) await upgrade(options);
+  await replaceProcess(config, { ...attempt.options, config: paths.configFile });
 }
 
 async function requestJoin(

@@ -9,9 +9,14 @@ import { usageError } from "../../errors.ts";
 import type { PatinaConfig } from "#proxy/config/config.ts";
 import { signerSection, type SignerConfig } from "#proxy/config/enrollment-sections.ts";
 import { CaDirectory } from "#proxy/control/hosts/enrollment/signer/ca-directory.ts";
+import { moveObstacle } from "#proxy/control/hosts/enrollment/signer/name-rules.ts";
 import { ownRecordOf } from "#proxy/control/hosts/enrollment/host-identity.ts";
 import { createMemberClient } from "#proxy/control/hosts/enrollment/signer/member-client.ts";
-import { Rejection, STATUS_RETRY } from "#proxy/control/hosts/enrollment/protocol.ts";
+import {
+  type HostRecord,
+  Rejection,
+  STATUS_RETRY,
+} from "#proxy/control/hosts/enrollment/protocol.ts";
 import { installRenewal } from "#proxy/control/hosts/enrollment/host/renewal.ts";
 import { Signer } from "#proxy/control/hosts/enrollment/signer/signer.ts";
 import {
@@ -27,10 +32,12 @@ import { announceArrival } from "../../enrollment/announce-arrival.ts";
 import * as boot from "../../enrollment/boot.ts";
 import { defaultIp, requireSameVersion, withUsableAddress } from "../../enrollment/host-address.ts";
 import * as files from "../../enrollment/host-files.ts";
+import { findOwnMove } from "../../enrollment/signer-move.ts";
 import { requireOwner } from "../../enrollment/signing-host.ts";
 import { http3AddonPath } from "#scripts/setup/paths.js";
 import { print, remark } from "../../terminal/output.ts";
 import { describeSigner, type InitOptions } from "./init.ts";
+import { replaceProcess } from "./replace-process.ts";
 
 /** It can be run again, after a failure and at every boot. `source` is never changed. */
 export async function restoreSigner(source: string, options: InitOptions): Promise<void> {
@@ -130,16 +137,33 @@ export async function reboot(
   await signer.hosts.addStatements(new RemovalStore(stateFolder).all, Date.now());
   if (unconfirmedTimes(await signer.hosts.statements()).length > 0) await findMembers(signer, 0);
   const [certificate] = certificatesIn(config.gossip.tls?.client?.cert_file ?? "");
-  const request = { boot: { isMoved: certified !== before.certified } };
   const record = certificate && ownRecordOf(certificate);
+  const move = record ? await findOwnMove(config, record, signer) : null;
+  const request = { boot: { isMoved: certified !== before.certified }, move: move?.identity };
   // Only the operator, through --external-addr, changes an assigned address.
   if (record?.isAssigned === true && request.boot.isMoved) await signer.reassign(record, certified);
+  else if (move?.record.isAssigned === true)
+    await takeBack(signer, move.record, { certified, waitMs });
   const response = await untilAccepted(() => signer.renew(certificate, request, certified), waitMs);
   if ("cluster" in response)
     await installRenewal({ ...config, stateFolder }, response, { nowMs: Date.now() });
   await boot.readdressConfig(paths.configFile, before, { local, certified }, Boolean(external));
   await announceArrival(paths.configFile, response);
   print(`This host is already the signer ${config.replica.node}, at ${certified}.`);
+  if (move !== null) await replaceProcess(config, { ...options, config: paths.configFile });
+}
+
+/** Moves an assigned address back to this copy of a signer, once the other copy has stopped. */
+async function takeBack(
+  signer: Signer,
+  latest: HostRecord,
+  { certified, waitMs }: { certified: string; waitMs: number },
+): Promise<void> {
+  await untilAccepted(async () => {
+    await signer.census?.refresh(latest);
+    return moveObstacle(latest, signer.census);
+  }, waitMs);
+  await signer.reassign(latest, certified);
 }
 
 /** Returns the grace period from the environment or `--set`, which applies before the config exists. */

@@ -1,5 +1,4 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
-import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { DASHBOARD_SERVICE } from "../monitoring/dashboard/service.ts";
 import { CHECKS_SERVICE } from "../apps/checks/service.ts";
 import { OBJECTS_SERVICE } from "../apps/objects/service.ts";
@@ -10,6 +9,7 @@ import { HANDOVER_SERVICE } from "../deploys/handover-route.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",
+  needsOwnName: true,
   async start(context) {
     const { config, cluster, find } = context;
     const { files, docker, consul } = config.sources;
@@ -17,12 +17,6 @@ export const SOURCES_SERVICE: ControlService = {
     const board = find(PROBLEMS_SERVICE);
     if (cluster === "global" || objects === null || board === null || !(files ?? docker ?? consul))
       return null;
-    if (hasCopiedName(config)) {
-      const problem = "nothing is published while this clone has the original's name";
-      for (const [source, settings] of Object.entries({ files, docker, consul }))
-        if (settings) board.setSource(source, { problems: [problem], warnings: [] });
-      return null;
-    }
     const { startSources } = await import("./sources.ts");
     const { publisher, addresses } = objects;
     const certifiedIp = config.uplink?.outbound_only

@@ -78,7 +78,7 @@ export class AgentLink {
       case "edges":
         return this.#bus.publish(EDGES_LISTED, message);
       case "peerSuperseded":
-        return this.#bus.publish(PEER_SUPERSEDED, message.pin);
+        return this.#bus.publish(PEER_SUPERSEDED, message.fingerprint);
       case "peersWanted":
         return this.#bus.publish(PEERS_WANTED, null);
       case "removal":

@@ -28,7 +28,7 @@ export type ToRelay =
       readonly byMachine: readonly (readonly [string, readonly NamedService[]])[];
     }
   | ({ readonly kind: "edges" } & EdgeList)
-  | { readonly kind: "peerSuperseded"; readonly pin: string }
+  | { readonly kind: "peerSuperseded"; readonly fingerprint: string }
   | { readonly kind: "peersWanted" }
   | { readonly kind: "removal"; readonly directory: string; readonly text: string }
   /** The response to `findUplink`. */

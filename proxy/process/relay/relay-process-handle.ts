@@ -64,7 +64,7 @@ export class RelayProcessHandle {
       send({ kind: "services", isComplete, byMachine: [...byMachine] });
     });
     bus.subscribe(EDGES_LISTED, (list) => send({ kind: "edges", ...list }));
-    bus.subscribe(PEER_SUPERSEDED, (pin) => send({ kind: "peerSuperseded", pin }));
+    bus.subscribe(PEER_SUPERSEDED, (fingerprint) => send({ kind: "peerSuperseded", fingerprint }));
     bus.subscribe(PEERS_WANTED, () => send({ kind: "peersWanted" }));
     bus.subscribe(REMOVAL_ADDED, (removal) => send({ kind: "removal", ...removal }));
     void this.#listeners?.follow(0, () => this.#sendHost(), new AbortController().signal);

@@ -119,7 +119,7 @@ export type ReplicaThreadEvent =
   /** No peer accepts this replica's connections. A null state means that one does again. */
   | { readonly kind: "isolation"; readonly state: IsolationState | null }
   /** This host has been removed from the cluster, or a signer has accepted it again. */
-  | { readonly kind: "removed"; readonly isRemoved: boolean }
+  | { readonly kind: "removed"; readonly isRemoved: boolean; readonly reason?: string | undefined }
   | { readonly kind: "impaired"; readonly job: string; readonly reason: string | null }
   /** The Kubernetes source has checked the saved endpoints, or cannot do so. */
   | { readonly kind: "endpointsChecked" }

@@ -154,6 +154,10 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
     requestLoad: new RequestLoadReader(data.beat),
     held: data.held,
     listKnownMembers,
+    hasJoinedSince: async (address) => {
+      const { hasJoinedSince } = await import("../../control/hosts/copies/joined-since.ts");
+      return hasJoinedSince(config.gossip, address);
+    },
     revokedKeys: new RemovalStore(stateFolder).keys,
     apiFds: data.apiFds,
     onApiBound: (addresses) =>
@@ -226,7 +230,7 @@ function controlContext(replica: Replica): HostContext {
     countInFlight: hasTable ? countInFlight : undefined,
     reportCurrent: () => sendToMain({ kind: "synced" }),
     reportHost: sendToMain,
-    reportRemoved: (isRemoved) => sendToMain({ kind: "removed", isRemoved }),
+    reportRemoved: (isRemoved, reason) => sendToMain({ kind: "removed", isRemoved, reason }),
     reportEndpointsChecked: () => sendToMain({ kind: "endpointsChecked" }),
     reportOwnRoutes: (has) => void (hasOwnRoutes = has),
     reportImpairment: (job, reason) => sendToMain({ kind: "impaired", job, reason }),

@@ -57,6 +57,8 @@ export interface ApiHandlers {
    * token is revoked. Without this function, only the bearer token is accepted.
    */
   readonly authenticate?: ((secret: string, response: ApiResponse) => ApiToken | null) | undefined;
+  /** Runs before each write. It throws to reject the write, or returns a promise to delay it. */
+  readonly admitWrite?: (() => Promise<void> | undefined) | undefined;
   /** Returns the handler of a request for a static page, which needs no token, or else null. */
   readonly findPage?:
     | ((message: ApiMessage) => ((response: ApiResponse) => Promise<void>) | null)
@@ -315,6 +317,8 @@ export class ApiServer {
         stats: this.stats,
         onQuery: this.#options.onQuery ?? (() => undefined),
       };
+      const admission = isWriteRoute(route) ? this.#options.admitWrite?.() : undefined;
+      if (admission !== undefined) await admission;
       if (isClusterToken(token) && (await route.forward?.(request)) === true) return;
       if (this.#options.backend.isIncomplete?.()) response.setHeader(INCOMPLETE_HEADER, "true");
       if (isWriteRoute(route)) durable = this.#awaitingFsync(response);

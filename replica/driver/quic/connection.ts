@@ -37,7 +37,7 @@ import { HandshakeClock } from "./handshake-clock.ts";
 import type { TransportSettings } from "./options.ts";
 import type { OutboundStream } from "./streams/outbound-stream.ts";
 import type { PacketBuffers } from "./packet-buffers.ts";
-import { HOST_REMOVED, type PeerVerifier } from "./peer-identity.ts";
+import { HOST_REMOVED, type PeerLeaf, type PeerVerifier } from "./peer-identity.ts";
 import { SilenceClock } from "./silence-clock.ts";
 import type { TransportStats } from "./stats.ts";
 import type { UdpSocket } from "./udp-socket.ts";
@@ -104,7 +104,7 @@ export class QuicConnection implements StreamHost {
    */
   #isConfirmed = false;
   #peerAcceptsDirect = false;
-  #peerKeyPin: string | undefined;
+  #peerLeaf: PeerLeaf | undefined;
   /** A close that is postponed until the handshake is confirmed. */
   #pendingClose: { reason: string; untilMs: number } | null = null;
   /** Number of packets sent since CONNECTION_CLOSE. */
@@ -350,10 +350,10 @@ export class QuicConnection implements StreamHost {
     this.wake();
   }
 
-  /** Closes the connection if the peer's key has been revoked since the handshake. */
+  /** Closes the connection if the peer's key or certificate has been revoked since the handshake. */
   closeIfRevoked(): void {
-    const pin = this.#peerKeyPin;
-    if (this.#state !== "open" || pin === undefined || !this.#parts.settings.isRevoked(pin)) return;
+    const leaf = this.#state === "open" ? this.#peerLeaf : undefined;
+    if (!leaf || !this.#parts.settings.isRevoked(leaf.keyPin, leaf.certificate)) return;
     this.#reject(HOST_REMOVED);
     this.wake();
   }
@@ -439,7 +439,7 @@ export class QuicConnection implements StreamHost {
     const verdict = this.#parts.verifyPeer(this.#native.peerCertChain()?.[0], this);
     if ("refusal" in verdict) return this.#reject(verdict.refusal);
     this.peerActorId = verdict.actorId;
-    this.#peerKeyPin = verdict.keyPin;
+    this.#peerLeaf = verdict.leaf;
     const protocol = Buffer.from(this.#native.applicationProto()).toString();
     this.#peerAcceptsDirect = protocol === PROTOCOL_DIRECT;
     this.isForRemovals = protocol === PROTOCOL_REMOVALS;

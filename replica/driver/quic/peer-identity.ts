@@ -13,15 +13,20 @@ import { pinOf } from "../certificates/key-pin.ts";
 import { parseAddress } from "./address.ts";
 
 /**
- * The certificate's actor ID (null without actor verification) and the pin of its key (absent without a
- * certificate), or the reason for rejecting it.
+ * The certificate's actor ID (null without actor verification) and the certificate with the pin of its
+ * key, if there is one, or the reason for rejecting it.
  */
 type PeerVerification =
-  | { readonly actorId: ActorId | null; readonly keyPin?: string | undefined }
+  | { readonly actorId: ActorId | null; readonly leaf?: PeerLeaf | undefined }
   | { readonly refusal: string };
 
-/** The reason that a removed host receives when its connection is closed. */
-export const HOST_REMOVED = "the host has been removed from the cluster";
+export interface PeerLeaf {
+  readonly keyPin: string;
+  readonly certificate: X509Certificate;
+}
+
+/** The reason that a removed or superseded host receives when its connection is closed. */
+export const HOST_REMOVED = "the host has been removed from the cluster, or superseded";
 
 /** Verifies a peer's DER leaf certificate. `leaf` is undefined if the peer presented none. */
 export type PeerVerifier = (
@@ -47,19 +52,19 @@ export function createPeerVerifier({
   isRevoked,
   mayBe,
 }: PeerRules): PeerVerifier {
-  return (leaf, { remote, isOutgoing }) => {
-    const certificate = leaf === undefined ? null : new X509Certificate(leaf);
+  return (der, { remote, isOutgoing }) => {
+    const certificate = der === undefined ? null : new X509Certificate(der);
     // A resumed session skips the TLS library's checks, and must not hide the client's key.
     if (certificate === null && !isOutgoing && checksClients) return { refusal: "no certificate" };
-    const keyPin = certificate === null ? undefined : pinOf(certificate.publicKey);
-    if (certificate && keyPin && isRevoked(keyPin, certificate)) return { refusal: HOST_REMOVED };
+    const leaf = certificate ? { keyPin: pinOf(certificate.publicKey), certificate } : undefined;
+    if (leaf && isRevoked(leaf.keyPin, leaf.certificate)) return { refusal: HOST_REMOVED };
     if (isOutgoing && checksServers) {
       const host = parseAddress(remote)?.host ?? remote;
       if (certificate?.checkIP(host) === undefined) {
         return { refusal: `certificate does not name ${host}` };
       }
     }
-    if (!verifiesActors) return { actorId: null, keyPin };
+    if (!verifiesActors) return { actorId: null, leaf };
     const actorId = certificate === null ? null : actorOf(certificate);
     if (actorId === null) return { refusal: "certificate names no actor" };
     if (isOutgoing && !mayBe(remote, actorId)) {
@@ -67,7 +72,7 @@ export function createPeerVerifier({
         refusal: `certificate names actor ${actorId}, which is not the member at ${remote}`,
       };
     }
-    return { actorId, keyPin };
+    return { actorId, leaf };
   };
 }
 

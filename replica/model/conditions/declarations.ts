@@ -252,6 +252,14 @@ const DECLARATIONS = {
     meaning: "This host has been removed from the cluster",
     remedy: "Run `patina join` with a new single-use token for its name and role, or stop the host",
   },
+  "own-host-moved": {
+    severity: "error",
+    label: "MOVED",
+    kind: "edge-fault",
+    meaning: "The signer has recorded another address for this host, so this copy is not current",
+    remedy:
+      "Stop this copy. To use it instead, stop the other one, and repeat `patina join` here, or `patina init --ca` on a signer",
+  },
   "removal-unreadable": {
     severity: "problem",
     label: "UNREAD",

@@ -63,6 +63,8 @@ export class StoreClient implements ChangeStore {
    * peers.
    */
   readonly needsVersionRecovery: boolean;
+  /** See `Ledger.copyReason`. */
+  copyReason: string | null;
   /** True if the previous run did not shut down cleanly. */
   readonly hadUncleanShutdown: boolean;
   /**
@@ -84,6 +86,7 @@ export class StoreClient implements ChangeStore {
     this.bookkeeping = greeting.bookkeeping;
     this.clusterId = greeting.clusterId;
     this.needsVersionRecovery = greeting.needsVersionRecovery;
+    this.copyReason = greeting.copyReason;
     this.hadUncleanShutdown = greeting.hadUncleanShutdown;
     this.movedTables = greeting.movedTables;
     this.collectorView = greeting.collectorView;
@@ -255,6 +258,12 @@ export class StoreClient implements ChangeStore {
   /** Expires or renews a host's rows, or deletes those of its former writers. See `HostRecords`. */
   async changeHost(...args: StoreCalls["changeHost"]["args"]) {
     return this.#withCommit(this.#calls.call("changeHost", args));
+  }
+
+  /** Makes all further local writes fail with `STORE_COPY`, until the store is opened again. */
+  async rejectWrites(reason: string): Promise<void> {
+    this.copyReason = reason;
+    await this.#calls.call("rejectWrites", [reason]);
   }
 
   listHostedIds(host: string): Promise<string[]> {

@@ -138,10 +138,15 @@ export const STORE_OPERATIONS = {
     bookkeeping: store.ledger.bookkeeping.snapshot(),
     clusterId: store.clusterId,
     needsVersionRecovery: store.needsVersionRecovery,
+    copyReason: store.ledger.copyReason,
     hadUncleanShutdown: store.hadUncleanShutdown,
     movedTables: store.movedTables,
     collectorView: store.collector.view,
   })),
+  rejectWrites: operation("immediate", ({ store }, reason: string) => {
+    store.ledger.copyReason = reason;
+    return null;
+  }),
   readVersions: operation("durableRead", readVersions),
   makeDurable: operation("durableRead", (): void => undefined),
   subscribe: operation(

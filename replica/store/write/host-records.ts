@@ -73,6 +73,7 @@ export class HostRecords {
     const [node] = this.#read(name, NODE);
     if (node !== undefined && String(node["actor_id"]).toLowerCase() !== actorId) return;
     this.#delete(name, [NODE, ...MACHINE_ROWS, ...ORPHANED_PARTS]);
+    this.#prepare(KEEP_IDENTITY).run({ id: registrationToId({ actorId, nodeId: name }) });
     this.deleteRecords(name);
   }
 
@@ -215,4 +216,10 @@ const OBJECT_ROWS: readonly HostRows[] = [
 ];
 const COUNT_MACHINES = "SELECT count(*) FROM patina_machines WHERE node_id = :name";
 const DELETE_NODE = "DELETE FROM patina_nodes WHERE id = :id";
+/**
+ * A new signer needs an expired host's identity to decide who may take the name and its objects. Earlier
+ * releases compare the `address` of a retired registration with a constant, so it cannot stay there.
+ */
+const KEEP_IDENTITY = `UPDATE patina_nodes SET actor_id = address ->> 'identity'
+  WHERE id = :id AND json_valid(address) AND address ->> 'identity' IS NOT NULL`;
 const MARK_RETIRED = `UPDATE patina_nodes SET address = '${RETIRED_WRITER}' WHERE id = :id`;

@@ -228,7 +228,9 @@ export class LocalWriter {
    * local `db_version` and returns the changes that it made.
    */
   #write(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
-    if (this.#context.ledger.needsVersionRecovery) throw recoveryPendingError();
+    const { copyReason, needsVersionRecovery } = this.#context.ledger;
+    if (copyReason !== null) throw storeError("STORE_COPY", copyReason);
+    if (needsVersionRecovery) throw recoveryPendingError();
     if (this.#batch !== null) {
       this.#batch.writes += 1;
       return this.#writeInBatch(ts, work);

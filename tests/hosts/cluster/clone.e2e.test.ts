@@ -2,9 +2,7 @@
 import { cpSync, lstatSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
-import { stateFolderOf } from "#cli/config/config-file.ts";
 import { freePorts } from "#cli/demo/ports.ts";
-import { recordMove } from "#proxy/control/hosts/addresses/former-addresses.ts";
 import { callPatina } from "../../support/command-fixture.ts";
 import { Platform } from "../../support/enrollment-fixture.ts";
 import { RelayHosts } from "../../support/relay-hosts-fixture.ts";
@@ -30,21 +28,21 @@ test("a clone that has the original's name changes neither its address nor its s
     "the clone follows the cluster",
     async () => (await send(api, "/v1/hostnames/later.test", { headers })).status === 200,
   );
+  const write = await send(api, "/v1/machines/worker", { method: "DELETE", headers });
+  expect([write.status, JSON.parse(write.text).code]).toEqual([409, "STORE_COPY"]);
   await awaitProblem(hosts.configFile("first"), new RegExp(`the clone at 127.0.0.1:${gossip} `));
   await hosts.supervisor("clone").end();
   for (const host of ["clone", "first"]) expect(readRows(hosts, host)).toEqual(before);
   expect(await hosts.request("worker")).toBe("ok");
 }, 300_000);
 
-test("the remaining host gets the services when one of two hosts with the same name stops", async () => {
+test("the remaining host gets the services when one of two copies at one IP address stops", async () => {
   const hosts = await RelayHosts.create("worker");
   onTestFinished(() => hosts.close());
   await hosts.start("worker");
   await hosts.serve("worker");
   await hosts.supervisor("worker").end();
   copyWorker(hosts.platform);
-  await recordMove(stateFolderOf(hosts.platform.config("worker")), "192.0.2.1", "127.0.0.1");
-  await recordMove(stateFolderOf(hosts.platform.config("clone")), "192.0.2.2", "127.0.0.1");
   const { gossip, env } = await otherPorts();
   await hosts.start("clone", { env });
   const leadsToCopy = (): boolean =>
@@ -55,9 +53,6 @@ test("the remaining host gets the services when one of two hosts with the same n
   // The hosts compare their names once a minute.
   const hasReported = (host: string): boolean => hosts.count(host, "node-name-conflict") > 0;
   await until("both report the conflict", () => ["worker", "clone"].every(hasReported), 240_000);
-  // The hosts have different former addresses, and without a backoff each writes them twice a second.
-  const mostWrites = "SELECT 1 FROM apps__crsql_clock WHERE col_version > 40";
-  expect(select(hosts, "first", mostWrites)).toEqual([]);
   // The old computer overwrites the services only if it has synced before its relay starts.
   const hasCopyWon = leadsToCopy();
   await hosts.supervisor(hasCopyWon ? "clone" : "worker").end();
@@ -76,7 +71,7 @@ test("a host keeps its certificate after a copy has joined from another address"
 
   const { code, stderr } = await platform.run("worker", "tls", "renew");
   expect(code).not.toBe(0);
-  expect(stderr).toContain("a copy of this host has joined from 127.0.0.3:");
+  expect(stderr).toContain("the signer has recorded the address 127.0.0.3 for worker");
   expect(platform.read("worker", "tls/server.pem")).toBe(before);
 
   await platform.succeed("worker", ...join, "127.0.0.2");

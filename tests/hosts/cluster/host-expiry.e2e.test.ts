@@ -1,6 +1,8 @@
 /** Lets hosts of every kind leave one running platform, and checks the rows that remain. */
+import { cpSync, rmSync } from "node:fs";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { freePorts } from "#cli/demo/ports.ts";
 import { TOLERANT_CONFIG } from "../../repository/example-session.ts";
 import { HookedMachines } from "../../support/autostart-fixture.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
@@ -46,6 +48,7 @@ test("an ephemeral worker and a restricted host expire with their records, and r
   // The owner rule still needs the registration of the hostname's writer.
   expect(await recordsOf("w")).toMatch(/^actor\/[^\n]*\/w$/);
   expect(await query("SELECT hostname FROM hostnames")).toBe("a.test");
+  await expectNameKeptByNewSigner("w");
 
   await Promise.all([start("w"), start("r")]);
   await until("both machines are back", hasMachines);
@@ -92,6 +95,29 @@ test("an edge that is gone is listed and does not block autostop, and its remova
   await platform.succeed("first", "hosts", "remove", "second", "--objects=delete");
   await until("no record remains", async () => (await recordsOf("second")) === "");
 });
+
+/** Restores a signer from the CA keys, and offers it the name of an expired host with another token. */
+async function expectNameKeptByNewSigner(name: string): Promise<void> {
+  const keys = platform.path("keys", "ca");
+  cpSync(platform.path("first", "ca"), keys, { recursive: true });
+  rmSync(`${keys}/hosts`, { recursive: true });
+  const flags = [`--member=${platform.config("first").gossip.addr}`, ...(await freePortFlags())];
+  flags.push(`--set=signer.addr=127.0.0.1:${(await freePorts(1))[0]}`, "--addr=127.0.0.1");
+  await platform.succeed(
+    "new",
+    "init",
+    `--ca=${keys}`,
+    "--role=worker",
+    "--region=ams",
+    "--name=new",
+    ...flags,
+  );
+  await platform.startSigner("new");
+  const command = await platform.succeed("new", "join-token", "create", "--region=ams");
+  const token = command.trim().replace("patina join ", "");
+  const { stderr } = await platform.run("other", "join", token, `--name=${name}`);
+  expect(stderr).toContain(`a host named ${name} has already joined; to replace it`);
+}
 
 async function start(host: string): Promise<void> {
   const command = host === "w" || host === "r" ? "agent" : "run";

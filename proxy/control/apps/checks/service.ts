@@ -1,8 +1,6 @@
 /** Runs the health checks of this host's machines, and reports their metrics. */
 import { errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { listCondition } from "#model/conditions/conditions.ts";
-import { copiedNameFile, hasCopiedName } from "#replica/database/copied-name.ts";
 import { ownListenersOf } from "../../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import type { ControlService } from "../../service.ts";
@@ -13,21 +11,8 @@ import { LocalTargets } from "../../../relay/host/local-targets.ts";
 
 export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = {
   name: "checks",
+  needsOwnName: true,
   start({ config, mode, replica, log, metrics, stateFolder, resources }) {
-    const { path } = config.db;
-    const { node } = config.replica;
-    if (hasCopiedName(config)) {
-      const text = `the clone at ${replica.gossipAddress} still has the original's name ${node}, so it runs no sources, health checks, relay or autostart`;
-      listCondition(log, "node-name-copied", text);
-      log.error(
-        "node-name-copied",
-        `${text}. If the original no longer exists, delete ${copiedNameFile(path)}, and repeat any init or join.` +
-          " Otherwise, a clone with certificates from init or join must join under another name, with a new" +
-          " config and data directory. Restart any other clone, after changing replica.node if that is set",
-        { node },
-      );
-      return null;
-    }
     const client = new CheckClient({ proxy: config.proxy, isEdge: mode === "edge", log });
     const targets = new LocalTargets(config, stateFolder);
     const apps = new AppUpstreams({

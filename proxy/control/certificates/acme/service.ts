@@ -5,6 +5,7 @@ import type { ControlService } from "../../service.ts";
 
 export const ACME_SERVICE: ControlService = {
   name: "acme",
+  needsOwnName: true,
   async start({ config, cluster, replica, synced, stateFolder, log, metrics, find }) {
     const certificates = find(CERTIFICATES_SERVICE);
     if (config.acme === undefined || !certificates?.isHome) return null;

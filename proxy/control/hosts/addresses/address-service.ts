@@ -21,7 +21,6 @@ import { pendingArrival, pendingArrivalFileOf, type Arrival } from "./arrival.ts
 import {
   failureOf,
   movedColumn,
-  MovedWrites,
   readFormerIps,
   REPUBLISH_MS,
   saveFormerIps,
@@ -44,7 +43,6 @@ export class AddressService {
   readonly #owners: AddressOwners;
   readonly #reporter: HostReporter | null;
   readonly #failures = new Repeats();
-  readonly #movedWrites = new MovedWrites();
   #displacements: ReadonlyMap<string, Displacements> = new Map();
   /** Counts the changes to displacements. `#readChanges` is its value at the last read. */
   #changes = 1;
@@ -213,15 +211,13 @@ export class AddressService {
     if (inputs === this.#claimed.former) return;
     const key = { kind: "moved", name: config.replica.node } as const;
     const column = movedColumn(key.name, this.#formerIps);
-    const isCurrent = column === (await readGrantRow(replica, key));
-    const isDelayed = !isCurrent && !this.#movedWrites.admit(column, performance.now());
-    if (!isCurrent && !isDelayed) await writeGrantRow(replica, key, column);
+    if (column !== (await readGrantRow(replica, key))) await writeGrantRow(replica, key, column);
     const used = this.#formerIps.length === 0 ? [] : await this.#owners.leave(this.#formerIps);
     if (canForget && used.length < this.#formerIps.length) {
       await saveFormerIps(stateFolder, used);
       this.#formerIps = used;
     }
-    if (!isDelayed) this.#claimed.former = inputs;
+    this.#claimed.former = inputs;
   }
 
   async #claimGossipAddress(): Promise<void> {

@@ -2,7 +2,7 @@ import { mkdtempDisposableSync, readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { MovedWrites, readFormerIps, recordMove, saveFormerIps } from "./former-addresses.ts";
+import { readFormerIps, recordMove, saveFormerIps } from "./former-addresses.ts";
 
 const [X, Y, Z] = ["192.0.2.7", "192.0.2.8", "2001:db8::9"];
 
@@ -22,12 +22,4 @@ test("recordMove writes no file for an unchanged or a loopback address", async (
   await recordMove(directory.path, X, X);
   await recordMove(directory.path, "127.0.0.1", X);
   expect(readdirSync(directory.path)).toEqual([]);
-});
-
-test("a moved row that keeps being replaced is rewritten once a minute, and a new value immediately", () => {
-  const writes = new MovedWrites();
-  const seconds = Array.from({ length: 200 }, (_, at) => at);
-  const admitted = seconds.filter((at) => writes.admit("old", at * 1_000));
-  expect(admitted).toEqual([0, 1, 2, 4, 8, 16, 32, 64, 124, 184]);
-  expect(writes.admit("new", 200_000)).toBe(true);
 });

@@ -5,7 +5,6 @@
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
-import { backoffMs } from "#base/backoff.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { displacementsColumn } from "#model/rows/displacements.ts";
@@ -37,23 +36,6 @@ export function movedColumn(name: string, formerIps: readonly string[]): string 
   return displacementsColumn(new Map(formerIps.map((ip) => [ip, { by: name, isOwn: true }])));
 }
 
-/** Slows repeated writes of one `moved` row, which a copy of this host may keep replacing with its own. */
-export class MovedWrites {
-  #column: string | null | undefined;
-  #repeats = 0;
-  #nextMs = 0;
-
-  /** Returns whether the caller may write `column` now, and counts that write. */
-  admit(column: string | null, nowMs: number): boolean {
-    const isRepeat = column === this.#column;
-    if (isRepeat && nowMs < this.#nextMs) return false;
-    this.#column = column;
-    this.#repeats = isRepeat ? this.#repeats + 1 : 0;
-    this.#nextMs = nowMs + backoffMs(this.#repeats, REWRITE_BACKOFF);
-    return true;
-  }
-}
-
 /** Returns a handler that rethrows the error of a file operation as a `PatinaError`. */
 export function failureOf(path: string): (cause: unknown) => never {
   return (cause) => {
@@ -68,4 +50,3 @@ function fileOf(stateFolder: string): string {
 /** Time after startup in which a source or a repair may publish a machine at a former address again. */
 export const REPUBLISH_MS = 15 * 60_000;
 const FORMER_IPS_MAX = 64;
-const REWRITE_BACKOFF = { firstMs: 500, maxMs: 60_000 };

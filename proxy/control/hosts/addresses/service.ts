@@ -1,5 +1,4 @@
 /** Takes the machines of earlier hosts out of routing when a newer host has their address. */
-import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { CHECKS_SERVICE } from "../../apps/checks/service.ts";
 import { PROBLEMS_SERVICE } from "../../monitoring/problems/service.ts";
 import type { ControlService } from "../../service.ts";
@@ -8,11 +7,10 @@ import type { AddressService } from "./address-service.ts";
 
 export const ADDRESSES_SERVICE: ControlService<AddressService> = {
   name: "addresses",
+  needsOwnName: true,
   async start(context) {
     const { config, mode, find } = context;
     if (config.gossip.standalone || config.replica.engine !== "patina") return null;
-    // A clone would claim addresses, and record moves, in the original's name.
-    if (hasCopiedName(config)) return null;
     const { AddressService } = await import("./address-service.ts");
     const service = new AddressService(context, {
       restricted: find(RESTRICTED_HOSTS_SERVICE),

@@ -93,6 +93,7 @@ export class Enrollment {
         signal,
         signers,
       });
+      if (!isDone) await this.#options.onRenewalFailed?.();
       await this.#checkUplinkStart();
       if (isDone && this.#announced === signers) this.#announced = [];
       // A file that cannot be read has just failed the renewal too, which is logged.

@@ -130,6 +130,8 @@ export const renewRequest = z.object({
   boot: z.object({ isMoved: z.boolean() }).optional(),
   /** Set by `patina join` since 0.8. The signer uses it only for a host that cannot renew otherwise. */
   token: presentedToken.optional(),
+  /** The identity that has superseded a booting host. The signer's own record may be older. */
+  move: z.string().max(2_200).optional(),
   /** The server certificates of a member whose certificates have no identity. */
   servers: z.object({ cluster: sentServer, global: sentServer.nullable() }).optional(),
 });

@@ -1,5 +1,7 @@
 /** Admits hosts and renews gossip certificates. The regional replica does so for both clusters. */
+import { clearCondition } from "#model/conditions/conditions.ts";
 import { ADDRESSES_SERVICE } from "../addresses/service.ts";
+import { COPIES_SERVICE } from "../copies/service.ts";
 import { GRANTS_SERVICE } from "../grants/service.ts";
 import { DIAGNOSIS_SERVICE } from "../../monitoring/diagnosis/service.ts";
 import { PROBLEMS_SERVICE } from "../../monitoring/problems/service.ts";
@@ -11,18 +13,21 @@ import type { Enrollment } from "./enrollment.ts";
 
 export const ENROLLMENT_SERVICE: ControlService<Enrollment> = {
   name: "enrollment",
+  needsOwnName: true,
   async start(context) {
     const { config, cluster, stateFolder, replica, log, quicAddonPath, find } = context;
     if (cluster === "global" || (config.signer ?? config.renewal) === undefined) return null;
     const { Enrollment } = await import("./enrollment.ts");
     const grants = find(GRANTS_SERVICE)?.grants;
     const enforcer = find(REMOVALS_SERVICE);
+    const own = find(COPIES_SERVICE)?.own;
     const enrollment = new Enrollment({
       config,
       stateFolder,
       replica,
       enforcer,
       isClockDisputed: find(DIAGNOSIS_SERVICE)?.isClockDisputed,
+      onRenewalFailed: async () => await own?.checkFile(),
       quicAddonPath,
       log,
       restrictedObstacle: grants && ((host) => grants.obstacleTo(host)),
@@ -40,6 +45,13 @@ export const ENROLLMENT_SERVICE: ControlService<Enrollment> = {
     if (uplink !== null) uplink.onSigners = (addresses) => enrollment.meetSigners(addresses);
     if (restricted !== null) restricted.listSigners = () => enrollment.signers;
     await enrollment.start();
+    // The signer of a superseded copy lacks later revocations.
+    const stop = (): void => {
+      void enrollment.stop();
+      clearCondition(log, "signer-unreachable");
+    };
+    if (own?.superseded.aborted) stop();
+    else own?.superseded.addEventListener("abort", stop);
     // The uplink may have connected already.
     enrollment.meetSigners(uplink?.signers ?? []);
     return enrollment;

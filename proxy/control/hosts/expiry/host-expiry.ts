@@ -31,6 +31,8 @@ export interface HostExpiryOptions {
   readonly ownIdentity: () => string | null;
   /** Returns the content of this host's `moved` row, or null if it has no former address. */
   readonly readMoved?: () => Promise<string | null>;
+  /** Receives the unverified identities in the cluster's rows. */
+  readonly onIdentity?: ((identity: string) => void) | undefined;
   readonly isRemoved: (name: string) => boolean;
   readonly log: Logger;
   /** Only tests override the interval of one second. */
@@ -50,6 +52,9 @@ export class HostExpiry {
   /** Ephemeral hosts whose rows have been deleted. Their last writes may still arrive. */
   readonly #expired = new Map<string, { host: KnownHost; atMs: number; hasMachines: boolean }>();
   readonly #listeners = new Set<() => void>();
+  readonly #copyListeners = new Set<() => void>();
+  /** The heads of this host's other writers that were down at the last check. */
+  #copyHeads = "[]";
   /** When this host first wanted to take over an object of each expired host. */
   readonly #wantedSinceMs = new Map<string, number>();
   #hosts: readonly KnownHost[] = [];
@@ -70,6 +75,7 @@ export class HostExpiry {
   constructor(options: HostExpiryOptions) {
     const { replica, log, node, readMoved } = (this.#options = options);
     this.#table = new HostTable(replica.store, log);
+    if (options.onIdentity) this.#table.onIdentity = options.onIdentity;
     this.#writes = new HostWrites(replica, log);
     this.#screen = new ExpiryScreen({
       self: replica.actorId,
@@ -94,7 +100,7 @@ export class HostExpiry {
       serve: (request, sender) => this.#serve(request, sender),
       onResponse: ([, ...list]) => this.#absences.adopt(new Map(list.map(([id, ms]) => [id, ms]))),
     });
-    await this.#register();
+    if (!replica.store.copyReason) await this.#register();
     this.#timer = setInterval(() => this.#tick(), tickMs).unref();
   }
 
@@ -164,6 +170,11 @@ export class HostExpiry {
     this.#listeners.add(listener);
   }
 
+  /** Calls `listener` when another copy of this host has written rows, and is no longer a member. */
+  onCopyGone(listener: () => void): void {
+    this.#copyListeners.add(listener);
+  }
+
   #tick(): void {
     const { replica, goneAfterMs } = this.#options;
     const live = this.#live();
@@ -184,7 +195,8 @@ export class HostExpiry {
     this.#gone = new Set(this.#absences.list(goneAfterMs).map(({ actorId }) => actorId));
     this.#updateEdges(live);
     this.#queryPeers();
-    if (this.#isWriting) return;
+    if (isReliable) this.#reclaimRows(live);
+    if (this.#isWriting || replica.store.copyReason) return;
     this.#isWriting = true;
     void this.#write(due, live, rank).finally(() => (this.#isWriting = false));
   }
@@ -229,6 +241,22 @@ export class HostExpiry {
     if (state === this.#edgeState) return;
     this.#edgeState = state;
     for (const listener of this.#listeners) listener();
+  }
+
+  /**
+   * A copy can overwrite this host's rows through a member that does not know of the move, or from the same IP
+   * address. They are not repaired while the copy is a member, because it would overwrite them again.
+   */
+  #reclaimRows(live: ReadonlySet<ActorId>): void {
+    const { replica, node } = this.#options;
+    const writers = [...(this.#table.registrations.get(node)?.keys() ?? [])];
+    const gone = writers.filter((id) => !live.has(id));
+    const heads = JSON.stringify(gone.map((id) => [id, replica.versions.head(id)]));
+    if (heads === this.#copyHeads) return;
+    this.#copyHeads = heads;
+    if (gone.length === 0) return;
+    replica.publishNode();
+    for (const listener of this.#copyListeners) listener();
   }
 
   /** Requests the durations from a few peers, several times after this member has become reliable. */

@@ -25,6 +25,8 @@ export interface Registration {
 export class HostTable {
   /** The rows that register a host's writers, by host and actor. */
   readonly registrations = new Map<string, Map<ActorId, Registration>>();
+  /** Receives the unverified identity in each registration that is read. */
+  onIdentity: (identity: string) => void = () => undefined;
   readonly #rows = new Map<string, { readonly kind: string; readonly actorId: ActorId }>();
   readonly #leases = new LeaseBook();
   readonly #follower: TableFollower;
@@ -95,6 +97,8 @@ export class HostTable {
     const byActor = this.registrations.getOrInsert(name, new Map());
     if (kind === null) byActor.delete(writer);
     else byActor.set(writer, readRegistration(column));
+    const identity = byActor.get(writer)?.identity;
+    if (identity) this.onIdentity(identity);
     if (byActor.size === 0) this.registrations.delete(name);
     this.#leases.set(name, writer, parseLease(column), 0);
   }

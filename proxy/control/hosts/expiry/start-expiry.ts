@@ -4,7 +4,6 @@
  */
 import { X509Certificate } from "node:crypto";
 import { watchFiles } from "#base/file-watch.ts";
-import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../../../removals/peer-topics.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
@@ -12,6 +11,7 @@ import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { HOST_POLICIES, verifyHost } from "../../../tls/host-verifier.ts";
 import { certificatesIn } from "../../../tls/pem-files.ts";
 import { movedColumn, readFormerIps } from "../addresses/former-addresses.ts";
+import { COPIES_SERVICE } from "../copies/service.ts";
 import type { ControlContext } from "../../service.ts";
 import { HostExpiry } from "./host-expiry.ts";
 
@@ -19,13 +19,16 @@ export type GoneHosts = Pick<HostExpiry, "summary" | "isGone" | "unlistedEdges" 
 
 export interface Expiry {
   readonly hosts: GoneHosts &
-    Pick<HostExpiry, "hasExpired" | "isTurnToSucceed" | "isEphemeral" | "edges">;
-  /** Returns whether a later host has taken the name in a verified certificate. */
-  readonly isPredecessor: (certificate: X509Certificate) => boolean;
+    Pick<HostExpiry, "hasExpired" | "isTurnToSucceed" | "isEphemeral" | "edges" | "onCopyGone">;
+  /** Returns whether a later host has the name in a verified certificate, or a later copy has its key. */
+  readonly isSuperseded: (certificate: X509Certificate) => boolean;
+  /** Returns the identity of the copy that has superseded a verified certificate, or null. */
+  readonly findMove: (certificate: X509Certificate) => string | null;
 }
 
 export async function startExpiry(context: ControlContext): Promise<Expiry> {
   const { config, mode, cluster, stateFolder, replica, resources, log } = context;
+  const own = context.find(COPIES_SERVICE)?.own;
   const removals = new RemovalStore(stateFolder);
   resources.defer(() => removals.close());
   let isBlockedByName = blockedNamesOf(removals.all);
@@ -41,6 +44,7 @@ export async function startExpiry(context: ControlContext): Promise<Expiry> {
       cluster === "global"
         ? null
         : movedColumn(config.replica.node, await readFormerIps(stateFolder)),
+    onIdentity: (identity) => own?.moves.observe(identity),
     isRemoved: (name) => isBlockedByName.get(name) === true,
     log,
   });
@@ -52,24 +56,36 @@ export async function startExpiry(context: ControlContext): Promise<Expiry> {
   });
   const isRemoved = (pin: string): boolean => removedKeys.has(pin);
   const isPredecessor = await watchPredecessors(config, hosts, isRemoved);
-  const evidence = { isRemoved, isSuperseded: isPredecessor };
-  replica.rejectCertificates(
-    (certificate) => !verifyHost(certificate, HOST_POLICIES.gossip, evidence, Date.now()).ok,
-  );
+  const findMove = (certificate: X509Certificate): string | null =>
+    own?.moves.find(certificate, (name) => hosts.identitiesOf(name)) ?? null;
+  const isSuperseded = (certificate: X509Certificate): boolean =>
+    isPredecessor(certificate) || findMove(certificate) !== null;
+  const evidence = { isRemoved, isSuperseded };
+  // A superseded copy leaves the cluster, because it may have the current copy's actor ID.
+  const isRejected = (certificate: X509Certificate): boolean =>
+    own?.superseded.aborted === true ||
+    !verifyHost(certificate, HOST_POLICIES.gossip, evidence, Date.now()).ok;
   const bus = resources.use(new ThreadBus(config));
   bus.subscribe(PEER_SEEN, (der) => {
     const certificate = new X509Certificate(der);
-    if (isPredecessor(certificate)) bus.publish(PEER_SUPERSEDED, pinOf(certificate.publicKey));
+    if (isSuperseded(certificate)) bus.publish(PEER_SUPERSEDED, certificate.fingerprint256);
   });
-  bus.publish(PEERS_WANTED, null);
-  return { hosts, isPredecessor };
+  const checkPeers = (): void => {
+    if (resources.disposed) return;
+    replica.rejectCertificates(isRejected);
+    bus.publish(PEERS_WANTED, null);
+  };
+  checkPeers();
+  // A move can be found during a handshake, which must finish first.
+  if (own) own.onMove = () => void setImmediate(checkPeers);
+  return { hosts, isSuperseded, findMove };
 }
 
 async function watchPredecessors(
   { gossip }: ControlContext["config"],
   hosts: HostExpiry,
   isRevoked: (pin: string) => boolean,
-): Promise<Expiry["isPredecessor"]> {
+): Promise<Expiry["isSuperseded"]> {
   const file = gossip.plaintext ? undefined : gossip.tls?.ca_file;
   if (file === undefined) return () => false;
   const { isPredecessor } = await import("./predecessors.ts");

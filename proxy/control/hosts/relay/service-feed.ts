@@ -20,27 +20,24 @@ export interface RelayTaskParts {
   readonly onError: (error: unknown) => void;
 }
 
-/** Resolves when the first complete list has been sent. Passes each machine's `via` values to `onVias`. */
+/** Resolves when the first complete list has been sent. */
 export async function followServices(
   { config, replica: { store } }: ControlContext,
   { publisher, bus, signal, onError }: RelayTaskParts,
-  onVias: (id: string, vias: readonly string[]) => void,
 ): Promise<void> {
   const all = new Map<string, NamedService[]>();
   const recordsOf = (id: unknown) =>
     publisher.origins.get(objectKey("machines", String(id)))?.local;
   const readKeys = async (keys: string): Promise<void> => {
     const byMachine = new Map<string, NamedService[]>();
-    const viasByMachine = new Map<string, string[]>();
     for (const row of await store.select(STARTED_SERVICES, [keys])) {
       const [id = "", appId = "", name = "", column = "", protocol = "", connectAs] =
         row.map(String);
       const services = byMachine.getOrInsert(id, []);
-      const { address, via } = splitVia(column);
+      const { address } = splitVia(column);
       const place = parseTarget(address);
       if (place === null || !recordsOf(id)?.includes(recordOf({ appId }, { name, address })))
         continue;
-      if (via !== undefined) viasByMachine.getOrInsert(id, []).push(via);
       const machineId = config.uplink ? restrictedMachineId(publisher.nodeId, id) : id;
       const choice = sourceChoiceOf({ ...place, protocol }, connectAs || undefined);
       const sourceIp = sourceIpOf(choice, config.local_services.tcp_connect_as);
@@ -49,7 +46,6 @@ export async function followServices(
     for (const [id, services] of byMachine) {
       if (services.length === 0) all.delete(id);
       else all.set(id, services);
-      onVias(id, viasByMachine.get(id) ?? []);
     }
     if (!signal.aborted) bus.publish(SERVICES_PUBLISHED, { isComplete: false, byMachine });
   };
@@ -70,7 +66,7 @@ export async function followServices(
 }
 
 /** Sends the relay the complete list, now and whenever a relay requests it. */
-export function sendServices(bus: ThreadBus, byMachine: Map<string, NamedService[]>): void {
+function sendServices(bus: ThreadBus, byMachine: Map<string, NamedService[]>): void {
   const sendAll = (): void => bus.publish(SERVICES_PUBLISHED, { isComplete: true, byMachine });
   bus.subscribe(SERVICES_WANTED, sendAll);
   sendAll();

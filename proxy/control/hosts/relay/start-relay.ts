@@ -2,9 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
-import { placeText } from "#model/rows/service-via.ts";
-import { hasCopiedName } from "#replica/database/copied-name.ts";
-import { endpointOf } from "../../../relay/host/local-targets.ts";
+import { serialTask } from "#base/serial-task.ts";
 import { assertRelayCertificate } from "../../../relay/relay-peers.ts";
 import {
   type EdgeList,
@@ -16,9 +14,9 @@ import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { ControlContext } from "../../service.ts";
+import { EXPIRY_SERVICE } from "../expiry/service.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
-import { ForeignEndpoints } from "./foreign-endpoints.ts";
-import { followServices, sendServices } from "./service-feed.ts";
+import { followServices } from "./service-feed.ts";
 import { watchAddressOwners } from "./address-bindings.ts";
 
 export async function startRelay(context: ControlContext, publisher: Publisher): Promise<void> {
@@ -26,26 +24,15 @@ export async function startRelay(context: ControlContext, publisher: Publisher):
   assertRelayCertificate(config);
   const bus = resources.use(new ThreadBus(config));
   const { signal } = resources.adopt(new AbortController(), (one) => one.abort());
-  if (hasCopiedName(config)) {
-    // A clone must not point the original's services at its own relay, which still needs a list to start.
-    sendServices(bus, new Map());
-    return;
-  }
   const failures = new Repeats();
   const onError = (error: unknown): void => {
     const times = signal.aborted ? 0 : failures.count(performance.now());
     const text = `cannot update the relay's services, and will retry: ${errorText(error)}`;
     if (times > 0) log.warn?.("relay-not-updated", text, { times });
   };
-  const foreign = new ForeignEndpoints({
-    node: config.replica.node,
-    ownEndpoint: placeText(endpointOf(config)),
-    memberAddresses: () => context.replica.memberAddresses(),
-    signal,
-  });
   if (config.relay.mode !== "off") {
     const parts = { publisher, bus, signal, onError };
-    await followServices(context, parts, (id, vias) => foreign.note(id, vias));
+    await followServices(context, parts);
     await watchAddressOwners(context, parts);
   }
   if (config.uplink?.outbound_only === true) followEdges(context, bus, signal);
@@ -56,6 +43,7 @@ export async function startRelay(context: ControlContext, publisher: Publisher):
         if (config.relay.mode === "on") await awaitRelay(null);
         return await applyMode(context, publisher);
       } catch (error) {
+        if (error instanceof PatinaError && error.code === "STORE_COPY") return;
         // The relay is still starting, or reports by itself why it cannot listen.
         if (error instanceof PatinaError && error.code === "EDGE_SILENT") continue;
         onError(error);
@@ -63,13 +51,10 @@ export async function startRelay(context: ControlContext, publisher: Publisher):
       }
     }
   };
-  const keepApplied = async (): Promise<void> => {
-    while (!signal.aborted) {
-      await applyUntilDone();
-      await foreign.awaitAbandoned();
-    }
-  };
-  void keepApplied();
+  const apply = serialTask(applyUntilDone);
+  void apply();
+  // Another copy of this host has pointed the services at its own relay.
+  context.find(EXPIRY_SERVICE)?.hosts.onCopyGone(() => void apply());
 }
 
 /** Sends the relay of an outbound-only host the edges to dial. */

@@ -9,6 +9,7 @@ import { ipPort, name } from "#replica/config-fields.ts";
 import { idToRegistration } from "#replica/core/change-stream/owner-rule.ts";
 import type { Replica } from "#replica/replica.ts";
 import { PAGE_ROWS } from "#replica/store/thread/table-follower.ts";
+import { RETIRED_WRITER } from "#replica/store/write/host-records.ts";
 import { gossipSettings, removalList, signerList } from "../enrollment/protocol.ts";
 import { LeaseBook, parseLease } from "../uplink/core/leases.ts";
 
@@ -56,18 +57,23 @@ export async function readCluster(
   const live = new Set([replica.actorId, ...replica.direct.members()]);
   const leases = new LeaseBook();
   const identities = new Set<string>();
-  for (const [id = "", , , , column = ""] of rows) {
+  const listed = new Set(rows.map(([id]) => id));
+  for (const [id = "", , , retired = "", column = ""] of rows) {
     const registration = idToRegistration(id);
     if (registration === null) continue;
     leases.set(registration.nodeId, registration.actorId, parseLease(column), 0);
-    const identity = detail === "full" ? parseObject(column)?.["identity"] : null;
-    if (typeof identity === "string") identities.add(identity);
+    if (detail !== "full") continue;
+    const hasExpired = column === RETIRED_WRITER && !listed.has(registration.nodeId);
+    const identity = hasExpired ? retired : parseObject(column)?.["identity"];
+    if (typeof identity === "string" && identity !== "") identities.add(identity);
   }
   const hosts = rows.flatMap(([id = "", kind = "", region = "", actorId = "", address = ""]) => {
     if (!KINDS.has(kind)) return [];
     const lease = leases.holders.get(id);
     const isUp =
-      kind === "restricted" ? lease?.isUp === true && live.has(lease.member) : live.has(actorId);
+      kind === "restricted"
+        ? lease?.isUp === true && live.has(lease.member)
+        : live.has(actorId.toLowerCase());
     return [reportedHost.parse({ name: id, kind, region, address, isUp })];
   });
   const params = [JSON.stringify(names)];
@@ -86,7 +92,7 @@ async function readNodes(store: Replica["store"]): Promise<string[][]> {
 }
 
 const KINDS = new Set(["edge", "worker", "restricted"]);
-const NODES = `SELECT id, kind, lower(region), lower(actor_id), address, rowid FROM patina_nodes
+const NODES = `SELECT id, kind, lower(region), actor_id, address, rowid FROM patina_nodes
   WHERE rowid > ? ORDER BY rowid LIMIT ${PAGE_ROWS}`;
 const OWNERS = `WITH names AS (SELECT value FROM json_each(?))
   SELECT node_id FROM patina_apps WHERE node_id IN names AND id NOT GLOB '${SITE_PREFIX}*'

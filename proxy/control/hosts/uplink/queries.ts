@@ -13,6 +13,8 @@ export const QUERY_PROTOCOL = "patina-query/1";
 export type Query =
   /** Requests the live members, and the removals of the member whose key has this pin. */
   | { readonly kind: "members"; readonly pin: string }
+  /** Requests the identity that has superseded the client's certificate, if there is one. */
+  | { readonly kind: "move" }
   /** Announces a host that has just joined. Its name and address are those in its certificate. */
   | {
       readonly kind: "arrival";
@@ -22,6 +24,8 @@ export type Query =
 
 export interface QueryResponse {
   readonly error?: string;
+  /** A signed identity, which the receiver must verify. */
+  readonly identity?: string | undefined;
   readonly members?: readonly MemberAddress[];
   /** Removals in their JSON form, which the receiver must verify. */
   readonly removals?: readonly string[];

@@ -1,6 +1,5 @@
 /** Publishes the routes of a Kubernetes cluster, if `[sources.kubernetes]` is configured. */
 import { splitHostPort } from "#base/net/host-port.ts";
-import { hasCopiedName } from "#replica/database/copied-name.ts";
 import { CERTIFICATES_SERVICE } from "../../certificates/stored/service.ts";
 import { OBJECTS_SERVICE } from "../../apps/objects/service.ts";
 import {
@@ -12,6 +11,7 @@ import type { ControlService } from "../../service.ts";
 
 export const KUBERNETES_SERVICE: ControlService = {
   name: "kubernetes",
+  needsOwnName: true,
   async start(context) {
     const { config, mode, cluster, replica, synced, log, metrics, find } = context;
     const onChecked = (): void => context.reportEndpointsChecked?.();
@@ -24,12 +24,6 @@ export const KUBERNETES_SERVICE: ControlService = {
     const { LostPeers } = await import("./lost-peers.ts");
     if (cluster === "global") return new LostPeers(context);
     if (!objects || !board || !certificates) return (onChecked(), null);
-    if (hasCopiedName(config)) {
-      const problem = "nothing is published while this clone has the original's name";
-      board.setSource("kubernetes", { problems: [problem], warnings: [] });
-      onChecked();
-      return null;
-    }
     const { KubernetesSource } = await import("./kubernetes-source.ts");
     const { createObjectStore } = await import("./object-store.ts");
     const host = {

@@ -7,7 +7,6 @@
  */
 import { X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
-import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import type { z } from "zod";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
@@ -23,7 +22,9 @@ import { OwnRemoval } from "#proxy/removals/own-removal.ts";
 import { storeRemovals } from "#proxy/removals/removal-store.ts";
 import { certificatesIn } from "#proxy/tls/pem-files.ts";
 import type { Arrival } from "../../addresses/arrival.ts";
-import { ownRecordOf } from "../host-identity.ts";
+import { isMoveOf } from "../../copies/moves.ts";
+import { movedText, readOwnMove, saveOwnMove } from "../../copies/own-move.ts";
+import { identityTextOf, ownRecordOf } from "../host-identity.ts";
 import {
   isFromSigner,
   renewal,
@@ -97,26 +98,23 @@ async function renewMember(
   options: RenewalOptions,
 ): Promise<RenewalOutcome> {
   const { signer, response } = await requestRenewal(config, renewal, options);
-  if (options.boot === undefined) await assertNotMoved(config.gossip, response.cluster);
+  if (options.boot === undefined) await assertNotMoved(config, response.cluster.client);
   const replaced = await installRenewal(config, response, options);
   const host = recordIn(response.cluster.client);
   return { signer, replaced, host, arrival: response.arrival };
 }
 
 /**
- * Throws `SIGNER_REFUSED` if a copy of this host has joined from another address. Peers would reject this
- * host if it installed the certificate for that address.
+ * Records that a copy of this host has joined from another address, and throws `SIGNER_REFUSED`. With the
+ * certificate for that address, this host would pass for the current copy.
  */
-async function assertNotMoved(gossip: GossipConfig, { server }: Credentials): Promise<void> {
-  const { host } = splitHostPort(gossip.external_addr ?? gossip.addr);
-  const next = new X509Certificate(server);
-  if (isIP(host) === 0 || next.checkIP(host) !== undefined) return;
-  if ((await readCertificate(filesOf(gossip).server)).checkIP(host) === undefined) return;
-  throw new PatinaError(
-    "SIGNER_REFUSED",
-    `a copy of this host has joined from ${ownRecordOf(next)?.cluster.address ?? "another address"}; stop one` +
-      " of the two hosts permanently, and repeat the join on the other",
-  );
+async function assertNotMoved(config: RenewalSource, clientPem: string): Promise<void> {
+  const own = ownRecordOf(await readCertificate(clientFilesOf(config).client));
+  const latest = recordIn(clientPem);
+  if (own === null || !isMoveOf(own, latest)) return;
+  await saveOwnMove(config.stateFolder, identityTextOf(new X509Certificate(clientPem)) ?? "");
+  const fix = "stop this copy, or stop the other one and repeat the join here";
+  throw new PatinaError("SIGNER_REFUSED", `${movedText(latest)}; ${fix}`);
 }
 
 /** Stores a signer's response to a member, and returns the certificate and CA files that it replaced. */
@@ -180,6 +178,7 @@ async function renewRestricted(
   options: RenewalOptions,
 ): Promise<RenewalOutcome> {
   const { signer, response } = await requestRenewal(config, restrictedRenewal, options);
+  if (options.boot === undefined) await assertNotMoved(config, response.client);
   const replaced = await installRestricted(uplink, response, options);
   await replaceIfChanged(signersFileOf(clientFilesOf(config)), JSON.stringify(response.signers));
   const host = recordIn(response.client);
@@ -224,7 +223,8 @@ async function requestRenewal<Response>(
   }
   const hasIdentity = config.uplink !== undefined || ownRecordOf(own) !== null;
   const servers = hasIdentity ? undefined : await serversOf(config);
-  const body: RenewRequest = { boot, token, servers };
+  const move = boot && (await readOwnMove(config.stateFolder, ownRecordOf(own)));
+  const body: RenewRequest = { boot, token, servers, move: move ?? undefined };
   const message = { path: "/v1/renew", body, response: schema };
   const route = config.uplink;
   const renewAt = async (address: string, attempt: AbortSignal) => {

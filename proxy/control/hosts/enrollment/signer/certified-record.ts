@@ -13,9 +13,17 @@ export async function certifiedRecordOf(
   certificate: X509Certificate,
   directory: CaDirectory,
 ): Promise<HostRecord | null> {
-  const authorities = (await directory.all()).map((authority) => authority.certificate);
-  const record = verifyIdentity(identityTextOf(certificate) ?? "", authorities);
+  const record = await signedRecordOf(identityTextOf(certificate) ?? "", directory);
   return record?.id === pinOf(certificate.publicKey) ? record : null;
+}
+
+/** Returns the record in an identity, or null unless one of the signer's CAs has signed it. */
+export async function signedRecordOf(
+  identity: string,
+  directory: CaDirectory,
+): Promise<HostRecord | null> {
+  const authorities = (await directory.all()).map((authority) => authority.certificate);
+  return verifyIdentity(identity, authorities);
 }
 
 /**

@@ -33,6 +33,8 @@ export interface EnrollmentOptions extends Pick<SignerOptions, "restrictedObstac
   /** Null on a restricted host. */
   readonly enforcer: Pick<RemovalEnforcer, "report" | "removals"> | null;
   readonly isClockDisputed?: (() => Promise<boolean>) | undefined;
+  /** Called after each failed renewal, which may have found that this copy is superseded. */
+  readonly onRenewalFailed?: (() => Promise<void>) | undefined;
   readonly quicAddonPath: string | undefined;
   readonly log: Logger;
   /** Receives the reason why this host's signer cannot do its job, or null. It is called periodically. */

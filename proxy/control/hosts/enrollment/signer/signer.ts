@@ -25,7 +25,7 @@ import {
 import type { Arrival } from "../../addresses/arrival.ts";
 import { CaDirectory, certificatesOf } from "./ca-directory.ts";
 import { Census, type CensusOptions } from "./census.ts";
-import { certifiedRecordOf, ipOfHost, legacyRecordOf } from "./certified-record.ts";
+import { certifiedRecordOf, ipOfHost, legacyRecordOf, signedRecordOf } from "./certified-record.ts";
 import { activeHosts, HostRegistry, removedNames } from "./host-registry.ts";
 import { versionObstacle } from "../ip-versions.ts";
 import { TokenStore, type TokenRecord } from "./join-tokens.ts";
@@ -241,6 +241,7 @@ export class Signer {
   ): Promise<Renewal | RestrictedRenewal | Rejection> {
     if (await this.#isUnconfirmed(claimed.joinedAtMs))
       return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
+    if (request.move !== undefined) await this.#adoptMove(claimed, request.move);
     const record = await this.#serially(() => this.#reinstate(claimed, request, validToMs));
     if (record instanceof Rejection) return record;
     if (request.boot === undefined) return await this.#responses.renewal(record);
@@ -249,6 +250,11 @@ export class Signer {
     const isAssigned = record.isAssigned === true || (!isObserved && sourceIp !== ipOfHost(record));
     if (isAssigned) return await this.#boot({ ...record, isAssigned }, ipOfHost(record));
     return await this.#boot(record, sourceIp);
+  }
+
+  async #adoptMove({ id }: HostRecord, identity: string): Promise<void> {
+    const record = await signedRecordOf(identity, this.directory);
+    if (record?.id === id) await this.#serially(() => this.hosts.adopt([record]));
   }
 
   /** Returns whether a token or host from this time could have been revoked without a trace. */

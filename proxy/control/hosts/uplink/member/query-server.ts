@@ -53,12 +53,20 @@ export class QueryServer {
       const from = clientAddress(socket.remoteAddress ?? "");
       return await this.#admit({ certificate, from, keep }, query);
     }
+    if (query["kind"] === "move") return this.#findMove(certificate);
     const { kind, pin } = query;
     if (kind !== "members" || typeof pin !== "string") return { error: "the query is unknown" };
     const host = verifyRestrictedClient(certificate, this.#options);
     if (!host.ok) return { error: host.error };
     const removals = removalsOf(pin).map((one) => JSON.stringify(one));
     return { members: membersFor(host.value, liveMembers()), removals };
+  }
+
+  #findMove(certificate: X509Certificate): QueryResponse {
+    const evidence = { ...this.#options, isSuperseded: () => false };
+    const host = verifyClient(certificate, HOST_POLICIES.arrival, evidence);
+    if (!host.ok) return { error: host.error };
+    return { identity: this.#options.findMove?.(certificate) ?? undefined };
   }
 
   async #admit(

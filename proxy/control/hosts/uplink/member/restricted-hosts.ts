@@ -39,7 +39,8 @@ interface Parts {
   readonly grants: Grants;
   readonly backend: Pick<ObjectBackend, "awaitEdges">;
   readonly expiry: GoneHosts | null;
-  readonly isPredecessor: Expiry["isPredecessor"];
+  readonly isSuperseded: Expiry["isSuperseded"];
+  readonly findMove: Expiry["findMove"];
   readonly board: Pick<ProblemBoard, "set"> | null;
 }
 
@@ -68,7 +69,8 @@ export class RestrictedHosts {
   readonly #evidence: ClientEvidence = {
     authorities: () => this.#listener?.authorities ?? [],
     isRemoved: (pin) => this.#removedKeys.has(pin),
-    isSuperseded: (certificate) => this.#parts.isPredecessor(certificate),
+    isSuperseded: (certificate) => this.#parts.isSuperseded(certificate),
+    findMove: (certificate) => this.#parts.findMove(certificate),
   };
   #removedKeys: ReadonlySet<string>;
   #ownRemoval: OwnRemoval | null = null;
@@ -248,7 +250,9 @@ export class RestrictedHosts {
         log,
         metrics,
         ...this.#evidence,
-        isSelfRemoved: () => this.#ownRemoval?.isRemoved(this.#removedKeys) === true,
+        isSelfRemoved: () =>
+          replica.store.copyReason !== null ||
+          this.#ownRemoval?.isRemoved(this.#removedKeys) === true,
         isCutOff: createCutOffCheck(replica, () => this.#hasPeers()),
         isMemberUp: (member) => this.#isMemberUp(member),
         isImpaired: () =>

@@ -22,7 +22,8 @@ export const RESTRICTED_HOSTS_SERVICE: ControlService<RestrictedHosts> = {
       grants: grants.grants,
       backend: objects.backend,
       expiry: context.find(EXPIRY_SERVICE)?.hosts ?? null,
-      isPredecessor: context.find(EXPIRY_SERVICE)?.isPredecessor ?? (() => false),
+      isSuperseded: context.find(EXPIRY_SERVICE)?.isSuperseded ?? (() => false),
+      findMove: context.find(EXPIRY_SERVICE)?.findMove ?? (() => null),
       board: context.find(PROBLEMS_SERVICE),
     });
     await hosts.start();

@@ -14,12 +14,10 @@ export function saveCopiedName(databasePath: string, node: string): void {
   writeAtomicallySync(copiedNameFile(databasePath), text, { durable: true, mode: 0o644 });
 }
 
-/** Returns whether this host is a clone that must not write anything under its node name. */
-export function hasCopiedName(config: {
-  readonly db: { readonly path: string };
-  readonly replica: { readonly node: string };
-}): boolean {
-  return cloneSuffixOf(config.db.path, config.replica.node) !== null;
+/** Returns why this host must not write anything under its node name, or null unless it is a clone. */
+export function copiedNameReason(databasePath: string, node: string): string | null {
+  if (cloneSuffixOf(databasePath, node) === null) return null;
+  return `this clone still has the original's name ${node}, so it accepts no writes; see patina status`;
 }
 
 /** Returns the suffix for the clone's new default name, or null if `node` is not a copied name. */

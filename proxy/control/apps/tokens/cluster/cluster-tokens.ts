@@ -40,7 +40,7 @@ export interface ClusterTokensOptions {
   readonly node: string;
   readonly replica: Pick<Replica, "direct" | "publish"> & {
     readonly store: Pick<Replica["store"], "select" | "watchTable">;
-    readonly completeness: Pick<Replica["completeness"], "isComplete">;
+    readonly completeness: Pick<Replica["completeness"], "state">;
   };
   readonly synced: Promise<void>;
   /** Whether the database comes from a backup or a snapshot, and has not caught up since. */
@@ -64,6 +64,8 @@ export interface Revocation extends Confirmations {
 type AppsListener = (apps: readonly string[]) => Promise<void>;
 
 export class ClusterTokens {
+  /** Resolves when the rows of the first sync have been read. `start` sets it. */
+  loaded: Promise<void> = Promise.resolve();
   readonly #options: ClusterTokensOptions;
   readonly #resources = new DisposableStack();
   readonly #revocations: RevocationFile;
@@ -80,6 +82,8 @@ export class ClusterTokens {
   #authorities: ReadonlyMap<string, KeyObject> = new Map();
   #onAppTokens: AppsListener | null = null;
   #hasSynced = false;
+  /** Set on a host that has started without peers, although its cluster has other members. */
+  #awaitsPeer = false;
   #unconfirmedTicks = 0;
   #ticks = 0;
   /** The keys with which a signer repairs rows, or null if they must be read again. */
@@ -122,8 +126,11 @@ export class ClusterTokens {
     await this.#revocations.load(this.#options).catch((error) => this.#logFailure(error));
     await this.#follower.start();
     void this.#follower.restart();
-    void synced.then(async () => {
+    const isAlone = replica.completeness.state === "alone";
+    this.loaded = synced.then(async () => {
       await this.#follower.restart();
+      this.#awaitsPeer = isAlone && this.#table.size > 0;
+      await this.#checkPeers().catch((error: unknown) => this.#logFailure(error));
       await this.#seekConfirmation(replica.direct.members());
       this.#hasSynced = true;
     });
@@ -254,8 +261,10 @@ export class ClusterTokens {
 
   /** Accepts the tokens that this host has. Returns false if it already did. The other members follow. */
   async confirm(): Promise<boolean> {
+    const wasWaiting = this.#awaitsPeer && !this.#isSynced;
+    if (this.#hasSynced) this.#awaitsPeer = false;
     this.#assertSynced();
-    const isNew = !this.#revocations.isConfirmed && this.#table.size > 0;
+    const isNew = (wasWaiting || !this.#revocations.isConfirmed) && this.#table.size > 0;
     if (isNew) this.#revocations.confirm();
     await this.#revocations.save();
     return isNew;
@@ -296,15 +305,24 @@ export class ClusterTokens {
     if (await this.#poll.findWitness(members, this.#table.digest)) this.#revocations.confirm();
   }
 
+  /** The first host of a cluster has no bootstrap peers, so the replica does not wait for members that are down. */
+  async #checkPeers(): Promise<void> {
+    const { replica, listOthers } = this.#options;
+    if (!this.#awaitsPeer) return;
+    if (replica.completeness.state === "complete" || (await listOthers()).length === 0)
+      this.#awaitsPeer = false;
+  }
+
   async #tick(): Promise<void> {
     const { replica, log } = this.#options;
     // The replica's certificate watcher logs a CA file that cannot be read.
     const hasNewCa = (await this.#caWatch.poll()).kind === "changed";
     if (hasNewCa) void this.#follower.restart();
     if (hasNewCa || ++this.#ticks % KEY_TICKS === 0) this.#keys = null;
+    await this.#checkPeers();
     if (this.#isSynced) await this.#seekConfirmation(replica.direct.members());
-    const isUnconfirmed = this.#table.size > 0 && !this.#revocations.isConfirmed;
-    this.#unconfirmedTicks = isUnconfirmed && this.#isSynced ? this.#unconfirmedTicks + 1 : 0;
+    const isRejecting = this.#hasSynced && !(this.#isSynced && this.#revocations.isConfirmed);
+    this.#unconfirmedTicks = isRejecting && this.#table.size > 0 ? this.#unconfirmedTicks + 1 : 0;
     const isLasting = this.#unconfirmedTicks >= UNCONFIRMED_TICKS;
     setCondition(log, "cluster-tokens-unconfirmed", isLasting ? UNCONFIRMED_TEXT : null);
     for (const app of this.#appStates.keys()) if (!this.apps.has(app)) this.#appStates.delete(app);
@@ -343,13 +361,16 @@ export class ClusterTokens {
   }
 
   get #isSynced(): boolean {
-    return this.#hasSynced && this.#options.replica.completeness.isComplete;
+    const { state } = this.#options.replica.completeness;
+    return this.#hasSynced && (state === "complete" || (state === "alone" && !this.#awaitsPeer));
   }
 
   #assertSynced(): void {
     if (this.#isSynced) return;
+    const fix = this.#awaitsPeer ? "patina tokens confirm" : "patina sync accept-loss";
     throw unavailable(
-      "this host has not synced with its cluster yet, so it may lack a cluster token or its revocation",
+      "this host has not synced with its cluster yet, so it may lack a cluster token or its revocation;" +
+        ` retry, or run ${fix} if no other member will return`,
     );
   }
 
@@ -366,8 +387,7 @@ export class ClusterTokens {
     if (this.#table.size >= TOKENS_MAX)
       reject(`this cluster has ${TOKENS_MAX} tokens; revoke some`);
     // Base64 adds a third.
-    if (Buffer.byteLength(json) > RECORD_LENGTH_MAX / 2)
-      reject("the token's grants and its app's earlier deletions exceed 64 KiB");
+    if (Buffer.byteLength(json) > RECORD_LENGTH_MAX / 2) reject("the token's grants exceed 64 KiB");
   }
 
   #logFailure(error: unknown): void {
@@ -382,13 +402,13 @@ function unavailable(text: string): PatinaError {
 }
 
 const UNCONFIRMED_TEXT =
-  "this host rejects cluster tokens, because no member has confirmed that it has all revocations; after a" +
-  " restore without a surviving member, review patina tokens list and run patina tokens confirm";
+  "this host rejects cluster tokens, because no member has confirmed that it has all revocations; if no" +
+  " other member survives, review patina tokens list and run patina tokens confirm";
 const REVOKED_BY_NAME = `SELECT id FROM ${TOKENS_TABLE} WHERE kind = 'revoked' AND record = ?
   ORDER BY rowid DESC LIMIT 12`;
 const TICK_MS = 1_000;
 const KEY_TICKS = 10;
-/** A new host is normally confirmed in its first tick. */
-const UNCONFIRMED_TICKS = 5;
+/** Leaves time for the first sync with members that restart together with this host. */
+const UNCONFIRMED_TICKS = 15;
 /** A host verifies every token when it starts, which takes about a millisecond each. */
 const TOKENS_MAX = 20_000;

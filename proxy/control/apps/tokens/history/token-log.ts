@@ -7,6 +7,7 @@
  */
 import { appendFile, readFile } from "node:fs/promises";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { setNewest } from "#base/bounded-map.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { keyOf, type TokenInfo } from "../../../token-info.ts";
@@ -103,9 +104,7 @@ export class TokenLog {
 
   #touch(key: string, time: number): { time: number; readTime: number } {
     const use = { time, readTime: this.#uses.get(key)?.readTime ?? 0 };
-    this.#uses.delete(key);
-    this.#uses.set(key, use);
-    if (this.#uses.size > USES_MAX) this.#uses.delete(this.#uses.keys().next().value ?? "");
+    setNewest(this.#uses, key, use, USES_MAX);
     return use;
   }
 

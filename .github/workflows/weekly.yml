@@ -74,6 +74,7 @@ jobs:
       - run: npm run fuzz -- http3 --seed "$GITHUB_RUN_NUMBER" --cases 3000
       - run: npm run fuzz -- tenants --seed "$GITHUB_RUN_NUMBER"
       - run: npm run fuzz -- tenants-regions --seed "$GITHUB_RUN_NUMBER"
+      - run: npm run fuzz -- tenants-forwarded --seed "$GITHUB_RUN_NUMBER"
 
   corrosion:
     env:

@@ -13,6 +13,7 @@
  *   npm run fuzz -- dns --cases 1000000              DNS queries
  *   npm run fuzz -- tenants --cases 1000             a hostile customer next to a protected app
  *   npm run fuzz -- tenants-regions                  both customers on two regional clusters
+ *   npm run fuzz -- tenants-forwarded                the hostile customer's writes through any member
  *   npm run fuzz -- splits                           every split of the corpus over three writes
  *
  * Cases that use real sockets run in a child process whose addons have sanitizers: those of `http2`,
@@ -56,7 +57,7 @@ if (plan === null) {
   process.stderr.write(
     "usage: npm run fuzz -- http [--cases N] [--seed S] [--case I] [--live N] [--jobs N]\n" +
       "       npm run fuzz -- http2|http3|tcp [--cases N] [--seed S] [--case I]\n" +
-      "       npm run fuzz -- dns|tenants|tenants-regions [--cases N] [--seed S] [--case I]\n" +
+      "       npm run fuzz -- dns|tenants[-regions|-forwarded] [--cases N] [--seed S] [--case I]\n" +
       "       npm run fuzz -- splits\n" +
       "--unsanitized runs the cases that use sockets without sanitizers.\n",
   );
@@ -96,6 +97,10 @@ async function runSocketCases(all: Plan): Promise<number> {
   if (what === "http3") {
     const { Http3Fuzzer } = await import("./http3-fuzzer.ts");
     return runOnSockets(all, (stack) => Http3Fuzzer.start(stack));
+  }
+  if (what === "tenants-forwarded") {
+    const { ForwardingFuzzer } = await import("./tenants/forwarding-fuzzer.ts");
+    return runOnSockets(all, (stack) => ForwardingFuzzer.start(stack));
   }
   if (what === "tenants" || what === "tenants-regions") {
     const { TenantFuzzer } = await import("./tenants/tenant-fuzzer.ts");

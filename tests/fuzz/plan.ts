@@ -11,12 +11,14 @@ const TARGETS = [
   "splits",
   "tenants",
   "tenants-regions",
+  "tenants-forwarded",
 ] as const;
 const DEFAULT_CASES: Readonly<Record<string, number>> = {
   http2: 2_000,
   http3: 1_000,
   tenants: 200,
   "tenants-regions": 100,
+  "tenants-forwarded": 50,
 };
 
 /** The fuzzing run that the arguments describe. */

@@ -2,6 +2,7 @@
 import { afterEach, expect, test } from "vitest";
 import { TestStack } from "#proxy/testing/test-stack.ts";
 import { IS_FULL, roundsOf } from "../../support/rounds.ts";
+import { ForwardingFuzzer } from "./forwarding-fuzzer.ts";
 import { CASES_PER_SWEEP, TenantFuzzer } from "./tenant-fuzzer.ts";
 
 const SEEDS = roundsOf("PATINA_TENANT_SEEDS", { usual: 1, full: 6 });
@@ -35,5 +36,21 @@ test.each([
     ]) {
       expect(fuzzer.tally[key], key).toBeGreaterThan(0);
     }
+  },
+);
+
+test(
+  "a hostile customer's forwarded writes change nothing for another app, and stay on its own host",
+  { timeout: SEEDS * 300_000 },
+  async () => {
+    const fuzzer = await ForwardingFuzzer.start(stack);
+    for (let seed = 1; seed <= SEEDS; seed += 1) {
+      for (let index = 0; index < (IS_FULL ? CASES_PER_SWEEP : 3); index += 1) {
+        const command = `npm run fuzz -- tenants-forwarded --seed ${seed} --case ${index}`;
+        expect(await fuzzer.check(seed, index), command).toBe("");
+      }
+    }
+    for (const key of ["API 200", "API 403", "forwarded"])
+      expect(fuzzer.tally[key], key).toBeGreaterThan(0);
   },
 );

@@ -14,6 +14,15 @@ test.each([
   ]);
 });
 
+test.each([
+  [{ backends: ["api", "dashboard"] }, "only backend"],
+  [{ tls: "off" }, "the API is served only over HTTPS"],
+])("an API site with %j is invalid", (fields, text) => {
+  expect(read({ hostnames: "api.test", backends: "api", ...fields }).errors).toEqual([
+    expect.stringContaining(text),
+  ]);
+});
+
 test("a host whose API requires no token publishes nothing of a dashboard site, but its other sites", async () => {
   const { objects } = read(
     { hostnames: "admin.test", backends: "dashboard" },

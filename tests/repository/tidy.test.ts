@@ -598,6 +598,7 @@ const PUBLIC_FILES = [
   "replica/driver/quic/udp-socket.ts",
   "replica/driver/stream-connection.ts",
   "replica/store/collection/removed-row.ts",
+  "replica/store/copied-name.ts",
   "replica/store/database.ts",
   "replica/store/errors.ts",
   "replica/store/schema/own-tables.ts",

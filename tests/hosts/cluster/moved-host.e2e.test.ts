@@ -10,7 +10,10 @@ import { send, until } from "../../support/request-fixture.ts";
 const [OLD, NEW] = ["127.0.0.1", "127.0.0.2"];
 
 test("a worker's old disk that reaches no signer changes nothing, until a join moves the name back", async () => {
-  const { hosts, join } = await createMoved("worker");
+  const { hosts, join } = await createStopped("worker");
+  await join("moved", NEW);
+  await hosts.start("moved");
+  await awaitServedAt(hosts, "worker", NEW);
   const restoreSigner = await hideSigner(hosts, "worker");
   await hosts.start("worker");
   await expectSuperseded(hosts, "worker", NEW);
@@ -46,11 +49,18 @@ test("a host that has joined at a new address takes over from its old disk, whic
 }, 300_000);
 
 test("a restricted host's old disk is superseded, and keeps its own certificate", async () => {
-  const { hosts } = await createMoved("restricted");
+  // An agent's connections come from 127.0.0.1, so that must be the current copy's address.
+  const { hosts, join } = await createStopped("restricted");
+  await join("restricted", NEW);
+  await join("moved", OLD);
+  await hosts.start("moved");
+  await awaitServedAt(hosts, "restricted", OLD);
   const before = hosts.platform.read("restricted", "tls/client.pem");
-  await hosts.start("restricted");
-  await expectSuperseded(hosts, "restricted", NEW);
-  expect((await hosts.platform.run("restricted", "tls", "renew")).stderr).toContain(NEW);
+  const [relay] = await freePorts(1);
+  await hosts.start("restricted", { env: { PATINA__RELAY__PORT: `${relay}` } });
+  await expectSuperseded(hosts, "restricted", OLD);
+  const renewal = await hosts.platform.run("restricted", "tls", "renew");
+  expect(renewal.stderr).toContain(`has recorded the address ${OLD}`);
   expect(hosts.platform.read("restricted", "tls/client.pem")).toBe(before);
   expect(await hosts.request("restricted")).toBe("ok");
 }, 300_000);
@@ -105,15 +115,6 @@ async function createStopped(role: "worker" | "restricted") {
   const token = await hosts.platform.token(`--role=${role}`, `--name=${role}`);
   const join = (host: string, ip: string) =>
     hosts.platform.succeed(host, "join", token, "--addr", ip, "--wait", "1m");
-  return { hosts, join };
-}
-
-/** Like `createStopped`, but also joins and starts the copy. */
-async function createMoved(role: "worker" | "restricted") {
-  const { hosts, join } = await createStopped(role);
-  await join("moved", NEW);
-  await hosts.start("moved");
-  await awaitServedAt(hosts, role, NEW);
   return { hosts, join };
 }
 

@@ -2,6 +2,7 @@
  * Types shared across the replica, and its two I/O interfaces: `Transport` (QUIC in production, a
  * simulated network in tests) and `ChangeStore` (cr-sqlite in a worker thread, a model in tests).
  */
+import type { UnsettledAccess } from "#model/rows/access-versions.ts";
 import type { PatinaError } from "#base/errors.ts";
 
 /** A replica's identity on the wire: its cr-sqlite site ID as a lowercase, hyphenated UUID. */
@@ -105,6 +106,8 @@ export interface RowChange {
   readonly version: number;
   /** Set if the ownership rule rejects the stored row. `row` then holds a substitute. */
   readonly refusal?: string;
+  /** Set for an app whose versions compete with its column. The reader decides which settings apply. */
+  readonly unsettled?: UnsettledAccess;
 }
 
 /**

@@ -16,6 +16,7 @@ import {
   withAccessSettings,
 } from "#model/settings/access-settings.ts";
 import { compareProtection, type ProtectionContext } from "./protection-changes.ts";
+import { APP_SETTINGS } from "./settings.ts";
 
 export interface Resolution {
   /** The `settings` column that edges apply. For a closed app, it names rules without values. */
@@ -52,10 +53,11 @@ export function resolveAccess(
   if (winner === undefined) {
     const names = rules.length > 0 ? rules : [...new Set(all.flatMap(accessNamesOf))].toSorted();
     const closed = isDeleted ? "deleted" : "conflict";
-    return { settings: guardColumn(names), closed, isOverruled: true, binding: all };
+    const settings = withAccessSettings(column, guardColumn(names), APP_SETTINGS.names);
+    return { settings, closed, isOverruled: true, binding: all };
   }
   const isOverruled = winner !== own;
-  const settings = isOverruled ? withAccessSettings(column, winner) : column;
+  const settings = isOverruled ? withAccessSettings(column, winner, APP_SETTINGS.names) : column;
   return { settings, closed: null, isOverruled, binding: [winner] };
 }
 

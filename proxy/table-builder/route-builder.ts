@@ -136,7 +136,7 @@ export class RouteBuilder {
       onChange: (places) => this.#whenUnfrozen(() => this.table.setOwn(places)),
     });
     const refusals = new RefusalLog(options);
-    const lostRules = new LostRules(log, () => this.table);
+    const lostRules = new LostRules(log);
     const cache = new PurgeOutbox();
     const ports = new PortConflicts(log);
     this.table = new RoutingTable({
@@ -158,7 +158,6 @@ export class RouteBuilder {
         if (this.#isCopying) return;
         options.onRow?.(change, previous);
         reportLostClaim(ports, change, previous);
-        lostRules.rowChanged(change, previous);
         noteRow(beat, change, previous, stream);
         fault?.(change, "apply");
         this.history.rowChanged(change, previous);
@@ -195,7 +194,8 @@ export class RouteBuilder {
     const { sources = [{ name: "replica", databasePath: config.db.path }] } = options;
     this.sources = sources.map((source, at) => ({ ...source, stream: streamOf(at) }));
     const streams = this.sources.map(({ stream }) => stream);
-    this.feed = new TableFeed({ ...options, table: this.table, streams });
+    const defaults = config.proxy.app_defaults;
+    this.feed = new TableFeed({ ...options, table: this.table, streams, defaults });
     this.#followers = this.sources.map((source) => {
       return new StreamFollower({
         ...this.#withRegionWriter(source),

@@ -4,6 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
+import { AccessRows, openAccessReader } from "../store/access/access-rows.ts";
 import { hasTable } from "../store/sql/catalog.ts";
 import { readState } from "../store/sql/state-table.ts";
 import { readCrrTables, type CrrTable } from "../store/crsqlite/crr-tables.ts";
@@ -51,22 +52,22 @@ export function* readTableBatches(
     const watermark = readWatermark(database);
     if (watermark === null) return;
     const replicated = readCrrTables(database);
+    const reader = tables.includes("apps") ? openAccessReader(database, replicated) : null;
+    const access = reader && new AccessRows(reader, { isBulk: true });
+    const toBatch = (batch: RowChange[]) => ({ rows: access?.prepare(batch) ?? batch, watermark });
     let owners: RowOwners | undefined;
     let rows: RowChange[] = [];
     const takeBatch = (from: Database.Database): TableSnapshot => {
       const batch = rows;
       rows = [];
-      if (!hasOwnerRule || batch.length === 0) return { rows: batch, watermark };
-      return {
-        rows: (owners ??= new RowOwners(from, replicated)).checkOwnership(batch),
-        watermark,
-      };
+      if (!hasOwnerRule || batch.length === 0) return toBatch(batch);
+      return toBatch((owners ??= new RowOwners(from, replicated)).checkOwnership(batch));
     };
     for (const table of tables.flatMap((name) => replicated.get(name) ?? [])) {
       const wanted = hasOwnerRule ? undefined : columns[table.changeName];
       if (wanted !== undefined) {
         if (rows.length > 0) yield takeBatch(database);
-        for (const page of readPages(database, table, wanted)) yield { rows: page, watermark };
+        for (const page of readPages(database, table, wanted)) yield toBatch(page);
         continue;
       }
       for (const row of readRows(database, table)) {

@@ -62,7 +62,7 @@ export const STORE_ERRORS = {
   STORE_CHANGED: {
     meaning:
       "another request changed the app, hostname or machine while this request was being" +
-      " authorized",
+      " authorized, or the write would weaken an access rule of an app that hosts have changed concurrently",
     effect: "nothing changed",
     retryable: true,
     httpStatus: 409,

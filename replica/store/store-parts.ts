@@ -1,5 +1,8 @@
 /** Creates the store's components that depend on the table definitions. A schema change replaces them. */
 import type Database from "better-sqlite3";
+import { AccessReader } from "./access/access-reader.ts";
+import { openAccessReader } from "./access/access-rows.ts";
+import { SqlAccessWrites } from "./access/sql-access-writes.ts";
 import type { LocalCommit, Statement } from "../types.ts";
 import { RowOwners } from "./change-stream/row-owners.ts";
 import { readCrrTables, type CrrTables } from "./crsqlite/crr-tables.ts";
@@ -11,7 +14,6 @@ import type { Ledger } from "./merge/ledger.ts";
 import { VersionServer } from "./merge/serve-versions.ts";
 import type { CheckDefinitions } from "./write/check-definitions.ts";
 import { LocalWriter, type WriterContext } from "./write/local-write.ts";
-import { AppClocks } from "./write/app-clocks.ts";
 import { ObjectStore } from "./write/objects.ts";
 import { OwnerTriggers } from "./write/owner-triggers.ts";
 
@@ -40,7 +42,12 @@ export interface WriteContext {
   readonly transact: (statement: Statement, ts: bigint) => LocalCommit | null;
 }
 
-type PartsContext = Omit<ApplierContext & WriterContext, "tables" | "rows" | "ownerTriggers"> & {
+type PartsContext = Omit<
+  ApplierContext & WriterContext,
+  "tables" | "rows" | "ownerTriggers" | "sqlAccess"
+> & {
+  /** Returns this host's node name and the Unix time in milliseconds. */
+  readonly author: () => { nodeId: string; nowMs: number };
   readonly definitions: CheckDefinitions;
   /** This host's node name if row ownership is enforced, and otherwise null. */
   readonly owner: string | null;
@@ -55,12 +62,22 @@ export function createParts(context: PartsContext): Parts {
   const applier = new Applier(shared);
   const owners = owner === null ? null : new RowOwners(database, tables);
   const ownerTriggers = owner === null ? null : new OwnerTriggers(database, tables, owner);
+  const objects = new ObjectStore(
+    database,
+    definitions,
+    owners,
+    new AccessReader(database, tables),
+  );
+  const hasVersions = openAccessReader(database, tables) !== null;
+  const sqlAccess = hasVersions
+    ? new SqlAccessWrites(database, objects.access, context.author)
+    : null;
   return {
     tables,
-    writer: new LocalWriter({ ...shared, ownerTriggers }),
+    writer: new LocalWriter({ ...shared, ownerTriggers, sqlAccess }),
     applier,
     server: new VersionServer(shared),
-    objects: new ObjectStore(database, definitions, owners, new AppClocks(shared)),
+    objects,
     owners,
     ownerTriggers,
   };

@@ -4,6 +4,7 @@
  * calls it, and tests can call it directly.
  */
 import type Database from "better-sqlite3";
+import { saveIsMirror } from "./access/access-rows.ts";
 import type { PublisherStats } from "../core/change-stream/stream-publisher.ts";
 import { Collector, type CollectorReply } from "../core/collection/collector.ts";
 import type { Incomplete, ReusedVersions } from "../core/recovery/completeness.ts";
@@ -70,6 +71,8 @@ export interface StoreOptions extends DatabaseOptions {
    * Whether row ownership is enforced for SQL writes and in the change stream. Defaults to false.
    */
   readonly hasOwnerRule?: boolean;
+  /** Whether the rows are copied from a Corrosion agent. Defaults to false. */
+  readonly isMirror?: boolean;
   /**
    * Whether to write cr-sqlite's metadata (clock rows) directly for merges and inserts. If false,
    * cr-sqlite maintains all clocks, which takes twice as long. Defaults to true.
@@ -208,6 +211,7 @@ export class Store {
       this.#renewTriggers =
         options.renewTriggers ??
         ((database, table) => renewTriggers(database, table, options.extensionPath));
+      saveIsMirror(this.#database, options.isMirror ?? false);
       this.ledger = new Ledger(this.#database, this.actorId);
       this.#deferred = new DeferredChanges(this.#database, options.deferredLimits);
       this.#definitions = new CheckDefinitions(this.#database);
@@ -397,11 +401,6 @@ export class Store {
   /** Deletes an object, such as a machine or app, in one replicated transaction. */
   deleteObject(...args: Parameters<ObjectWrites["delete"]>) {
     return this.#objectWrites.delete(...args);
-  }
-
-  /** Returns the access rules that apps have lost. See `GuardRows.lostRules`. */
-  readLostRules() {
-    return this.objects.guards.lostRules({ nowMs: this.#clocks.wallMs() });
   }
 
   /** Performs an action on an object in one replicated transaction. See `ObjectStore.act`. */
@@ -671,6 +670,7 @@ export class Store {
       sharedSqlMs: this.#sharedSqlMs,
       onSqlVersion: (local, isUpsert) => this.early.rowsWritten(local, isUpsert),
       protectRepeats: (local, statements) => this.early.protectRepeats(local, statements),
+      author: () => ({ nodeId: this.nodeId, nowMs: this.#clocks.wallMs() }),
       owner: this.#hasOwnerRule ? this.nodeId : null,
     });
     this.#applyStats.push(parts.applier.stats);

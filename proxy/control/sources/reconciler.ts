@@ -405,8 +405,8 @@ export class Reconciler {
     await this.#attempt({ key, digest, label, apps: appsOf(wanted) }, async () => {
       if (origin !== undefined && previous?.digest === digest && !isSuccessor) {
         // The declaration has only moved to another unit.
-        const { accessEntries, rules } = previous;
-        await publisher.saveOrigin({ ...origin, claim: { ...claim, accessEntries, rules } });
+        const { accessEntries } = previous;
+        await publisher.saveOrigin({ ...origin, claim: { ...claim, accessEntries } });
         return "done";
       }
       // A slow lookup must not delay the other objects, so it triggers another pass instead.
@@ -418,7 +418,6 @@ export class Reconciler {
       const mayBeProvided = previous === null || this.#policy.isAuthoritative;
       if (mayBeProvided && (await this.#isProvided(wanted))) return "later";
       if (await this.#isHeld(wanted)) return "waiting";
-      await this.#steps?.checkWrite(wanted);
       if (isSuccessor) await publisher.backend.remove(kind, document.id);
       try {
         await publisher.putClaimed(kind, document, claim);

@@ -90,8 +90,6 @@ export interface Review {
 /** The steps that a source adds to each pass, in their order. A rejection fails the pass or the object's work. */
 export interface PassSteps {
   review(draft: PassDraft): Promise<Review>;
-  /** Rejects if an object must not replace the stored one. */
-  checkWrite(wanted: Wanted): Promise<void>;
   /** Runs after the apps are written and before the machines are. Returns problems. */
   afterApps(): Promise<readonly string[]>;
   /** Inspects each object that the reconciler verifies. */

@@ -147,6 +147,7 @@ export class ReplicaThreads {
       deadlinePath,
       nodeId: config.replica.node,
       hasOwnerRule: config.routing.owner_writes_only,
+      isMirror: config.replica.engine === "corrosion",
       clusterId: config.gossip.cluster_id,
       synchronous: config.db.synchronous,
       transactionMs: transactionMsOf(config),

@@ -2,6 +2,8 @@
  * Applies change streams (feeds of row changes) to the routing table, filters out quarantined
  * changes (`quarantine-gate.ts`), and tracks the table's position in each stream.
  */
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import { resolveRows } from "./resolved-rows.ts";
 import { assert } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
@@ -23,6 +25,8 @@ interface TableFeedOptions {
     /** Called when newer versions of these quarantined rows have been applied. */
     superseded(ids: readonly string[]): void;
   };
+  /** The value of `proxy.app_defaults`. */
+  readonly defaults?: AppSettings;
   /** The change streams that feed the routing table. Defaults to stream 0 only. */
   readonly streams?: readonly StreamNumber[];
 }
@@ -155,13 +159,17 @@ export class TableFeed {
 
   /** Adds some or all of a change stream's initial rows from its database, as of the position `watermark`. */
   load(
-    { rows, watermark }: { readonly rows: readonly RowChange[]; readonly watermark: Watermark },
+    {
+      rows: stored,
+      watermark,
+    }: { readonly rows: readonly RowChange[]; readonly watermark: Watermark },
     stream: StreamNumber,
   ): void {
     const { table, beat } = this.#options;
     const position = this.#at(stream);
     beat.enter("load");
     const { gate } = position;
+    const rows = resolveRows(stored, this.#options.defaults);
     const admitted = gate.isActive ? rows.flatMap((row) => gate.admitFirst(row) ?? []) : rows;
     table.apply({ kind: "rows", rows: admitted, watermark }, stream);
     beat.advanceStartup();
@@ -219,11 +227,10 @@ export class TableFeed {
     } else {
       position.watermark = event.watermark;
     }
-    const isAdmitted = event.kind !== "rows" || (!gate.isActive && table.denied.size === 0);
-    const admitted = isAdmitted
-      ? event
-      : { ...event, rows: event.rows.flatMap((row) => gate.admit(row) ?? []) };
-    table.apply(admitted, stream);
+    table.apply(
+      event.kind === "rows" ? { ...event, rows: this.#admit(event.rows, gate) } : event,
+      stream,
+    );
     if (!position.hasCaughtUp) beat.advanceStartup();
     position.hasCaughtUp ||= event.kind === "caughtUp";
     if (event.kind === "caughtUp") gate.caughtUp();
@@ -232,6 +239,13 @@ export class TableFeed {
     this.#report();
     beat.done();
     beat.enter("steady");
+  }
+
+  #admit(stored: readonly RowChange[], gate: QuarantineGate): readonly RowChange[] {
+    const { table, defaults } = this.#options;
+    const rows = resolveRows(stored, defaults);
+    const isAdmitted = !gate.isActive && table.denied.size === 0;
+    return isAdmitted ? rows : rows.flatMap((row) => gate.admit(row) ?? []);
   }
 
   #at(stream: StreamNumber): Position {

@@ -3,6 +3,7 @@
  * wrote each of its columns (docs/internals/decisions/0040-owner-rule.md). All its inputs are
  * replicated, so the result does not depend on the order in which changes arrived.
  */
+import { ACCESS_PREFIX } from "#model/rows/access-versions.ts";
 import { FOREIGN_VALUE } from "#model/rows/foreign-value.ts";
 import type { ActorId, RowChange } from "../../types.ts";
 import { isProtected, protect } from "#model/settings/protected-settings.ts";
@@ -75,8 +76,8 @@ export function isRoutedKey({ table, key }: Pick<RowChange, "table" | "key">): b
 }
 
 /**
- * Whether any member may write a row, which is true for grants, suspensions, the records of approvals and access rules,
- * and the machines of restricted hosts. The routing table checks those machines against their grants instead.
+ * Whether any member may write a row, which is true for grants, suspensions, versions and records of access
+ * rules, approvals, and the machines of restricted hosts. The routing table checks those machines against their grants instead.
  */
 export function hasNoSingleWriter({
   table,
@@ -84,7 +85,8 @@ export function hasNoSingleWriter({
   row,
 }: Pick<RowChange, "table" | "key" | "row">): boolean {
   const id = String(key[0]);
-  if (table === "apps" && isSuspension(idToGuard(id))) return true;
+  if (table === "apps" && (id.startsWith(ACCESS_PREFIX) || isSuspension(idToGuard(id))))
+    return true;
   if (table === "apps")
     return grantKeyOf(id) !== null || id.startsWith(APPROVAL_PREFIX) || isRuleRow(idToGuard(id));
   const host = table === "machines" || MACHINE_PARTS.includes(table) ? restrictedHostOf(id) : null;

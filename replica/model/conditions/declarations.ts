@@ -170,8 +170,16 @@ const DECLARATIONS = {
     severity: "error",
     label: "CLOSED",
     kind: "setting",
-    meaning: "A concurrent write has dropped an app's access rule, so edges deny its requests",
+    meaning: "Concurrent writes disagree about an app's access rules, so edges deny its requests",
     remedy: "Publish the app again on the host that owns it, with the rule or without it",
+    subject: "app",
+  },
+  "access-rule-overruled": {
+    severity: "warning",
+    label: "MERGED",
+    kind: "setting",
+    meaning: "Edges apply a concurrent write's access rules instead of those in an app's row",
+    remedy: "Check the app with `patina apps show`, and publish it again",
     subject: "app",
   },
   "access-rule-removed": {

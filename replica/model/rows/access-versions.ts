@@ -54,7 +54,7 @@ export function appOfVersionRow(rowId: string): string | null {
   return appId !== "" && isVersionId(id) && rest.length === 0 ? appId : null;
 }
 
-export function isVersionId(id: unknown): id is string {
+export function isVersionId(id: unknown): boolean {
   return typeof id === "string" && /^\d{1,15}\.[\w-]+\.[\w-]+$/.test(id);
 }
 

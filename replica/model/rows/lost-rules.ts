@@ -2,18 +2,6 @@
 import type { Logger } from "#base/logger.ts";
 import { missingRules } from "./route-guards.ts";
 
-/** An access rule that an app lacks, although no writer is known to have removed it. */
-export interface LostRule {
-  readonly app: string;
-  readonly rule: string;
-  /** The host that owns the app, or "" if the app has no row. */
-  readonly owner: string;
-  /** Whether guards deny the app's requests. */
-  readonly isClosed: boolean;
-  /** Whether this host has added the rule. */
-  readonly isLocal: boolean;
-}
-
 /** A change that has weakened an app's protection. */
 export interface RuleLoss {
   readonly app: string;

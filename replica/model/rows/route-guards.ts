@@ -12,8 +12,8 @@
  * With a shared row, removing one rule would unguard the others on an edge that is catching up. For the same
  * reason, the guard of a machine's later address ends in `RULE@SERVICE`.
  *
- * Two IDs that no machine can have stand for the app itself. `replica/store/write/rule-records.ts` explains
- * those rows. Patina 0.7 takes them for a machine's guards, so it keeps them in their region and removes them.
+ * Two IDs that no machine can have stand for the app itself. Patina 0.8 has stored the record of each rule under
+ * `@added`, which is also a guard, and notes under `@removed`. This release only reads and deletes them.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { protect, rulesOfColumn } from "../settings/protected-settings.ts";
@@ -30,12 +30,12 @@ export interface Guard {
 }
 
 export const GUARD_PREFIX = `${LONG_ROW_PREFIX}@guard/`;
-/** Returns the ID of the record that an app has gained a rule, or of the note that it may have lost the rule. */
-export function ruleRowId(appId: string, state: "added" | "removed", rule: string): string {
-  return guardToId({ appId, kind: "machines", id: `@${state}` }, rule);
+/** Returns the ID of the record that Patina 0.8 has written for a rule. */
+export function ruleRecordId(appId: string, rule: string): string {
+  return guardToId({ appId, kind: "machines", id: "@added" }, rule);
 }
 
-/** Matches the IDs that `ruleRowId` returns. */
+/** Matches the IDs of records and notes. */
 export const RULE_ROWS_GLOB = `${GUARD_PREFIX}*/machines/@*`;
 
 /** Returns whether a guard's row is a rule's record or note. These rows have no owner. */

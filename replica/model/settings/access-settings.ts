@@ -31,12 +31,18 @@ export function accessSettingsOf(column: string | null | undefined): string {
   return JSON.stringify(protect(Object.fromEntries(sorted), rules.toSorted()));
 }
 
-/** Returns `column` with the access settings of `source` instead of its own. */
-export function withAccessSettings(column: string | null, source: string): string {
+/** Returns `column` with the access settings of `source` instead of its own. `order` has the names of all settings. */
+export function withAccessSettings(
+  column: string | null,
+  source: string,
+  order: readonly string[],
+): string {
   const { others, otherRules } = split(column || EMPTY_SETTINGS);
   const { access, rules } = split(source);
-  const settings = Object.fromEntries([...others, ...access]);
-  return JSON.stringify(protect(settings, [...otherRules, ...rules].toSorted()));
+  const entries = [...others, ...access].toSorted(
+    ([one], [other]) => order.indexOf(one) - order.indexOf(other),
+  );
+  return JSON.stringify(protect(Object.fromEntries(entries), [...otherRules, ...rules].toSorted()));
 }
 
 /** Returns the names of the access settings in a column, including the rules that only a marker names. */

@@ -19,11 +19,12 @@ import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
 
 /**
  * The kind of writer that has set an app's column, or has deleted its row.
- * - `versioned`: a writer of versions. This is also assumed if a restore or a repair has republished the write.
+ * - `versioned`: a writer of versions.
+ * - `republished`: unknown, because a new replica ID or a repair has replaced the write's timestamp.
  * - `api`: the object API of Patina 0.8.
  * - `sql`: Corrosion, or any other write of an older release.
  */
-export type ColumnWriter = "versioned" | "api" | "sql";
+export type ColumnWriter = "versioned" | "republished" | "api" | "sql";
 
 export interface AppRows {
   readonly hasRow: boolean;
@@ -67,7 +68,9 @@ export class AccessHistory {
       (one): one is Survivor => one.settings !== null && (hasRow || !isDeletion(one.column)),
     );
     // Only the API guards a deleted app, so the versions must outlast a deletion by SQL.
-    const isUnversioned = hasRow ? writer !== "versioned" : writer === "api" && isDeletion(clock);
+    const isUnversioned = hasRow
+      ? this.#isColumnUnversioned()
+      : writer === "api" && isDeletion(clock);
     const lead = Math.min(...live.map((one) => compareClocks(clock, one.column)));
     this.isOverridden = isUnversioned && live.length > 0 && lead > 0;
     const counting = this.isOverridden ? [] : live;
@@ -81,6 +84,17 @@ export class AccessHistory {
       : null;
     this.survivors =
       this.unversioned !== null && counting.length > 0 ? [this.unversioned, ...counting] : counting;
+  }
+
+  /** A writer of versions leaves the digest of any access settings in an ID, but a public app needs no version. */
+  #isColumnUnversioned(): boolean {
+    const { writer } = this.rows;
+    if (writer !== "republished") return writer !== "versioned";
+    const digest = digestOf(this.access);
+    return (
+      this.access !== EMPTY_SETTINGS &&
+      !this.#known.values().some((id) => digestOfVersion(id) === digest)
+    );
   }
 
   /** Null if the app is settled, which means that its column applies. */

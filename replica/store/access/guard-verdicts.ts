@@ -38,7 +38,8 @@ export function isGuardAnswered(
   return Boolean(record) && writer === "sql" && compareClocks(clock, parseClock(record ?? "")) > 0;
 }
 
-function parseClock(text: string): number[] {
+/** Parses the clock in the `name` of a guard or of a record. */
+export function parseClock(text: string): number[] {
   return text.split(".").map(Number);
 }
 

@@ -4,6 +4,8 @@
  * valid across restarts.
  */
 import type Database from "better-sqlite3";
+import type { AccessReader } from "../access/access-reader.ts";
+import { AccessRows, openAccessReader } from "../access/access-rows.ts";
 import type { StreamPage } from "../../core/change-stream/stream-publisher.ts";
 import type { RowChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "../crsqlite/crr-tables.ts";
@@ -24,6 +26,8 @@ export class RowReader {
   readonly #ledger: Ledger;
   /** Null if row ownership is not enforced. */
   readonly #owners: RowOwners | null;
+  /** Null if the database's apps have no versions. */
+  readonly #access: AccessReader | null;
   readonly #tables = new Map<string, TableReader>();
   readonly #names: readonly string[];
 
@@ -35,6 +39,7 @@ export class RowReader {
   }) {
     this.#owners = context.owners ?? null;
     this.#ledger = context.ledger;
+    this.#access = openAccessReader(context.database, context.tables);
     for (const table of context.tables.values()) {
       this.#tables.set(
         table.changeName,
@@ -63,9 +68,12 @@ export class RowReader {
       (left, right) => left.local - right.local || left.reader.index - right.reader.index,
     );
     const rows = changed.map(({ reader, row, local }) => this.#toChange(reader, row, local));
-    if (this.#owners === null) return rows;
-    const dependents = this.#owners.dependents(span);
+    const hasApps = rows.some(({ table }) => table === "apps");
+    if (this.#owners === null && !hasApps) return rows;
+    const dependents = this.#owners === null ? [] : this.#owners.dependents(span);
     if (dependents === null) return null;
+    const access = this.#access && new AccessRows(this.#access);
+    for (const key of access?.dependents(rows) ?? []) dependents.push({ table: "apps", key });
     const seen = new Set(
       changed.map(({ reader, row }) => `${reader.table.changeName} ${row[0] as bigint}`),
     );
@@ -76,7 +84,7 @@ export class RowReader {
       const row = reader.row(key);
       rows.push(this.#toChange(reader, row, row.at(-1) as bigint | null));
     }
-    return this.#owners.checkOwnership(rows);
+    return this.#forRouting(rows, access);
   }
 
   /**
@@ -92,13 +100,18 @@ export class RowReader {
       if (reader.isPresent(row))
         stored.push(this.#toChange(reader, row, row.at(-1) as bigint | null));
     }
-    const rows = this.#owners?.checkOwnership(stored) ?? stored;
+    const rows = this.#forRouting(stored, this.#access && new AccessRows(this.#access));
     const last = found.at(-1);
     if (last !== undefined && found.length === limit) {
       return { rows, next: { table, key: last[0] as bigint } };
     }
     const following = this.#names[this.#names.indexOf(table) + 1];
     return { rows, next: following === undefined ? null : { table: following, key: 0n } };
+  }
+
+  #forRouting(stored: RowChange[], access: AccessRows | null): RowChange[] {
+    const rows = this.#owners?.checkOwnership(stored) ?? stored;
+    return access?.prepare(rows) ?? rows;
   }
 
   #toChange(

@@ -5,6 +5,7 @@
  * protected app public, or be ignored under the owner rule.
  */
 import type Database from "better-sqlite3";
+import { ACCESS_PREFIX } from "#model/rows/access-versions.ts";
 import { parseAppRowId } from "#model/rows/app-rows.ts";
 import { isRuleRow } from "#model/rows/route-guards.ts";
 import { MACHINE_PARTS } from "../../core/change-stream/owner-rule.ts";
@@ -131,10 +132,8 @@ function insert(context: RepublishContext, row: SavedRow): string | null {
   if (appId !== null) {
     const kind = row.table as "hostnames" | "machines";
     guards.routeWritten({ kind, id, appId }, writer, { isNew: false });
-  } else if (row.table === "apps" && id === row.subject) {
-    const { settings = null } = row.values;
-    if (guards.wasDeleted(id)) guards.appRemoved(id, settings, writer);
-    guards.appWritten(id, { before: null, after: settings }, writer);
+  } else if (row.table === "apps" && id === row.subject && guards.wasDeleted(id)) {
+    guards.appReinserted(id, writer);
   }
   return null;
 }
@@ -151,9 +150,12 @@ function appIdOf({ table, values }: SavedRow): string | null {
   return isRoute && typeof values["app_id"] === "string" ? values["app_id"] : null;
 }
 
-/** Guards are not inserted, because `insert` derives them from the app's current rules. */
+/** `insert` derives guards from the app's current rules, and an old version would compete with those. */
 function isGuard(row: SavedRow): boolean {
-  return row.table === "apps" && parseAppRowId(idOf(row)).kind === "guard";
+  return (
+    row.table === "apps" &&
+    (idOf(row).startsWith(ACCESS_PREFIX) || parseAppRowId(idOf(row)).kind === "guard")
+  );
 }
 
 function idOf({ key }: SavedRow): string {

@@ -11,7 +11,7 @@ import { parseAppRowId } from "#model/rows/app-rows.ts";
 import type { RowName } from "../../core/collection/storage.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { storeError } from "../errors.ts";
-import { markAppWrite } from "../write/app-clocks.ts";
+import { markVersioned } from "../access/write-marks.ts";
 import type { ObjectWriter } from "../write/object-rows.ts";
 import type { ObjectStore, SettingsSwap, StoredObject } from "../write/objects.ts";
 import type { ObjectAction, WriteConditions } from "../write/write-conditions.ts";
@@ -134,8 +134,13 @@ export class EarlyObjects {
 
   /** Writes an object again, inside the caller's transaction. Throws like the original write. */
   repeat({ write, saved }: OverwrittenObject, base: Pick<ObjectWriter, "nodeId" | "nowMs">): void {
-    // The original write has already removed the access rules that its author could see.
-    const writer = { ...write.conditions, ...base, seenRules: [] };
+    // The original write has already replaced the versions that its author could see.
+    const isOfAdmin =
+      write.kind === "patch"
+        ? write.isOfCustomer !== true && write.access?.mode !== "keep"
+        : write.conditions?.access === undefined;
+    const access = { mode: isOfAdmin ? "repeat" : "keep" } as const;
+    const writer = { ...write.conditions, ...base, access };
     const objects = this.#objects();
     if (write.kind === "cordon") return void objects.act(write, writer);
     if (write.kind === "patch") return repeatPatch(objects, write, writer);
@@ -183,14 +188,16 @@ export function earlyWriteOf(
   // The API drains a host only when it has the cluster's rows.
   if (action.kind === "drainHost") return null;
   if (action.kind === "cordon") return { ...action, conditions };
-  if (action.kind === "takeOver") return { kind: action.objectKind, id: action.id, conditions };
+  if (action.kind === "takeOver") {
+    const access = { mode: "keep" } as const;
+    return { kind: action.objectKind, id: action.id, conditions: { ...conditions, access } };
+  }
   return { kind: "blockList", id: "", changes: [action.change], conditions };
 }
 
 /** Returns the timestamp for the transaction of an object's write. */
 export function timestampOf(write: EarlyObjectWrite | null, ts: bigint): bigint {
-  if (write?.kind === "patch") return markAppWrite(ts, write.hasBlockingRoutes);
-  return write?.kind === "apps" ? markAppWrite(ts, write.conditions?.hasBlockingRoutes) : ts;
+  return write?.kind === "apps" || write?.kind === "patch" ? markVersioned(ts) : ts;
 }
 
 /** Returns whether the cluster's copy of a row replaces that of a formerly standalone edge. */
@@ -224,7 +231,7 @@ function repeatPatch(
   const after = rebaseSettings(patch, before);
   if (!after.ok)
     throw storeError("STORE_CHANGED", `the cluster has another value of ${after.error}`);
-  objects.patchApp(patch.id, { before, after: after.value }, writer);
+  objects.patchApp(patch.id, { before, after: after.value, access: writer.access }, writer);
 }
 
 /** Returns the early writes that a change to a row can overwrite. */

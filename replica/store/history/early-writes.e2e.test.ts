@@ -12,6 +12,10 @@ import { writeHistory } from "./history-state.ts";
 
 const LATER = TS + (10n << 32n);
 const COPY_START = LATER + (1_000n << 32n);
+const KEEPS_RULE = {
+  app: "shop",
+  unsettled: { survivors: [{ settings: expect.stringContaining("ip_allow") as string }] },
+};
 const PROTECTED = JSON.stringify(protect({ ip_allow: ["192.0.2.0/24"] }, ["ip_allow"]));
 
 let folder: StoreFolder;
@@ -140,10 +144,10 @@ test("a repeated write does not remove an access rule that the wiped host had ne
   wiped.putObject("apps", { id: "shop", name: "", settings: "{}" }, TS);
   meet(wiped);
   peer.actOnObject({ kind: "sweepGuards" }, TS);
-  expect(peer.readLostRules()).toMatchObject([{ app: "shop", isClosed: true }]);
+  expect(peer.objects.sweep.contestedApps()).toMatchObject([KEEPS_RULE]);
 });
 
-test("the cluster reports an access rule that a former standalone edge has lost to its public app", () => {
+test("the cluster reports an access rule that a former standalone edge has for its public app", () => {
   peer.putObject("apps", { id: "shop", name: "", settings: "{}" }, TS);
   const lone = open("lone", "lone");
   lone.early.start(true);
@@ -156,7 +160,24 @@ test("the cluster reports an access rule that a former standalone edge has lost 
   joined.actOnObject({ kind: "sweepGuards" }, TS);
   syncFrom(peer, joined);
   peer.actOnObject({ kind: "sweepGuards" }, TS);
-  expect(peer.readLostRules()).toMatchObject([{ app: "shop", isClosed: true }]);
+  expect(peer.objects.sweep.contestedApps()).toMatchObject([KEEPS_RULE]);
+});
+
+test("a former standalone edge's rejected allow list does not compete with the cluster's", () => {
+  const settings = JSON.stringify({
+    required_regions: ["needs:ip_allow"],
+    ip_allow: ["192.0.2.0/24"],
+  });
+  peer.putObject("apps", { id: "shop", name: "", settings }, TS);
+  const lone = open("lone", "lone");
+  lone.early.start(true);
+  lone.putObject("apps", { id: "shop", name: "", settings: PROTECTED }, TS);
+  lone.close();
+  const joined = open("lone", "lone");
+  joined.early.start(false);
+  expect(meet(joined)).toEqual(['apps "shop"']);
+  expect(peer.objects.get("apps", "shop")).toMatchObject({ settings });
+  expect(peer.objects.get("apps", "shop")).not.toHaveProperty("unsettled");
 });
 
 test("a wiped host's additions to the block list keep the cluster's entries", () => {

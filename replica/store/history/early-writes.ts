@@ -9,6 +9,7 @@
  * used if another peer then reveals the copy, or sends further versions of its former ID.
  */
 import { errorText } from "#base/errors.ts";
+import { markVersioned } from "../access/write-marks.ts";
 import { describeRow } from "../../core/collection/audit.ts";
 import { REPUBLISHED_TS_MARK } from "../../core/collection/repair-rules.ts";
 import type { RowName, TimedVersion } from "../../core/collection/storage.ts";
@@ -62,8 +63,8 @@ export class EarlyWrites {
   #wasStandalone = false;
   /** Null unless the database has started empty, and none of its versions has been sent. */
   #blind: BlindRows | null = null;
-  /** The rejected machine whose remaining rows the next step deletes. */
-  #rejectedMachine: string | null = null;
+  /** The rejected machine or app whose remaining rows the next step deletes. */
+  #rejected: Pick<EarlyObjectWrite, "kind" | "id"> | null = null;
 
   constructor(context: WriteContext) {
     this.#context = context;
@@ -247,12 +248,16 @@ export class EarlyWrites {
   #repeatNext(ts: bigint): RepeatStep | null {
     if (this.#journal === null || this.#phase === "recording") return null;
     const { objects, rows } = this.#journal;
-    const { write, transact, nodeId, clocks } = this.#context;
-    const machineId = this.#rejectedMachine;
+    const { write, transact, nodeId, clocks, parts } = this.#context;
+    const rejected = this.#rejected;
     const blind = this.#blind;
-    if (machineId !== null && blind !== null) {
-      const commit = write(ts, () => blind.deleteParts(machineId));
-      this.#rejectedMachine = null;
+    if (rejected !== null && blind !== null) {
+      const commit = write(ts, () =>
+        rejected.kind === "apps"
+          ? parts().objects.access.withdraw(rejected.id)
+          : blind.deleteParts(rejected.id),
+      );
+      this.#rejected = null;
       return { commit, rejected: null, isDone: false };
     }
     const object = objects.next();
@@ -266,7 +271,7 @@ export class EarlyWrites {
       const step = attempt(name, () => write(timestampOf(object.write, ts), repeat), settle);
       if (step.rejected === null) return step;
       objects.remove(object.write);
-      if (object.write.kind === "machines") this.#rejectedMachine = object.write.id;
+      if (["machines", "apps"].includes(object.write.kind)) this.#rejected = object.write;
       return step;
     }
     const row = rows.next();
@@ -295,7 +300,8 @@ export class EarlyWrites {
       return null;
     }
     const [found] = ledger.versionsIn(reused.actorId, { start: next.version, end: next.version });
-    const commit = rewrite(ts, (local) => {
+    // An app's column must not pass for an edit by a writer without versions.
+    const commit = rewrite(markVersioned(ts), (local) => {
       for (const clock of clockTables(database)) {
         const sql = `UPDATE ${quoteName(clock)} SET site_id = 0, db_version = ? WHERE db_version = ?`;
         database.prepare(sql).run(BigInt(local), BigInt(found?.local ?? -1));

@@ -242,7 +242,9 @@ test("a snapshot keeps the proof that the winning write of an app has never seen
   syncFrom(peer, other);
   const host = await join(startHost());
   expect(host.actOnObject({ kind: "sweepGuards" }, TS).commit).toBeNull();
-  expect(host.readLostRules()).toMatchObject([{ app: "shop", isClosed: true }]);
+  expect(host.objects.get("apps", "shop")?.unsettled?.survivors).toMatchObject([
+    { settings: expect.stringContaining("ip_allow") as string },
+  ]);
 });
 
 test("a host with a newer schema merges the changes that the source has deferred", async () => {

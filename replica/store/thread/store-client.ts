@@ -303,8 +303,11 @@ export class StoreClient implements ChangeStore {
   /** Returns the sources and DNS names of this node's objects. */
   readonly readOrigins = this.#method("readOrigins");
 
-  /** Returns the access rules that apps have lost. */
-  readonly readLostRules = this.#method("readLostRules");
+  /** Returns the rows against which a writer checks an app's access settings. */
+  readonly readAccess = this.#method("readAccess");
+
+  /** See `AccessSweep.contestedApps`. */
+  readonly readContestedApps = this.#method("readContestedApps");
 
   readonly saveOrigin = this.#method("saveOrigin");
 

@@ -115,7 +115,10 @@ export const STORE_OPERATIONS = {
   select: method("read", "select"),
   readShapes: method("read", "readShapes"),
   readOrigins: method("read", "readOrigins"),
-  readLostRules: method("read", "readLostRules"),
+  readAccess: operation("read", ({ store }, appId: string) =>
+    store.objects.access.read(appId, store.nodeId),
+  ),
+  readContestedApps: operation("read", ({ store }) => store.objects.sweep.contestedApps()),
   loadMembers: method("read", "loadMembers"),
   checkBookkeeping: method("read", "checkBookkeeping"),
   checkRows: method("read", "checkRows"),

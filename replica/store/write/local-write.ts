@@ -12,6 +12,8 @@
 import type Database from "better-sqlite3";
 import { setNewest } from "#base/bounded-map.ts";
 import { assert } from "#base/errors.ts";
+import type { SqlAccessWrites } from "../access/sql-access-writes.ts";
+import { markVersioned } from "../access/write-marks.ts";
 import type { CompletenessState } from "../../core/recovery/completeness.ts";
 import { chunkVersion } from "../../core/wire/chunker.ts";
 import type { LocalCommit, SqlValue, Statement, TransactionResult } from "../../types.ts";
@@ -49,6 +51,8 @@ export interface WriterContext {
   readonly hooks: ApplyHooks;
   /** Null if row ownership is not enforced. */
   readonly ownerTriggers: OwnerTriggers | null;
+  /** Null if the database's apps have no versions. */
+  readonly sqlAccess: SqlAccessWrites | null;
   /** Whether to use the shortcuts in `../crsqlite/new-rows.ts` and `../crsqlite/updated-rows.ts`. */
   readonly isDirect: boolean;
   /** Monotonic milliseconds. */
@@ -103,7 +107,7 @@ export class LocalWriter {
     timeoutMs = 0,
     state: CompletenessState = "complete",
   ): TransactionResult {
-    const { nowMs, limit, ownerTriggers, rows } = this.#context;
+    const { nowMs, limit, ownerTriggers, sqlAccess, rows } = this.#context;
     const startedMs = nowMs();
     const results: { rowsAffected: number; timeMs: number }[] = [];
     const isCatchingUp = state === "incomplete" || state === "unconfirmed";
@@ -130,16 +134,19 @@ export class LocalWriter {
       }
     };
     const writeRows = (local: number): VersionRows => {
-      if (ownerTriggers === null) work();
-      else ownerTriggers.enforce(work);
-      const written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
+      const enforced = ownerTriggers === null ? work : () => ownerTriggers.enforce(work);
+      if (sqlAccess === null) enforced();
+      else sqlAccess.track(enforced);
+      let written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
+      if (sqlAccess?.finish() === true) written = this.#changesOf(local);
       assertMergeable(written);
       const kinds = statements.map(({ sql }) => this.#prepared.get(sql)?.kind ?? "update");
       const isUpsert = kinds.includes("upsert") && !kinds.includes("update");
       if (written.changes.length > 0) this.#context.onSqlVersion(local, isUpsert);
       return written;
     };
-    const commit = this.#write(ts, (local) =>
+    const timestamp = (): bigint => (sqlAccess?.hasApps === true ? markVersioned(ts) : ts);
+    const commit = this.#write(timestamp, (local) =>
       isCatchingUp ? this.#context.protectRepeats(local, () => writeRows(local)) : writeRows(local),
     );
     return { results, timeMs: nowMs() - startedMs, commit };
@@ -227,7 +234,7 @@ export class LocalWriter {
    * Runs `work` in a transaction, or in a savepoint if a batch is open. `work` receives the write's
    * local `db_version` and returns the changes that it made.
    */
-  #write(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
+  #write(ts: Timestamp, work: (local: number) => VersionRows): LocalCommit | null {
     const { copyReason, needsVersionRecovery } = this.#context.ledger;
     if (copyReason !== null) throw storeError("STORE_COPY", copyReason);
     if (needsVersionRecovery) throw recoveryPendingError();
@@ -249,7 +256,7 @@ export class LocalWriter {
     }
   }
 
-  #writeInBatch(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
+  #writeInBatch(ts: Timestamp, work: (local: number) => VersionRows): LocalCommit | null {
     const { database, hooks } = this.#context;
     const statements = this.#statements;
     let isRevertible = false;
@@ -325,11 +332,16 @@ export class LocalWriter {
     return this.#record(local, ts, this.#context.rows.read(local, OWN_ORDINAL));
   }
 
-  #record(local: number, ts: bigint, { changes, lastSeq }: VersionRows): LocalCommit | null {
+  #record(
+    local: number,
+    timestamp: Timestamp,
+    { changes, lastSeq }: VersionRows,
+  ): LocalCommit | null {
     const { ledger } = this.#context;
     if (changes.length === 0) return null;
     if (ledger.needsVersionRecovery) throw recoveryPendingError();
     const { actorId } = ledger;
+    const ts = typeof timestamp === "bigint" ? timestamp : timestamp();
     const version = ledger.bookkeeping.head(actorId) + 1;
     ledger.recordVersion({ local, actorId, version, lastSeq, ts }, changes);
     ledger.bookkeeping.recordComplete(actorId, { start: version, end: version });
@@ -419,6 +431,9 @@ export class LocalWriter {
     return prepared;
   }
 }
+
+/** A function is called after the write has run. */
+type Timestamp = bigint | (() => bigint);
 
 interface Prepared {
   readonly prepared: Database.Statement;

@@ -73,11 +73,10 @@ export class ObjectWrites {
     if (action.kind !== "sweepGuards") {
       return this.#write(ts, earlyWriteOf(action, conditions), () => objects.act(action, writer));
     }
-    const { guards } = objects;
-    const existed = tables.has("apps") && guards.hasAny();
-    const obsolete = existed ? guards.findObsolete(writer) : [];
-    const remove = (): void => guards.removeObsolete(obsolete, writer);
-    const commit = obsolete.length === 0 ? null : this.#context.write(ts, remove);
+    const { sweep } = objects;
+    const existed = tables.has("apps") && sweep.hasRows();
+    const obsolete = existed ? sweep.findObsolete(writer) : null;
+    const commit = obsolete && this.#context.write(ts, () => sweep.remove(obsolete, writer));
     return { commit, existed };
   }
 

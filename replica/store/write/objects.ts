@@ -29,8 +29,10 @@ import { LONG_ROW_PREFIX } from "#model/settings/long-settings.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#model/rows/machine-version.ts";
 import { joinVia } from "#model/rows/service-via.ts";
-import { BLOCKING_ROUTES, guardedRulesOf } from "#model/rows/route-guards.ts";
-import type { AppClocks } from "./app-clocks.ts";
+import type { UnsettledAccess } from "#model/rows/access-versions.ts";
+import type { AccessReader } from "../access/access-reader.ts";
+import { AccessSweep } from "../access/access-sweep.ts";
+import { AccessWrites } from "../access/access-writes.ts";
 import { Cordons } from "./cordons.ts";
 import { recordDeletion, resendDeletion } from "./deletion-records.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
@@ -86,13 +88,11 @@ export interface AppDocument {
 }
 
 /** A compare-and-swap of the column `apps.settings`. */
-export interface SettingsSwap extends Pick<WriteConditions, "hasBlockingRoutes"> {
+export interface SettingsSwap extends Pick<WriteConditions, "access"> {
   readonly before: string | null;
   readonly after: string | null;
   /** See `WriteConditions.ofCustomer`. */
   readonly isOfCustomer?: boolean;
-  /** The settings that the operator has reset by name, which `before` may lack. */
-  readonly unset?: readonly string[];
 }
 
 export type SwapResult = "written" | "stale" | "missing";
@@ -167,6 +167,8 @@ export type StoredObject<Kind extends ObjectKind = ObjectKind> = DocumentByKind[
   readonly updatedAtMs: number;
   /** When a machine was cordoned (closed to new requests). Absent if it is not. */
   readonly cordonedAtMs?: number;
+  /** Set for an app whose versions compete with `settings`. The API's backend resolves and removes it. */
+  readonly unsettled?: UnsettledAccess;
 };
 
 export interface ListRequest {
@@ -189,6 +191,8 @@ export interface ListRequest {
 /** Reads and writes objects. Writes must run inside the caller's transaction. */
 export class ObjectStore {
   readonly guards: GuardRows;
+  readonly access: AccessWrites;
+  readonly sweep: AccessSweep;
   readonly #rows: ObjectRows;
   readonly #cordons: Cordons;
   readonly #definitions: CheckDefinitions;
@@ -199,13 +203,15 @@ export class ObjectStore {
     database: Database.Database,
     definitions: CheckDefinitions,
     owners: RowOwners | null,
-    clocks: AppClocks,
+    reader: AccessReader,
   ) {
     this.#owners = owners;
     this.#rows = new ObjectRows(database, owners);
     this.#cordons = new Cordons(this.#rows);
     this.#definitions = definitions;
-    this.guards = new GuardRows(this.#rows, clocks);
+    this.guards = new GuardRows(this.#rows, reader);
+    this.access = new AccessWrites(reader, this.#rows, this.guards);
+    this.sweep = new AccessSweep(this.#rows, this.guards, this.access);
   }
 
   /**
@@ -240,7 +246,7 @@ export class ObjectStore {
    */
   patchApp(
     id: string,
-    { before, after, isOfCustomer, unset = [], hasBlockingRoutes }: SettingsSwap,
+    { before, after, isOfCustomer, access }: SettingsSwap,
     writer: ObjectWriter,
   ): SwapResult {
     if (isOfCustomer === true) this.#assertNotDeleted(id);
@@ -256,10 +262,9 @@ export class ObjectStore {
       );
     }
     const app: AppDocument = this.get("apps", id) ?? { id, name: "" };
-    if ((app.settings ?? null) !== before) return "stale";
-    const named = unset.includes("routes") ? [...unset, BLOCKING_ROUTES] : unset;
-    const seenRules = hasRow ? [...guardedRulesOf(before), ...named] : undefined;
-    this.put("apps", { ...app, settings: after }, { ...writer, seenRules, hasBlockingRoutes });
+    const isStale = access !== undefined && !this.access.isCurrent(id, access);
+    if (isStale || (app.settings ?? null) !== before) return "stale";
+    this.put("apps", { ...app, settings: after }, { ...writer, access });
     return "written";
   }
 
@@ -281,7 +286,7 @@ export class ObjectStore {
       const hint = "publish the complete object with PUT and ?take_over=true";
       throw storeError("STORE_OWNER", `${kind} ${id}: ${verdict.refusal}; ${hint}`);
     }
-    this.put(kind, stored, { ...writer, seenRules: [] });
+    this.put(kind, stored, { ...writer, access: { mode: "keep" } });
     return true;
   }
 
@@ -320,11 +325,13 @@ export class ObjectStore {
     if (deletion !== undefined) recordDeletion(this.#rows, id, deletion.id, writer);
     if (present === null) return true;
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
-    if (kind === "apps") this.guards.appDeleted(id, this.#settingsOf(id), writer);
-    else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
+    const history = kind === "apps" ? this.access.begin(id, writer) : null;
+    if (kind === "hostnames" || kind === "machines")
+      this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
     if (kind === "hostnames") this.#putTls(id, null, writer);
     this.#rows.delete(kind, [id]);
     if (longId !== "") this.#rows.delete("apps", [longId]);
+    if (history !== null) this.access.appDeleted(id, history, writer);
     if (kind === "machines") {
       this.#rows.prepare("DELETE FROM patina_services WHERE machine_id = ?").run(id);
       this.#rows.prepare("DELETE FROM patina_checks WHERE machine_id = ?").run(id);
@@ -392,11 +399,8 @@ export class ObjectStore {
 
   /** Orders the writes so that the app's own row never names a row that does not exist. */
   #putApp(id: string, row: RowWrite): void {
-    const column = this.#settingsOf(id);
-    const before = longRowOfApp(id, column);
-    // A customer may not be allowed to remove a rule that a merge has dropped.
-    const { ofCustomer, seenRules: known = ofCustomer && guardedRulesOf(column) } = row.writer;
-    const seenRules = known && this.guards.releaseRemoved(id, known);
+    const history = this.access.begin(id, row.writer);
+    const before = longRowOfApp(id, this.#settingsOf(id));
     const settings = row.values["settings"] as string | null;
     const { own, longId } = splitSettings(id, settings, before);
     const values = { node_id: row.values["node_id"] ?? "", settings };
@@ -404,11 +408,10 @@ export class ObjectStore {
     const result = this.#rows.put({ ...row, values: { ...row.values, settings: own } });
     if (result !== "unchanged" || ofLong !== "unchanged") resendDeletion(this.#rows, id);
     if (before !== "" && longId === "") this.#rows.delete("apps", [before]);
-    this.guards.appWritten(id, { before: column, after: own }, { ...row.writer, seenRules });
-    // Inserting a row again clears it on every edge. Sync then omits the new settings if a later
-    // transaction has overwritten them, so this transaction can have the effect of a deletion.
+    if (history === null) return;
+    this.access.appWritten(id, history, row.writer);
     if (result === "replaced" || (result === "inserted" && this.guards.wasDeleted(id)))
-      this.guards.appRemoved(id, own, row.writer);
+      this.guards.appReinserted(id, row.writer);
   }
 
   /** Writes the row of a hostname or machine, with its guard. */
@@ -548,6 +551,8 @@ export class ObjectStore {
     }
     const longId = kind === "apps" ? longRowOfApp(String(row[key]), row["settings"]) : "";
     if (longId !== "") object["settings"] = this.#settingsOf(longId) ?? row["settings"];
+    const unsettled = kind === "apps" ? this.access.findUnsettled(String(row[key])) : null;
+    if (unsettled !== null) object["unsettled"] = unsettled;
     if (kind === "hostnames") {
       const tls = readTlsMode((sql) => this.#rows.prepare(sql), String(row[key]), row["app_id"]);
       if (tls !== undefined) object["tls"] = tls;

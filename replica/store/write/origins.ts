@@ -49,8 +49,6 @@ export interface Claim {
   readonly isDraining?: true | undefined;
   /** For an app or the record of a site, the digests of the parts of the access rules in this host's copy. */
   readonly accessEntries?: readonly string[] | undefined;
-  /** For an app, the access rules of the published document, which the next one can remove. */
-  readonly rules?: readonly string[] | undefined;
 }
 
 export interface NamedService {

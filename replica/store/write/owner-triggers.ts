@@ -6,6 +6,7 @@
  * changes from other replicas are always merged.
  */
 import type Database from "better-sqlite3";
+import { ACCESS_PREFIX } from "#model/rows/access-versions.ts";
 import { APPROVAL_PREFIX } from "#model/rows/approvals.ts";
 import { GRANT_PREFIX } from "#model/rows/grants.ts";
 import { RULE_ROWS_GLOB } from "#model/rows/route-guards.ts";
@@ -70,7 +71,16 @@ function triggersOf(table: CrrTable): string[] {
   // insert.
   const present = `(SELECT ${before("t")} FROM ${name} t WHERE ${keyJoin(table, "t", "NEW")})`;
   const replaced = refuse("NEW", present, "belongs to");
-  const bodies = { INSERT: replaced + next, UPDATE: old + next, DELETE: old };
+  // A version has no owner, but decides about access to an app that has one.
+  const version = (row: string): string =>
+    changeName === "apps"
+      ? `SELECT RAISE(ABORT, 'SQL cannot write versions of access settings ${REFUSAL}') WHERE ${row}.id GLOB '${ACCESS_PREFIX}*';`
+      : "";
+  const bodies = {
+    INSERT: version("NEW") + replaced + next,
+    UPDATE: version("OLD") + version("NEW") + old + next,
+    DELETE: version("OLD") + old,
+  };
   return Object.entries(bodies).map(([event, body]) => {
     const trigger = `${changeName}__patina_owner_${event}`;
     return (

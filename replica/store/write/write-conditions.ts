@@ -1,6 +1,7 @@
 /** Conditions that the store checks in the same transaction as a write to an object. */
 import { BLOCK_LIST_ROWS, type BlockListChange } from "#model/rows/block-list.ts";
 import type { PatinaError } from "#base/errors.ts";
+import type { AccessMode } from "../access/version-plans.ts";
 import { storeError } from "../errors.ts";
 
 export interface WriteConditions {
@@ -11,13 +12,8 @@ export interface WriteConditions {
   readonly takeOverFrom?: string;
   /** True if that node has offered the object in its record of a site, so the owner rule need not protect it. */
   readonly isReleased?: boolean;
-  /** Whether an app's routing rules keep any request out. Absent if the writer has not checked them. */
-  readonly hasBlockingRoutes?: boolean | undefined;
-  /**
-   * If present, the only access rules that a write of an app removes on purpose. Any other rule that a merge
-   * has dropped keeps the app closed.
-   */
-  readonly seenRules?: readonly string[] | undefined;
+  /** Absent for an admin's write of a complete app, which may weaken anything. */
+  readonly access?: AccessCondition | undefined;
   /**
    * Marks the deletion of an app as explicit, so that it leaves a record with this ID. With `needsRow` set to
    * false, the app is deleted even if it has no row.
@@ -31,6 +27,15 @@ export interface WriteConditions {
    * machine's ID must not start with the default prefix of an app that has a longer name.
    */
   readonly ofCustomer?: { readonly countMax: number | null; readonly hasDefaultPrefix?: boolean };
+}
+
+/** Limits what a write does to an app's access settings. */
+export interface AccessCondition {
+  readonly mode: AccessMode;
+  /** The `AccessHistory.fingerprint` that the writer has checked. The write fails if it has changed. */
+  readonly fingerprint?: string;
+  /** The rules whose guards the write removes although no known version has them. Defaults to all. */
+  readonly names?: readonly string[];
 }
 
 /** The `condition` in the details of a `STORE_OBJECT` error, if `ofCustomer` was not met. */

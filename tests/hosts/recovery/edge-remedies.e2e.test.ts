@@ -5,6 +5,8 @@ import { createServer } from "node:http";
 import { join } from "node:path";
 import { connect } from "node:tls";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { encodeVersion, versionRowId } from "#model/rows/access-versions.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { freePorts } from "#cli/demo/ports.ts";
 import { issueServerCertificate } from "#replica/driver/certificates/certificates.ts";
@@ -109,16 +111,42 @@ test("patina apps unset ends the problem of an access rule without a value", asy
 test.runIf(IS_FULL).each([
   ["set", "ip_allow=10.0.0.0/8"],
   ["unset", "ip_allow"],
-])("patina apps %s ends the report of a rule that SQL has removed", async (verb, argument) => {
-  const app = `opened-${verb}`;
+])("patina apps %s ends a conflict between two allow lists", async (verb, argument) => {
+  const app = `closed-${verb}`;
   await worker.put(`/v1/apps/${app}`, { settings: { ip_allow: ["10.0.0.0/8"] } });
-  await worker.put(`/v1/hostnames/${app}.test`, { app });
-  await edge.refuses(`${app}.test`, 403);
-  await succeed(worker, "exec", `UPDATE apps SET settings = '{}' WHERE id = '${app}'`);
+  await addConcurrentVersion(app, "192.0.2.0/24");
   const problem = new RegExp(`"patina apps ${verb} ${app} ip_allow`);
   await followRemedy(edge.configFile, problem, () => succeed(worker, "apps", verb, app, argument));
-  await expect.poll(() => succeed(edge, "status"), POLL).not.toMatch(new RegExp(`OPENED.*${app}`));
 });
+
+test("patina apps show has the rule that overrules an app's row, until the app is published again", async () => {
+  await worker.put("/v1/apps/merged", { settings: { via: true } });
+  await addConcurrentVersion("merged", "192.0.2.0/24");
+  await followRemedy(edge.configFile, /"patina apps show merged"/, async () => {
+    expect(await succeed(worker, "apps", "show", "merged")).toContain("192.0.2.0/24");
+    await worker.put("/v1/apps/merged", { settings: { ip_allow: ["192.0.2.0/24"] } });
+  });
+});
+
+test.runIf(IS_FULL)(
+  "publishing an app again ends the report of another host's weaker rule",
+  async () => {
+    const put = (host: TestHost, network: string) =>
+      host.put("/v1/apps/opened?take_over=true", { settings: { ip_allow: [network] } });
+    await worker.put("/v1/hostnames/opened.test", { app: "opened" });
+    for (const [host, network] of [
+      [worker, "10.0.0.0/8"],
+      [worker, "10.1.0.0/16"],
+      [edge, "10.0.0.0/8"],
+    ] as const) {
+      await put(host, network);
+      await expect.poll(() => succeed(edge, "apps", "show", "opened"), POLL).toContain(network);
+    }
+    await followRemedy(edge.configFile, /weakened ip_allow of the app opened/, () =>
+      put(edge, "10.1.0.0/16"),
+    );
+  },
+);
 
 test("patina apply restores a site that the API has changed", async () => {
   const file = writeSite(worker, "changed.test", { compression: true });
@@ -260,4 +288,12 @@ async function upload(name: string, leftMs: number): Promise<void> {
   const file = join(edge.folder, "upload.pem");
   writeFileSync(file, `${certificatePem}\n${keyPem}`);
   await succeed(edge, "certs", "add", file);
+}
+
+/** Inserts the version that a host would have written without having seen the app. */
+async function addConcurrentVersion(app: string, network: string): Promise<void> {
+  const settings = APP_SETTINGS.toColumn({ ip_allow: [network] });
+  const version = { id: "1.other.host", settings, replaces: [], column: [1, 1] };
+  const values = `'${versionRowId(app, version.id)}', '${encodeVersion(version)}'`;
+  await succeed(worker, "exec", `INSERT INTO apps (id, name) VALUES (${values})`);
 }

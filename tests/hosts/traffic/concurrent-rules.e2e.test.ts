@@ -1,17 +1,29 @@
 /**
- * Tests that a merge never opens an app whose rule the winning writer has not seen, and that a removal on
- * purpose always opens it.
+ * Tests that a merge never weakens a rule that the winning writer has not seen, and that a removal on purpose
+ * always opens the app.
  */
 import { expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
-import type { LostRule } from "#model/rows/lost-rules.ts";
+import { ACCESS_PREFIX, GENERATIONS_KEPT } from "#model/rows/access-versions.ts";
+import { guardColumn, ruleRecordId } from "#model/rows/route-guards.ts";
+import { resolveAccess } from "#proxy/filters/access-resolution.ts";
 import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { readTableBatches } from "#replica/database/table-snapshot.ts";
+import { REPLACED_RETENTION_MS } from "#replica/store/access/version-plans.ts";
 import { startEpochs } from "#replica/store/collection/collection-fixture.ts";
-import { apply, copyAll, pick, pullVersions, TS, write } from "#replica/store/store-fixture.ts";
+import {
+  apply,
+  copyAll,
+  pick,
+  pullVersions,
+  serve,
+  TS,
+  write,
+} from "#replica/store/store-fixture.ts";
 import type { Store } from "#replica/store/store.ts";
-import { DELETED_RETENTION_MS } from "#replica/store/write/guard-rows.ts";
 import { roundsOf } from "../../support/rounds.ts";
 import {
+  columnOf,
   guardsOf,
   hostname,
   machine,
@@ -22,6 +34,7 @@ import {
   type Step,
   sweep,
   useStores,
+  writeUnversioned,
 } from "./guards-fixture.ts";
 
 const open = useStores();
@@ -37,8 +50,6 @@ const publish =
     const app = { id, name: "", settings: APP_SETTINGS.toColumn(values) ?? "{}" };
     return store.putObject("apps", app, TS, asOwner(store, id));
   };
-const publishAsCustomer: Step = (store, id) =>
-  store.putObject("apps", { id, name: "" }, TS, { ofCustomer: { countMax: null } });
 const takeOver: Step = (store, id) =>
   store.actOnObject({ kind: "takeOver", objectKind: "apps", id }, TS, asOwner(store, id)).commit;
 const removeApp: Step = (store, id) =>
@@ -52,7 +63,8 @@ const patch =
     const old = Object.entries(APP_SETTINGS.decodeColumn(before ?? "").stored ?? {});
     const kept = Object.fromEntries(old.filter(([name]) => !unset.includes(name)));
     const after = APP_SETTINGS.toColumn({ ...kept, via: kept["via"] !== true });
-    return store.patchApp(id, { before, after, unset }, TS).commit;
+    const access = { mode: unset.length > 0 ? "replace" : "keep", names: unset } as const;
+    return store.patchApp(id, { before, after, access }, TS).commit;
   };
 const sql =
   (text: string): Step =>
@@ -61,52 +73,92 @@ const sql =
 const sqlInsert = sql("REPLACE INTO apps (id, settings) VALUES (?, '{}')");
 const sqlUpdate = sql("UPDATE apps SET settings = '{}' WHERE id = ?");
 
+/** Writes the column like Corrosion or like the API of 0.8. */
+const unversioned =
+  (values: Record<string, unknown>, writer: "api" | "sql" = "sql"): Step =>
+  (store, id) => {
+    const text =
+      "INSERT INTO apps (id, settings) VALUES (?, ?) ON CONFLICT DO UPDATE SET settings = excluded.settings";
+    return writeUnversioned(store, text, [id, APP_SETTINGS.toColumn(values) ?? "{}"], writer);
+  };
+const allow = (network: string) => ({ ip_allow: [network] });
+
 const PUBLIC = publish({});
-/** Writes of a host that has never seen the rule, all of which win the merge. */
-const WINNERS: Record<string, Step[]> = {
-  "empty settings": [PUBLIC],
-  "other public settings": [publish({ via: true })],
-  "a higher column version": [PUBLIC, patch(), patch(), patch()],
-  "another kind of rule": [PUBLIC, publish({ ip_deny: ["192.0.2.9"] })],
-  "a deletion and a new definition": [PUBLIC, removeApp, PUBLIC],
-  "an SQL insert": [sqlInsert],
+/** Writes of a host that has never seen the rule, all of which win the merge, and the app's state afterwards. */
+const WINNERS: Record<string, [Step[], string]> = {
+  "empty settings": [[PUBLIC], "protected"],
+  "other public settings": [[publish({ via: true })], "protected"],
+  "a higher column version": [[PUBLIC, patch(), patch(), patch()], "protected"],
+  "a deletion and a new definition": [[PUBLIC, removeApp, PUBLIC], "protected"],
+  "an SQL insert": [[sqlInsert], "protected"],
+  "an SQL update": [[publish({ via: true }), sqlUpdate], "protected"],
+  "a wider allow list": [[PUBLIC, publish(allow("10.0.0.0/7"))], "protected"],
+  "a deletion": [[PUBLIC, removeApp], "closed"],
+  "another kind of rule": [[PUBLIC, publish({ ip_deny: ["10.0.0.9"] })], "closed"],
+  "another allow list": [[PUBLIC, publish(allow("192.0.2.0/24"))], "closed"],
 };
 
 test.each(Object.keys(WINNERS).flatMap((name) => ["a", "z"].map((host) => [name, host])))(
-  "an app stays closed after %s on the host %s wins against its rule, until it is published again",
+  "%s on the host %s does not weaken a concurrent rule, until the app is published again",
   (name, host) => {
     const stores = [open("m"), open(host), open("edge")] as const;
+    const [steps, state] = WINNERS[name] as (typeof WINNERS)[string];
     run(stores[0], "shop", protect, hostname, machine);
-    run(stores[1], "shop", ...(WINNERS[name] as Step[]));
-    expect(settle(stores, "shop")).toBe("closed");
-    const owner = stores[0].objects.get("apps", "shop")?.nodeId;
-    for (const store of stores)
-      expect(lostRulesOf(store)).toEqual([
-        { app: "shop", rule: "ip_allow", owner, isClosed: true, isLocal: store === stores[0] },
-      ]);
+    run(stores[1], "shop", ...steps);
+    expect(settle(stores, "shop")).toBe(state);
+    if (state === "protected") expect(columnOf(stores[2], "shop")).toContain("10.0.0.0/8");
+    expect(stores.map(reportOf)).toEqual(
+      stores.map(() => [state === "closed" ? state : "overruled"]),
+    );
     PUBLIC(stores[1], "shop");
-    expect([settle(stores, "shop"), stores.flatMap(lostRulesOf)]).toEqual(["open", []]);
+    expect([settle(stores, "shop"), stores.flatMap(reportOf)]).toEqual(["open", []]);
     expect(guardsOf(stores[2])).toEqual([]);
   },
 );
 
 test.each<[string, Step[], string]>([
-  ["a take-over", [takeOver], "closed"],
-  ["a patch of another setting", [patch()], "closed"],
+  ["a take-over", [takeOver], "protected"],
+  ["a patch of another setting", [patch()], "protected"],
+  ["an SQL update of another setting", [sqlUpdate], "protected"],
   ["a deletion", [removeApp], "closed"],
-  ["a customer's definition", [takeOver, publishAsCustomer], "closed"],
   ["a patch that resets the rule", [patch("ip_allow")], "open"],
   ["the rule", [takeOver, protect], "protected"],
-  ["an SQL update", [sqlUpdate], "open"],
-])("an app that has lost a rule to a concurrent take-over is, after %s", (_name, steps, state) => {
-  const stores = [open("one"), open("two")] as const;
-  run(stores[0], "shop", PUBLIC, hostname, machine);
-  settle(stores, "shop");
-  protect(stores[0], "shop");
-  patch()(stores[1], "shop");
-  expect(settle(stores, "shop")).toBe("closed");
+])("an app whose rule has lost to a concurrent take-over is, after %s", (_name, steps, state) => {
+  const stores = contested();
   run(stores[0], "shop", ...steps);
   expect(settle(stores, "shop")).toBe(state);
+});
+
+test("SQL cannot change the access settings of an unsettled app", () => {
+  const [store] = contested();
+  const text = `UPDATE apps SET settings = '{"ip_deny":["192.0.2.9"]}' WHERE id = ?`;
+  expect(() => sql(text)(store, "shop")).toThrow(/concurrently, so SQL cannot change them/);
+  expect(stateOf(store, "shop")).toBe("protected");
+});
+
+test("a write fails if another version has arrived since the writer has checked the app", () => {
+  const [store] = contested();
+  const conditions = {
+    ...asOwner(store, "shop"),
+    access: { mode: "replace", fingerprint: "old" },
+  } as const;
+  expect(() => store.putObject("apps", { id: "shop", name: "" }, TS, conditions)).toThrow(
+    /another write has changed the access settings/,
+  );
+});
+
+test("a table snapshot has the survivors of an unsettled app and of a deleted one, and no row of a version", () => {
+  const [store] = contested();
+  run(store, "gone", protect, sql("DELETE FROM apps WHERE id = ?"));
+  const columns = { apps: ["default_service", "settings"] };
+  const batches = readTableBatches(store.databaseForTests.name, ["apps"], { columns });
+  const apps = [...batches]
+    .flatMap(({ rows }) => rows)
+    .filter(({ key }) => !String(key[0]).includes("@guard"));
+  expect(apps.map(({ key, unsettled }) => [key[0], unsettled?.isDeleted]).toSorted()).toEqual([
+    ["gone", true],
+    ["shop", false],
+  ]);
 });
 
 test("a backend that is published after the merge has dropped the rule is guarded too", () => {
@@ -118,7 +170,7 @@ test("a backend that is published after the merge has dropped the rule is guarde
   expect(stateOf(edge, "shop")).toBe("closed");
 });
 
-test("the winning owner keeps a guard that arrives before the rule's record", () => {
+test("the winning owner keeps a guard that arrives before the rule's version", () => {
   const [one, two] = [open("one"), open("two")];
   run(two, "shop", PUBLIC, patch(), hostname);
   protect(one, "shop");
@@ -126,102 +178,120 @@ test("the winning owner keeps a guard that arrives before the rule's record", ()
   expect([sweep(two), stateOf(two, "shop")]).toEqual([null, "closed"]);
 });
 
-test.each([
-  ["a new app stays closed", [], "closed"],
-  ["a serving app stays open", [PUBLIC, hostname, machine], "open"],
-])("%s if a merge drops its deny list, and the loss is reported", (_name, known, state) => {
+const route = (path: string, isBlocking: boolean): Step => {
+  const action = isBlocking ? { respond: { status: 404 } } : { response_headers: { a: "b" } };
+  return publish({ routes: [{ match: { path_prefix: path }, ...action }] });
+};
+const LONG = { ip_deny: Array.from({ length: 900 }, (_, at) => `10.${at >> 8}.${at & 255}.1`) };
+
+test.each<[string, Step, Step[], string]>([
+  ["a deny list", publish({ ip_deny: ["192.0.2.9"] }), [patch(), patch()], "192.0.2.9"],
+  ["a long deny list", publish(LONG), [patch(), patch()], "10.3.131.1"],
+  ["a blocking route", route("/admin", true), [route("/x", false), route("/y", false)], "/admin"],
+  [
+    "a rule from SQL",
+    sql(`UPDATE apps SET settings = '{"ip_deny":["192.0.2.9"]}' WHERE id = ?`),
+    [patch()],
+    "192.0.2.9",
+  ],
+])("a serving app keeps %s that loses a merge", (_name, add, others, text) => {
   const stores = [open("one"), open("two")] as const;
-  run(stores[0], "shop", ...known);
+  run(stores[0], "shop", PUBLIC, hostname, machine);
   copyAll(...stores);
-  run(stores[0], "shop", settings({ ip_deny: ["192.0.2.9"] }), hostname, machine);
-  publish({ via: true })(stores[1], "shop");
-  expect(settle(stores, "shop")).toBe(state);
-  expect(lostRulesOf(stores[1])).toMatchObject([{ rule: "ip_deny", isClosed: state === "closed" }]);
+  add(stores[0], "shop");
+  run(stores[1], "shop", ...others);
+  expect(settle(stores, "shop")).toBe("open");
+  expect(columnOf(stores[1], "shop")).toContain(text);
 });
 
-test.each([
-  [true, "closed"],
-  [false, "open"],
-])(
-  "a merge that drops routing rules with hasBlockingRoutes %s leaves the app %s",
-  (hasBlockingRoutes, state) => {
-    const stores = [open("one"), open("two")] as const;
-    const column = APP_SETTINGS.toColumn({ routes: [] });
-    stores[0].putObject("apps", { id: "shop", name: "", settings: column }, TS, {
-      hasBlockingRoutes,
-    });
-    run(stores[0], "shop", hostname, machine);
-    PUBLIC(stores[1], "shop");
-    expect(settle(stores, "shop")).toBe(state);
-    expect(lostRulesOf(stores[1])).toHaveLength(hasBlockingRoutes ? 1 : 0);
-  },
-);
-
-const route =
-  (path: string, hasBlockingRoutes: boolean, seenRules?: string[]): Step =>
-  (store, id) => {
-    const action = hasBlockingRoutes
-      ? { respond: { status: 404 } }
-      : { response_headers: { a: "b" } };
-    const column = APP_SETTINGS.toColumn({ routes: [{ match: { path_prefix: path }, ...action }] });
-    const conditions = { ...asOwner(store, id), hasBlockingRoutes, seenRules };
-    return store.putObject("apps", { id, name: "", settings: column }, TS, conditions);
-  };
-
-test.each<[string, Step[], string]>([
-  ["a take-over", [takeOver], "closed"],
-  ["a source's edit of the other rule", [route("/z", false, ["routes"])], "closed"],
-  ["a patch of another setting", [patch()], "closed"],
-  ["the blocking route", [route("/admin", true, ["routes"])], "open"],
-  ["the same app again", [route("/y", false)], "open"],
-  ["a patch that resets the routes", [patch("routes")], "open"],
-  ["an SQL update", [sqlUpdate], "open"],
-])(
-  "an app whose blocking route has lost to another routing rule is, after %s",
-  (_name, steps, state) => {
-    const stores = [open("one"), open("two")] as const;
-    run(stores[0], "shop", route("/admin", true), hostname, machine);
-    run(stores[1], "shop", route("/x", false), route("/y", false));
-    expect(settle(stores, "shop")).toBe("closed");
-    expect(lostRulesOf(stores[1])).toMatchObject([{ rule: "routes", isClosed: true }]);
-    run(stores[0], "shop", ...steps);
-    expect(settle(stores, "shop")).toBe(state);
-  },
-);
-
-test("a blocking route that a source replaces with another routing rule leaves the app open", () => {
+test("concurrent routing rules that block nothing leave the app open, and the column applies", () => {
   const stores = [open("one"), open("two")] as const;
-  run(stores[0], "shop", route("/admin", true), hostname, machine);
-  settle(stores, "shop");
-  route("/x", false, ["routes"])(stores[1], "shop");
-  expect([settle(stores, "shop"), stores.flatMap(lostRulesOf)]).toEqual(["open", []]);
+  run(stores[0], "shop", route("/x", false), hostname, machine);
+  run(stores[1], "shop", route("/y", false), route("/z", false));
+  expect([settle(stores, "shop"), stores.flatMap(reportOf)]).toEqual(["open", []]);
+  expect(columnOf(stores[0], "shop")).toContain("/z");
 });
 
-test("an ambiguous SQL update opens the app, and every host reports it for an hour or until the app is published", () => {
-  const stores = [open("one"), open("two"), open("edge")] as const;
-  for (const app of ["app1", "app2"]) {
-    run(stores[0], app, protect, hostname, machine);
-    run(stores[1], app, publish({ via: true }), sqlUpdate);
-    expect(settle(stores, app)).toBe("open");
-  }
-  const reported = () => new Set(lostRulesOf(stores[2]).map((one) => `${one.app} ${one.isClosed}`));
-  expect(reported()).toEqual(new Set(["app1 false", "app2 false"]));
-  PUBLIC(stores[1], "app1");
-  settle(stores, "app1");
-  expect(reported()).toEqual(new Set(["app2 false"]));
-  write(stores[0], "UPDATE apps SET updated_at = updated_at - ?", BigInt(DELETED_RETENTION_MS));
-  settle(stores, "app2");
-  expect([reported(), guardsOf(stores[2])]).toEqual([new Set(), []]);
+test("a host that has removed its own rule does not remove a concurrent one of the same kind", () => {
+  const stores = [open("one"), open("two")] as const;
+  run(stores[0], "shop", protect, hostname, machine);
+  copyAll(...stores);
+  publish(allow("10.1.0.0/16"))(stores[0], "shop");
+  PUBLIC(stores[1], "shop");
+  expect(settle(stores, "shop")).toBe("protected");
+  expect(columnOf(stores[1], "shop")).toContain("10.1.0.0/16");
 });
 
-test("an edge opens an app whose rule SQL has removed, although the app's owner is down", () => {
-  const [one, two, edge] = [open("one"), open("two"), open("edge")];
-  run(one, "shop", hostname, machine, protect);
-  copyAll(one, two);
-  sqlUpdate(two, "shop");
-  copyAll(two, edge);
-  sweep(edge);
+test("a late copy of a replaced allow list neither applies nor closes the app", () => {
+  const stores = [open("one"), open("two")] as const;
+  run(stores[0], "shop", PUBLIC, hostname, machine);
+  copyAll(...stores);
+  run(stores[0], "shop", protect, publish(allow("192.0.2.0/24")));
+  run(stores[1], "shop", takeOver, protect);
+  expect(settle(stores, "shop")).toBe("protected");
+  expect(columnOf(stores[1], "shop")).toContain("192.0.2.0/24");
+});
+
+test.each(["api", "sql"] as const)(
+  "edits that alternate with an unversioned %s writer apply, and never close the app on a lagging edge",
+  (writer) => {
+    const steps = [
+      unversioned(allow("10.1.0.0/16"), writer),
+      patch(),
+      publish(allow("10.2.0.0/16")),
+      unversioned(allow("10.0.0.0/8"), writer),
+      unversioned({}, writer),
+      patch(),
+    ];
+    for (let seed = 1; seed <= 10; seed++) {
+      const [one, edge] = [open("one"), open("edge")];
+      run(one, "shop", protect, hostname, machine);
+      copyAll(one, edge);
+      const versions = steps
+        .flatMap((step) => [step(one, "shop"), sweep(one)])
+        .flatMap((it) => it?.version ?? []);
+      for (const version of createPrng(seed).shuffle(versions)) {
+        apply(edge, serve(one, one.actorId, { start: version, end: version }));
+        expect(stateOf(edge, "shop"), `seed ${seed}`).not.toBe("closed");
+      }
+      expect(settle([one, edge], "shop")).toBe("open");
+    }
+  },
+);
+
+test("an edge opens an app whose rule Corrosion has removed without a sweep", () => {
+  const [one, edge] = [open("one"), open("edge")];
+  run(one, "shop", protect, hostname, machine);
+  copyAll(one, edge);
+  expect(stateOf(edge, "shop")).toBe("protected");
+  unversioned({})(edge, "shop");
   expect(stateOf(edge, "shop")).toBe("open");
+});
+
+test.each<[string, Step, string]>([
+  ["a take-over", takeOver, "closed"],
+  ["a patch of another setting", patch(), "closed"],
+  ["an edit by 0.8", unversioned({ via: true }, "api"), "closed"],
+  ["an edit by Corrosion", unversioned({ via: true }), "open"],
+  ["a patch that resets the rule", patch("ip_allow"), "open"],
+  ["a complete definition", PUBLIC, "open"],
+])("an app that a rule record of 0.8 has closed is, after %s", (_name, step, state) => {
+  const store = open("one");
+  run(store, "shop", unversioned({}, "api"), hostname, machine);
+  const record = [ruleRecordId("shop", "ip_allow"), guardColumn(["ip_allow"])];
+  write(store, "INSERT INTO apps (id, name, settings) VALUES (?, '1.1', ?)", ...record);
+  expect([settle([store], "shop"), reportOf(store)]).toEqual(["closed", ["closed"]]);
+  step(store, "shop");
+  expect(settle([store], "shop")).toBe(state);
+});
+
+test("an app that SQL has deleted stays closed while it has routes, and its ID is free afterwards", () => {
+  const store = open("one");
+  run(store, "shop", hostname, machine, protect, sql("DELETE FROM apps WHERE id = ?"));
+  expect([settle([store], "shop"), reportOf(store)]).toEqual(["closed", ["closed"]]);
+  for (const table of ["hostnames", "machines"]) write(store, `DELETE FROM ${table}`);
+  run(store, "shop", machine, hostname);
+  expect(settle([store], "shop")).toBe("open");
 });
 
 test("a host that has received only a rule's second value can remove the rule", () => {
@@ -234,17 +304,32 @@ test("a host that has received only a rule's second value can remove the rule", 
   expect(settle(stores, "shop")).toBe("open");
 });
 
-test("the collection of tombstones neither ends a conflict nor keeps a later removal from opening the app", () => {
+test("the collection of tombstones neither drops a rule nor keeps a later removal from opening the app", () => {
   const [one, two] = [open("one"), open("two")];
   run(one, "shop", protect, hostname, machine);
   run(two, "shop", PUBLIC, removeApp, PUBLIC);
   copyAll(two, one);
   startEpochs(one, 5);
-  expect(settle([one], "shop")).toBe("closed");
+  expect(settle([one], "shop")).toBe("protected");
   run(one, "shop", takeOver, protect, machineIn("started", "-2"));
   startEpochs(one, 5);
-  sqlUpdate(one, "shop");
+  unversioned({})(one, "shop");
   expect(settle([one], "shop")).toBe("open");
+});
+
+test("a public app has no version, and a protected one keeps a bounded number until they expire", () => {
+  const store = open("one");
+  const count = store.databaseForTests
+    .prepare(`SELECT count(*) FROM apps WHERE id GLOB '${ACCESS_PREFIX}*'`)
+    .pluck();
+  run(store, "shop", PUBLIC, patch(), sqlUpdate);
+  expect(count.get()).toBe(0n);
+  for (let at = 0; at < 2 * GENERATIONS_KEPT; at++)
+    publish(allow(`10.0.${at}.0/24`))(store, "shop");
+  expect([sweep(store), count.get()]).toEqual([null, BigInt(GENERATIONS_KEPT + 1)]);
+  write(store, "UPDATE apps SET updated_at = updated_at - ?", BigInt(REPLACED_RETENTION_MS));
+  sweep(store);
+  expect(count.get()).toBe(1n);
 });
 
 const SEEDS = roundsOf("PATINA_MERGE_SEEDS", { usual: 20, full: 500 });
@@ -258,7 +343,8 @@ test("in random interleavings, no host serves a backend without the rule that no
     if (prng.below(2) === 0) PUBLIC(pick(prng, stores), app);
     settle(stores, app);
     publish({ ip_allow: ["10.0.0.0/8"] })(author, app);
-    const isBlind = (store: Store) => !guardsOf(store).some((id) => id.startsWith(app));
+    const isBlind = (store: Store) =>
+      guardsOf(store).length === 0 && !store.objects.access.reader.hasVersions(app);
     for (let at = 0; at < STEPS; at++) {
       const store = pick(prng, stores);
       const edits = [patch(), takeOver];
@@ -271,7 +357,7 @@ test("in random interleavings, no host serves a backend without the rule that no
     }
     machine(author, app);
     const final = settle(stores, app);
-    const isReported = stores.map((one) => lostRulesOf(one).some((loss) => loss.app === app));
+    const isReported = stores.map((one) => reportOf(one).includes("closed"));
     expect(isReported).toEqual(stores.map(() => final === "closed"));
     finals.add(final);
     PUBLIC(pick(prng, stores), app);
@@ -336,6 +422,22 @@ function settle(stores: readonly Store[], app: string): string {
   return [...states].join();
 }
 
-function lostRulesOf(store: Store): readonly LostRule[] {
-  return store.readLostRules();
+/** Returns two stores on which a take-over has won against a concurrent rule of the app `shop`. */
+function contested(): readonly [Store, Store] {
+  const stores = [open("one"), open("two")] as const;
+  run(stores[0], "shop", PUBLIC, hostname, machine);
+  settle(stores, "shop");
+  protect(stores[0], "shop");
+  patch()(stores[1], "shop");
+  expect(settle(stores, "shop")).toBe("protected");
+  return stores;
+}
+
+/** Returns how the status describes each app that the sweep has found. */
+function reportOf(store: Store): string[] {
+  return store.objects.sweep.contestedApps().flatMap(({ app, unsettled, droppedRules }) => {
+    const resolution = unsettled && resolveAccess(unsettled, { appId: app });
+    if (droppedRules.length > 0 || resolution?.closed) return "closed";
+    return resolution?.isOverruled ? "overruled" : [];
+  });
 }

@@ -5,10 +5,11 @@
 import { expect, test } from "vitest";
 import { apply, copyAll, serve, TS, write } from "#replica/store/store-fixture.ts";
 import type { Store } from "#replica/store/store.ts";
-import { DELETED_RETENTION_MS, MACHINES_SAMPLED } from "#replica/store/write/guard-rows.ts";
+import { DELETED_RETENTION_MS } from "#replica/store/access/access-sweep.ts";
+import { MACHINES_SAMPLED } from "#replica/store/write/guard-rows.ts";
 import type { LocalCommit } from "#replica/types.ts";
 import {
-  guardsOf as allGuardsOf,
+  guardsOf,
   hostname,
   machine,
   machineIn,
@@ -18,6 +19,7 @@ import {
   type Step,
   sweep,
   useStores,
+  writeUnversioned,
 } from "./guards-fixture.ts";
 
 const open = useStores();
@@ -198,13 +200,13 @@ test("a deleted app stays closed when its only machine changes", () => {
   expect(stateOf(store, "shop")).toBe("closed");
 });
 
-test("a sweep removes the guards of a rule and of a route that SQL has removed, and no others", () => {
+test("a sweep removes the guards of a rule and of a route that Corrosion has removed, and no others", () => {
   const store = open("one");
   for (const app of ["a", "b"]) for (const step of [protect, machine, hostname]) step(store, app);
   expect(sweep(store)).toBeNull();
-  write(store, "UPDATE apps SET settings = NULL WHERE id = 'a'");
+  writeUnversioned(store, "UPDATE apps SET settings = NULL WHERE id = 'a'");
   write(store, "DELETE FROM machines WHERE id = 'b'");
-  expect(stateOf(store, "a")).toBe("closed");
+  expect(stateOf(store, "a")).toBe("open");
   sweep(store);
   expect([stateOf(store, "a"), guardsOf(store)]).toEqual(["open", ["b/hostnames/b.test/ip_allow"]]);
 });
@@ -245,11 +247,6 @@ test("a sweep reports whether any guard exists, so that a host without guards ca
   for (const step of [protect, removeApp]) step(store, "a");
   expect(hasGuards()).toBe(true);
 });
-
-/** Omits the records and notes of rules, which `concurrent-rules.e2e.test.ts` covers. */
-function guardsOf(store: Store): string[] {
-  return allGuardsOf(store).filter((id) => !id.includes("/@"));
-}
 
 function permutations(items: readonly number[]): number[][] {
   if (items.length <= 1) return [[...items]];

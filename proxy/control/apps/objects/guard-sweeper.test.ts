@@ -2,7 +2,8 @@ import { EventEmitter } from "node:events";
 import type { MessagePort } from "node:worker_threads";
 import { afterEach, expect, test, vi } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
-import type { LostRule } from "#model/rows/lost-rules.ts";
+import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { GUARD_SWEEP_MS, GuardSweeper } from "./guard-sweeper.ts";
 
 afterEach(() => void vi.useRealTimers());
@@ -37,17 +38,27 @@ test("a sweep that fails is retried", async () => {
 });
 
 test.each([
-  ["access-rule-conflict", true],
-  ["access-rule-removed", false],
+  [
+    "access-rule-conflict",
+    ["192.0.2.0/24", "10.0.0.0/8"],
+    /on one, .*"patina apps unset shop ip_allow"/,
+  ],
+  ["access-rule-overruled", ["10.0.0.0/8"], /another ip_allow than its row.* on one/],
 ])(
-  "%s is logged once, and listed with its commands until the loss ends",
-  async (code, isClosed) => {
+  "%s is logged once, and listed with its commands until the app is settled",
+  async (code, networks, text) => {
     const { act, host, lost } = start(() => true);
-    for (const rule of ["ip_allow", "basic_auth"])
-      lost.push({ app: "shop", rule, owner: "one", isClosed, isLocal: false });
+    const survivors = networks.map((network, at) => {
+      const settings = APP_SETTINGS.toColumn({ ip_allow: [network] }) as string;
+      return { id: `1.digest${at}.random`, settings, replaces: [], column: [1, 1] };
+    });
+    const unsettled = { column: null, isDeleted: false, survivors };
+    lost.push({ app: "shop", owner: "one", unsettled, droppedRules: [] });
     await sweepsWithin(3, act);
-    expect([host.codes(), host.events]).toEqual([[code], [code]]);
-    expect(host.messages()[0]).toMatch(/on one, .*"patina apps unset shop basic_auth ip_allow"/);
+    await vi.waitFor(() => expect(host.codes()).toEqual([code]));
+    await sweepsWithin(3, act);
+    expect(host.events).toEqual([code]);
+    expect(host.messages()[0]).toMatch(text);
     lost.length = 0;
     await sweepsWithin(1, act);
     expect(host.codes()).toEqual([]);
@@ -57,7 +68,7 @@ test.each([
 test("the status names every closed app, although it shows only three conflicts", async () => {
   const { act, host, lost } = start(() => true);
   for (const app of ["a", "b", "c", "d", "e"])
-    lost.push({ app, rule: "ip_allow", owner: "one", isClosed: true, isLocal: false });
+    lost.push({ app, owner: "one", unsettled: null, droppedRules: ["ip_allow"] });
   await sweepsWithin(1, act);
   expect(host.messages().join()).toContain("also closed: b, c, d, e");
   lost.shift();
@@ -71,9 +82,10 @@ function start(hasGuards: () => boolean) {
   const isNotified = new Int32Array(new SharedArrayBuffer(4));
   const act = vi.fn(() => Promise.resolve({ version: null, existed: hasGuards() }));
   const host = new ConditionsFixture();
-  const lost: LostRule[] = [];
+  const lost: ContestedApp[] = [];
   const sweeper = new GuardSweeper({
-    backend: { act, readLostRules: () => Promise.resolve([...lost]) },
+    backend: { act },
+    store: { readContestedApps: () => Promise.resolve([...lost]) },
     appCommits: { port: port as unknown as MessagePort, isNotified },
     log: host.log,
   });

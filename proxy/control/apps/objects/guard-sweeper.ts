@@ -1,28 +1,41 @@
 /**
- * Removes obsolete route guards periodically, and reports the access rules that apps have lost. While no guard
- * exists, it sleeps until the table `apps` changes, because guards are rows of that table.
+ * Removes obsolete guards and versions periodically, and reports the apps that concurrent writes have left
+ * unsettled. While no such row exists, it sleeps until the table `apps` changes, because they are rows of that table.
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { clearCondition, listCondition, setCondition } from "#model/conditions/conditions.ts";
-import type { LostRule } from "#model/rows/lost-rules.ts";
+import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
+import { accessNamesOf, accessSettingsOf } from "#model/settings/access-settings.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
+import type { AppSettings } from "#model/settings/settings-schema.ts";
+import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
+import { resolveUnsettled } from "./access-checks.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 
 interface GuardSweeperOptions {
-  readonly backend: Pick<ObjectBackend, "act" | "readLostRules">;
+  readonly backend: Pick<ObjectBackend, "act">;
+  readonly store: Pick<StoreClient, "readContestedApps">;
+  /** The value of `proxy.app_defaults`. */
+  readonly defaults?: AppSettings;
   /** Signals commits that change `apps`. The sweeper closes it. */
   readonly appCommits: Awaited<ReturnType<StoreClient["watchCommits"]>>;
   readonly log: Logger;
+}
+
+interface Finding {
+  readonly app: string;
+  readonly code: "access-rule-conflict" | "access-rule-overruled";
+  readonly text: string;
 }
 
 export class GuardSweeper {
   readonly #options: GuardSweeperOptions;
   #timer: NodeJS.Timeout | undefined;
   #isStopped = false;
-  /** The apps that the last sweep has reported as closed, and as open without a rule. */
-  #closed: ReadonlySet<string> = new Set();
-  #open: ReadonlySet<string> = new Set();
+  /** The findings of the last sweep, by the JSON of their app, because comparing rules can be slow. */
+  #findings: ReadonlyMap<string, Finding | null> = new Map();
+  #reported: readonly Finding[] = [];
 
   constructor(options: GuardSweeperOptions) {
     this.#options = options;
@@ -41,12 +54,12 @@ export class GuardSweeper {
   }
 
   async #sweep(): Promise<void> {
-    const { backend, appCommits, log } = this.#options;
+    const { backend, store, appCommits, log } = this.#options;
     let mayHaveGuards = true;
     Atomics.exchange(appCommits.isNotified, 0, 0);
     try {
       ({ existed: mayHaveGuards } = await backend.act({ kind: "sweepGuards" }));
-      this.#report(await backend.readLostRules());
+      this.#report(await this.#examine(await store.readContestedApps()));
     } catch (error) {
       // The store reports its own failures, and a later sweep finds the same guards.
       log.debug?.("guards-not-swept", errorText(error));
@@ -55,46 +68,64 @@ export class GuardSweeper {
     if (mayHaveGuards || Atomics.load(appCommits.isNotified, 0) === 1) this.#schedule();
   }
 
-  #report(lostRules: readonly LostRule[]): void {
-    const { log } = this.#options;
-    const current = new Set(lostRules.flatMap(({ app, isClosed }) => (isClosed ? app : [])));
-    const closed = new Set([...this.#closed, ...current].filter((app) => current.has(app)));
-    // The status shows only the oldest instances of a condition, so the first one names the others.
-    const [first, ...others] = closed;
-    const more = others.length > 0 ? `; also closed: ${others.join(", ")}` : "";
-    const open = new Set<string>();
-    for (const [app, all] of Map.groupBy(lostRules, (one) => one.app)) {
-      const isClosed = all.some((one) => one.isClosed);
-      const rules = [...new Set(all.map(({ rule }) => rule))].toSorted();
-      const text = describeLoss({ app, rules, owner: all[0]?.owner ?? "", isClosed });
-      if (!isClosed) open.add(app);
-      if (isClosed)
-        setCondition(log, "access-rule-conflict", app === first ? text + more : text, { app });
-      else listCondition(log, "access-rule-removed", text, { app });
-      if (!isClosed && !this.#open.has(app)) log.warn?.("access-rule-removed", text, { app });
+  async #examine(apps: readonly ContestedApp[]): Promise<Finding[]> {
+    const findings = new Map<string, Finding | null>();
+    for (const app of apps) {
+      const key = JSON.stringify(app);
+      const known = this.#findings.get(key);
+      findings.set(key, known === undefined ? await describe(app, this.#options.defaults) : known);
     }
-    for (const app of this.#closed.difference(closed))
-      clearCondition(log, "access-rule-conflict", app);
-    for (const app of this.#open.difference(open)) clearCondition(log, "access-rule-removed", app);
-    this.#closed = closed;
-    this.#open = open;
+    this.#findings = findings;
+    return [...findings.values()].filter((one) => one !== null);
+  }
+
+  #report(findings: readonly Finding[]): void {
+    const { log } = this.#options;
+    // The status shows only the oldest instances of a condition, so the first one names the others.
+    const [first, ...others] = findings.filter(({ code }) => code === "access-rule-conflict");
+    const more =
+      others.length > 0 ? `; also closed: ${others.map(({ app }) => app).join(", ")}` : "";
+    for (const { app, code } of this.#reported)
+      if (!findings.some((one) => one.app === app && one.code === code))
+        clearCondition(log, code, app);
+    for (const { app, code, text } of findings)
+      setCondition(log, code, app === first?.app ? text + more : text, { app });
+    this.#reported = findings;
   }
 }
 
-function describeLoss(
-  loss: Omit<LostRule, "rule" | "isLocal"> & { readonly rules: readonly string[] },
-): string {
-  const { app, rules, owner, isClosed } = loss;
+/** Returns null if the app's column applies. */
+async function describe(
+  { app, owner, unsettled, droppedRules }: ContestedApp,
+  defaults: AppSettings | undefined,
+): Promise<Finding | null> {
+  const resolution = unsettled && (await resolveUnsettled(unsettled, { appId: app, defaults }));
+  const isClosed = droppedRules.length > 0 || Boolean(resolution?.closed);
+  if (!isClosed && resolution?.isOverruled !== true) return null;
+  const rivals = [accessSettingsOf(unsettled?.column), ...(resolution?.binding ?? [])];
+  const rules = [...new Set([...droppedRules, ...findDifferences(rivals)])].toSorted();
   const names = rules.join(" and ");
-  if (owner === "")
-    return `the app ${app} was deleted by a host that had not seen its ${names}; publish the app again, or remove its hostnames and machines`;
-  const state = isClosed
-    ? `the app ${app} is closed, because a concurrent write has dropped its ${names}`
-    : `the app ${app} is served without its ${names}, which SQL, an older host or a concurrent write has removed`;
-  const values = rules.map((rule) => `${rule}=...`).join(" ");
-  return (
-    `${state}; on ${owner}, run "patina apps set ${app} ${values}" to protect it,` +
-    ` or "patina apps unset ${app} ${rules.join(" ")}" to confirm the removal`
+  if (!isClosed) {
+    const text =
+      `hosts have changed the app ${app} concurrently, so edges apply another ${names} than its row has;` +
+      ` check it with "patina apps show ${app}", and publish it again${owner && ` on ${owner}`}`;
+    return { app, code: "access-rule-overruled", text };
+  }
+  const text =
+    owner === ""
+      ? `the app ${app} is closed, because it was deleted by SQL or by a host that had not seen its ${names};` +
+        " publish the app again, or remove its hostnames and machines"
+      : `the app ${app} is closed, because concurrent writes disagree about its ${names}; on ${owner}, run` +
+        ` "patina apps set ${app} ${rules.map((rule) => `${rule}=...`).join(" ")}" to protect it,` +
+        ` or "patina apps unset ${app} ${rules.join(" ")}" to confirm the removal`;
+  return { app, code: "access-rule-conflict", text };
+}
+
+/** Returns the names of the access settings that have different values in these columns. */
+function findDifferences(columns: readonly string[]): string[] {
+  const all = columns.map(parseObject);
+  return [...new Set(columns.flatMap(accessNamesOf))].filter(
+    (name) => new Set(all.map((settings) => JSON.stringify(settings?.[name]))).size > 1,
   );
 }
 

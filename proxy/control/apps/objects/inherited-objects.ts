@@ -48,7 +48,7 @@ export class InheritedObjects {
       if (this.#entries.get(key) !== entry) continue;
       if (!isOwner || performance.now() > untilMs) this.#entries.delete(key);
       await (isOwner
-        ? backend.put(kind, document, { seenRules: [] })
+        ? backend.put(kind, document, { access: { mode: "keep" } })
         : origins.forget(kind, document.id));
     }
   }

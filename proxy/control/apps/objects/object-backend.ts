@@ -6,10 +6,9 @@ import { PortConflicts } from "#model/conditions/port-conflicts.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { LostRule } from "#model/rows/lost-rules.ts";
-import { rulesOfColumn } from "#model/settings/protected-settings.ts";
+import { ACCESS_SETTINGS } from "#model/settings/access-settings.ts";
 import type { SettingsPatch } from "#model/settings/settings-patch.ts";
-import type { SettingsSchema } from "#model/settings/settings-schema.ts";
+import type { AppSettings, SettingsSchema } from "#model/settings/settings-schema.ts";
 import type { ApiBackend } from "#replica/api/api-types.ts";
 import { storeError } from "#replica/store/errors.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
@@ -21,8 +20,14 @@ import type {
   ObjectKind,
   StoredObject,
 } from "#replica/store/write/objects.ts";
-import type { ObjectAction, WriteConditions } from "#replica/store/write/write-conditions.ts";
+import {
+  assertExpected,
+  type ObjectAction,
+  type WriteConditions,
+} from "#replica/store/write/write-conditions.ts";
 import type { ActorId, LocalCommit } from "#replica/types.ts";
+import type { Permission } from "../../../filters/access-resolution.ts";
+import { resolveObject, SeenAccess } from "./access-checks.ts";
 import { listInRanges } from "./owned-objects.ts";
 import { runSettingsTask } from "./settings-runner.ts";
 import type { EdgeGoal } from "./drain/drain-message.ts";
@@ -39,6 +44,11 @@ export interface ObjectWriteResult {
   readonly warnings?: readonly string[];
 }
 
+interface PutConditions extends WriteConditions {
+  /** Limits what a source's write of an app may weaken. */
+  readonly permission?: Permission;
+}
+
 /** Operations on objects. Any of them may reject with a store `PatinaError`. */
 export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> {
   /** Defines the settings that apps can have. */
@@ -46,7 +56,7 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
   put<Kind extends ObjectKind>(
     kind: Kind,
     document: DocumentByKind[Kind],
-    conditions?: WriteConditions,
+    conditions?: PutConditions,
   ): Promise<ObjectWriteResult>;
   /**
    * `authorize` marks a customer's patch. It receives the `settings` column before and after the patch, and
@@ -59,8 +69,6 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
   ): Promise<ObjectWriteResult>;
   remove(kind: ObjectKind, id: string, conditions?: WriteConditions): Promise<ObjectWriteResult>;
   act(action: ObjectAction, conditions?: WriteConditions): Promise<ObjectWriteResult>;
-  /** Returns the access rules that apps have lost, as far as the sweep of guards has found them. */
-  readLostRules(): Promise<readonly LostRule[]>;
   /**
    * Waits until the edges have reached `goal`, or without one, until they have drained a cordoned machine.
    * See `MachineDrains.wait`.
@@ -75,6 +83,8 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
 
 interface ObjectBackendOptions extends Pick<ObjectBackend, "settings" | "versions" | "awaitEdges"> {
   readonly store: StoreClient;
+  /** The value of `proxy.app_defaults`. */
+  readonly appDefaults?: AppSettings;
   /** Returns whether this host must not take over the objects of the host with this actor ID. */
   readonly isProtectedOwner: (actorId: ActorId) => boolean;
   /** Receives an alert for each rejected claim to a port that another app has. */
@@ -88,7 +98,7 @@ interface ObjectBackendOptions extends Pick<ObjectBackend, "settings" | "version
 }
 
 export function createObjectBackend(options: ObjectBackendOptions): ObjectBackend {
-  const { store, stamp } = options;
+  const { store, stamp, appDefaults } = options;
   const reportCommit = (commit: LocalCommit | null): number | null => {
     if (commit !== null) options.onCommit(commit);
     return commit?.version ?? null;
@@ -127,8 +137,11 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
         options.onMachine?.(document as MachineDocument);
         return { version, existed: true, defaultService: written.defaultService };
       }
-      const routes = kind === "apps" ? await inspectRoutes(document) : {};
-      const putting = store.putObject(kind, document, stamp(), { ...conditions, ...routes });
+      const checked =
+        kind === "apps"
+          ? await checkAppPut(options, document, conditions)
+          : { document, conditions };
+      const putting = store.putObject(kind, checked.document, stamp(), checked.conditions);
       const version = reportCommit(
         await (kind === "hostnames" ? putting.catch(reportPortConflict) : putting),
       );
@@ -140,7 +153,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       // The store has no settings schema, so the patch is applied here. It is applied again if
       // another write changed the settings in the meantime.
       for (let attempt = 0; attempt < PATCH_ATTEMPTS_MAX; attempt += 1) {
-        const swap = await prepareSwap(store, id, patch, authorize);
+        const swap = await prepareSwap(options, id, patch, authorize);
         const { commit, result } = await store.patchApp(id, swap, stamp());
         if (result !== "stale")
           return { version: reportCommit(commit), existed: result === "written" };
@@ -155,40 +168,61 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (kind === "machines") options.onMachine?.({ id, services: [], checks: [] });
       return { version, existed };
     },
-    readLostRules: () => store.readLostRules(),
-    get: (kind, id) => store.getObject(kind, id),
-    list: (kind, request) => listInRanges(store, kind, request),
+    get: async (kind, id) => {
+      const stored = await store.getObject(kind, id);
+      return stored && (await resolveObject<typeof kind>(stored, appDefaults));
+    },
+    list: async (kind, request) => {
+      const all = await listInRanges(store, kind, request);
+      return kind === "apps"
+        ? Promise.all(all.map((one) => resolveObject<typeof kind>(one, appDefaults)))
+        : all;
+    },
   };
+}
+
+/** Checks a source's or a customer's app against the access settings that apply. An admin may weaken anything. */
+async function checkAppPut<Document extends Pick<AppDocument, "id" | "settings">>(
+  { store, appDefaults }: ObjectBackendOptions,
+  document: Document,
+  { permission, ...conditions }: PutConditions = {},
+): Promise<{ document: Document; conditions: WriteConditions }> {
+  const { id: appId, settings: next = null } = document;
+  const { ofCustomer, expected, takeOverFrom } = conditions;
+  if (permission === undefined && ofCustomer === undefined) return { document, conditions };
+  const stored = await store.readAccess(appId);
+  const seen = await SeenAccess.of(stored, { appId, defaults: appDefaults });
+  assertExpected(stored.hasRow ? { settings: seen.settings } : null, expected);
+  const unchanged = { ...conditions, expected: { settings: stored.column } };
+  // The store rejects a write to another host's app with a more useful error.
+  const isForeign = stored.otherOwner !== null && stored.otherOwner !== takeOverFrom;
+  if (!seen.isKeptBy(next) && !isForeign) {
+    const access = await seen.replace(next, permission ?? { names: [] });
+    return { document, conditions: { ...unchanged, access } };
+  }
+  const { settings, access } = seen.keep(next);
+  return { document: { ...document, settings }, conditions: { ...unchanged, access } };
 }
 
 /** Returns an app's current `settings` column, and the column after a patch. */
 async function prepareSwap(
-  store: StoreClient,
+  { store, appDefaults }: ObjectBackendOptions,
   ...[id, patch, authorize]: Parameters<ObjectBackend["patchApp"]>
 ) {
-  const before = (await store.getObject("apps", id))?.settings ?? null;
+  const stored = await store.readAccess(id);
+  const seen = await SeenAccess.of(stored, { appId: id, defaults: appDefaults });
+  const before = seen.base;
   const texts = [before, JSON.stringify(patch.set), JSON.stringify(patch.unset)];
   const after = await runSettingsTask("applyPatch", { before, patch }, { texts, payer: id });
   if (!after.ok) throw storeError("STORE_OBJECT", after.error);
   await authorize?.({ before, after: after.value });
   const isOfCustomer = authorize !== undefined;
-  const unset = isOfCustomer
-    ? []
-    : patch.unset.flatMap(({ name, key }) => (key === null ? name : []));
-  const routes = await inspectRoutes({ id, settings: after.value }, id);
-  return { before, after: after.value, isOfCustomer, unset, ...routes };
-}
-
-/** The store has no settings schema, but a merge must not close an app for rules that only choose a backend. */
-async function inspectRoutes(
-  { id, settings = null }: Pick<AppDocument, "id" | "settings">,
-  payer?: string,
-) {
-  if (!rulesOfColumn(settings).includes("routes")) return {};
-  const options = { texts: [settings], payer };
-  return {
-    hasBlockingRoutes: await runSettingsTask("hasBlockingRoutes", { id, settings }, options),
-  };
+  const swap = { before: stored.column, after: after.value, isOfCustomer };
+  const named = [...Object.keys(patch.set), ...patch.unset.map(({ name }) => name)];
+  const changed = ACCESS_SETTINGS.filter((name) => named.includes(name));
+  if (changed.length === 0 && stored.hasRow) return { ...swap, access: seen.keep(null).access };
+  const names = isOfCustomer ? [] : changed;
+  return { ...swap, access: { ...(await seen.replace(after.value, { names })), names } };
 }
 
 /** An attempt fails only if another write succeeds, so this covers the largest burst that the API admits. */

@@ -5,7 +5,8 @@
 import { evictOldest } from "#base/bounded-map.ts";
 import { API_ADDRESS, DASHBOARD_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { logRuleLoss } from "#model/rows/lost-rules.ts";
-import { guardedRulesOf } from "#model/rows/route-guards.ts";
+import { siteRecordId } from "#model/rows/site-records.ts";
+import { accessSettingsOf } from "#model/settings/access-settings.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { storeError } from "#replica/store/errors.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
@@ -16,9 +17,10 @@ import {
   type AppVersion,
   compareProtection,
   type ProtectionChange,
+  protectionDigestsOf,
 } from "../../../filters/protection-changes.ts";
-import { DIGEST_INTERIM, DIGEST_UNCONFIRMED } from "./claim-digests.ts";
-import { assertNoLateRule, describeRules } from "./claimed-rules.ts";
+import { DIGEST_UNCONFIRMED } from "./claim-digests.ts";
+import { permissionOf } from "./source-permission.ts";
 import { CordonRecords } from "./cordon-records.ts";
 import { InheritedObjects } from "./inherited-objects.ts";
 import { MachineAddresses, type MachineAddressesOptions, namesIn } from "./machine-addresses.ts";
@@ -33,6 +35,8 @@ interface PublisherOptions extends Omit<MachineAddressesOptions, "origins"> {
   readonly expiredHosts: ExpiredHosts;
   /** The value of `proxy.app_defaults`. */
   readonly appDefaults?: AppSettings;
+  /** Waits briefly while the replica is known to lack the cluster's data, and rejects if it still does. */
+  readonly awaitComplete?: () => Promise<void>;
   /** See `OtherRegions.hasEdgeDefault`. */
   readonly hasEdgeDefault?: (names: readonly string[]) => Promise<boolean>;
 }
@@ -108,27 +112,35 @@ export class Publisher {
     evictOldest(this.removedMachines, REMOVED_MACHINES_MAX);
   }
 
-  /** Publishes an object for a source. Rejects like `ObjectBackend.put`, or with a `staleFileError`. */
-  async putClaimed(kind: ObjectKind, document: Document, claim: Claim): Promise<void> {
+  /**
+   * Publishes an object for a source. `names` has the settings of an app that labels decide. Rejects like
+   * `ObjectBackend.put`, or if the source may not weaken a published rule.
+   */
+  async putClaimed(
+    kind: ObjectKind,
+    document: Document,
+    claim: Claim,
+    names?: readonly string[],
+  ): Promise<void> {
     const backend = withSuccession(this.#options.backend, this.expiredHosts, (owner) =>
       this.inherited.add(kind, document, owner),
     );
     const before = kind === "apps" ? await backend.get("apps", document.id) : null;
     const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
     const column = "settings" in document ? document.settings : null;
-    const previous = this.records.get(kind, document.id)?.claim;
-    if (before !== null && claim.digest !== DIGEST_INTERIM)
-      assertNoLateRule(before, column, previous, this);
-    // A source has not seen a rule that a merge has dropped, unless it has declared that rule itself.
-    const conditions = before
-      ? {
-          seenRules: [...guardedRulesOf(before.settings), ...(previous?.rules ?? [])],
-          expected: { settings: before.settings ?? null },
-        }
-      : {};
     const isApp = kind === "apps" && !document.id.includes("/");
+    // A version that cannot list the cluster's versions would conflict with them.
+    if (isApp && accessSettingsOf(column) !== accessSettingsOf(before?.settings))
+      await this.#options.awaitComplete?.();
+    const previous = this.records.get(kind, document.id)?.claim;
+    const isSite =
+      before !== null && !!this.records.get(kind, siteRecordId(before.id, this.nodeId));
+    const conditions = {
+      ...(before && { expected: { settings: before.settings ?? null } }),
+      ...(isApp && { permission: names ? { names } : permissionOf({ claim, previous, isSite }) }),
+    };
     const recorded = isApp
-      ? { ...claim, ...describeRules(document.id, column, this.appDefaults) }
+      ? { ...claim, accessEntries: protectionDigestsOf(column, this.appDefaults) }
       : claim;
     await this.#put(kind, document, recorded, (ready) => backend.put(kind, ready, conditions));
     if (route !== null && "appId" in document && route.appId !== document.appId) {
@@ -226,11 +238,11 @@ export class Publisher {
       return write(ready);
     const before = this.records.get(kind, id) ?? { kind, id, claim: null, names: [] };
     // Claim first, so that a crash cannot leave an object that its source would never remove.
-    const { accessEntries, rules } = before.claim ?? {};
+    const { accessEntries } = before.claim ?? {};
     if (claim !== null)
       await this.saveOrigin({
         ...before,
-        claim: { ...claim, digest: DIGEST_UNCONFIRMED, accessEntries, rules },
+        claim: { ...claim, digest: DIGEST_UNCONFIRMED, accessEntries },
       });
     let result: ObjectWriteResult;
     try {

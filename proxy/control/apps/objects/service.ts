@@ -69,6 +69,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     const machineListeners = new Set<MachineListener>();
     const local = createObjectBackend({
       settings: APP_SETTINGS,
+      appDefaults: config.proxy.app_defaults,
       store,
       versions,
       awaitEdges: (...args) => drains.wait(...args),
@@ -89,6 +90,9 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       store,
       nodeId: config.replica.node,
       appDefaults: config.proxy.app_defaults,
+      awaitComplete: async () => {
+        if (replica.completeness.state === "incomplete") await replica.completeness.awaitComplete();
+      },
       hasEdgeDefault: (names) => regions.hasEdgeDefault(names),
       local: new LocalServices(config, targets),
       expiredHosts: {
@@ -114,7 +118,13 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     resources.defer(() => addresses.stop());
     machineListeners.add(addresses.machineWritten);
     const appCommits = await store.watchCommits("apps");
-    const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
+    const sweeper = new GuardSweeper({
+      backend: publisher.backend,
+      store,
+      appCommits,
+      defaults: config.proxy.app_defaults,
+      log,
+    });
     resources.defer(() => sweeper.stop());
     resources.use(followNames(publisher, dns.interval_ms, log));
     return {

@@ -2,6 +2,7 @@
  * The operations on an app's settings whose cost grows with the settings. Their inputs and results are plain
  * data, so that `settings-runner.ts` can run them on a worker thread.
  */
+import type { UnsettledAccess } from "#model/rows/access-versions.ts";
 import { PatinaError } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/result.ts";
 import { patchSettingsColumn, type SettingsPatch } from "#model/settings/settings-patch.ts";
@@ -9,7 +10,12 @@ import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { type ErrorRecord, errorToRecord } from "#replica/store/errors.ts";
 import type { AppDocument, StoredObject } from "#replica/store/write/objects.ts";
 import { listOrphanedOptions } from "../../../filters/auth-mistakes.ts";
-import { compareProtection, coversRules } from "../../../filters/protection-changes.ts";
+import {
+  findForbidden,
+  type Permission,
+  resolveAccess,
+} from "../../../filters/access-resolution.ts";
+import { coversRules } from "../../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { assertSettingsAllowed, assertValuesAllowed } from "../tokens/app-limits.ts";
 import {
@@ -34,6 +40,13 @@ export interface TaskOutcome {
 }
 
 type Columns = Parameters<typeof assertValuesAllowed>[1];
+type AccessContext = Parameters<typeof resolveAccess>[1];
+interface AccessChange {
+  readonly binding: readonly string[];
+  readonly next: string | null;
+  readonly permission: Permission;
+  readonly context: AccessContext;
+}
 type Checked<Value> = Result<Value & { readonly warnings: string[] }, readonly string[]>;
 
 /** Runs a task. The API's worker threads call this function by its name, without a body. */
@@ -56,8 +69,10 @@ const TASKS = {
     patchSettingsColumn(APP_SETTINGS, before, patch),
   authorizeApp: (columns: Columns) => assertSettingsAllowed(APP_SETTINGS, columns),
   authorizePatch: (columns: Columns) => assertValuesAllowed(APP_SETTINGS, columns),
-  hasBlockingRoutes: ({ id, settings }: Pick<AppDocument, "id" | "settings">) =>
-    compareProtection(null, settings, { appId: id }).tightened.includes("routes"),
+  resolveAccess: ({ unsettled, context }: { unsettled: UnsettledAccess; context: AccessContext }) =>
+    resolveAccess(unsettled, context),
+  findForbidden: ({ binding, next, permission, context }: AccessChange) =>
+    findForbidden(binding, next, permission, context),
   coversRules: ({ id, column, rules }: { id: string; column: string; rules: AppSettings }) =>
     coversRules(APP_SETTINGS.decodeColumn(column).stored ?? {}, rules, id),
   read: (column: string) => APP_SETTINGS.readColumn(column).settings,

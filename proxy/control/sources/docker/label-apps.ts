@@ -243,7 +243,8 @@ export class LabelApps {
       settings,
     };
     const unit = active[0]?.unit ?? claim?.unit ?? "";
-    await this.#publisher.putClaimed("apps", document, { source: "docker", unit, digest });
+    const next = { source: "docker", unit, digest };
+    await this.#publisher.putClaimed("apps", document, next, Object.keys(merged));
     return true;
   }
 

@@ -6,7 +6,7 @@ import { ObjectAudit } from "../object-audit.ts";
 import type { SharedSites } from "../sites/coordination/shared-sites.ts";
 import { SiteWaits } from "../sites/coordination/site-waits.ts";
 import { SiteMachines } from "../sites/site-machines.ts";
-import { assertRulesSeen, rejectStaleEdits } from "../sites/stale-edits.ts";
+import { rejectStaleEdits } from "../sites/stale-edits.ts";
 import type { PassDraft, PassSteps, Review, SourceContext } from "../source-policy.ts";
 import { copiesIn, machinesOf, type Wanted } from "../source-update.ts";
 import type { FilesPass, UnappliedRules } from "./unapplied-rules.ts";
@@ -84,11 +84,6 @@ export class FileSteps implements PassSteps {
       waits: this.#waits.reasons,
       warnings,
     };
-  }
-
-  async checkWrite(wanted: Wanted): Promise<void> {
-    if (wanted.kind === "apps" && wanted.site === undefined)
-      await assertRulesSeen(this.#publisher, wanted);
   }
 
   async afterApps(): Promise<readonly string[]> {

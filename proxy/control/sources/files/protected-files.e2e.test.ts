@@ -142,7 +142,7 @@ test.each(["has expired", "is lost"])(
     await settle();
     write("staff.json", { apps: [{ id: "staff" }], ...ROUTES });
     await settle();
-    expect([await rules(), await host.base.backend.readLostRules()]).toEqual([[], []]);
+    expect([await rules(), await host.base.store.readContestedApps()]).toEqual([[], []]);
   },
 );
 

@@ -5,10 +5,9 @@
 import { siteRecordId } from "#model/rows/site-records.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
-import { staleFileError } from "../../apps/objects/claimed-rules.ts";
+import { hasDigest } from "../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
-import { lackedRules } from "../app-holds.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
@@ -96,20 +95,23 @@ async function findProblem(
 }
 
 /**
- * Throws if an app in the long form would weaken a rule that its previous declaration did not have, as when a
- * host starts from an old image.
+ * Returns the digests of the access rules that a changed definition may weaken. The write of the app checks them
+ * again, because another host's rule can arrive after the change has been accepted.
  */
-export async function assertRulesSeen(publisher: Publisher, { document }: Wanted): Promise<void> {
-  const { id, settings } = document as AppDocument;
-  const stored = await publisher.backend.get("apps", id);
-  const previous = publisher.origins.get(objectKey("apps", id))?.claim;
-  // Version 0.7 did not record the entries.
-  if (stored?.nodeId !== publisher.nodeId || (previous?.digest && !previous.accessEntries)) return;
-  const edited = previous?.source === "files" ? previous.accessEntries : undefined;
-  const names = edited
-    ? publisher.compareProtection(id, stored.settings, settings, edited).weakened
-    : lackedRules(publisher, id, stored.settings, settings);
-  if (names.length > 0) throw staleFileError(names);
+export async function findSeenEntries(
+  publisher: Publisher,
+  { app, digest }: SiteDefinition,
+): Promise<readonly string[] | undefined> {
+  const { backend, origins, appDefaults } = publisher;
+  const { id } = app.document;
+  const written = origins.get(objectKey("apps", id))?.claim;
+  const isUnfinished = !hasDigest(written) || written?.digest.endsWith(HELD);
+  if (isUnfinished && written?.accessEntries) return written.accessEntries;
+  const previous = recordClaimOf(publisher, id);
+  // A new file is compared with the published app, because it has no previous copy.
+  if (!previous) return protectionDigestsOf((await backend.get("apps", id))?.settings, appDefaults);
+  if (previous.digest === digest) return written?.accessEntries;
+  return hasDigest(previous) ? previous.accessEntries : undefined;
 }
 
 function recordClaimOf({ origins, nodeId }: Publisher, appId: string) {

@@ -2,6 +2,7 @@
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { HostnameDocument } from "#replica/store/write/objects.ts";
 import { APP_SETTINGS, valuesByPath } from "#proxy/filters/settings.ts";
+import { resolveObject } from "../../../apps/objects/access-checks.ts";
 import { printTarget } from "../../../apps/objects/documents/hostname-target.ts";
 import { runSettingsTask } from "../../../apps/objects/settings-runner.ts";
 import {
@@ -21,7 +22,8 @@ export async function findDifferences(
   if (!isGranted) return { isGranted, settings: [], hostnames: [], cost: 0 };
   const wanted = Object.entries(query.settings);
   const { app: id, rules } = query;
-  const app = wanted.length > 0 || rules ? await store.getObject("apps", id) : null;
+  const stored = wanted.length > 0 || rules ? await store.getObject("apps", id) : null;
+  const app = stored && (await resolveObject<"apps">(stored));
   const column = app?.settings ?? "";
   // The API stores normalized values, and validating them again would compile the app's rules.
   const values = valuesByPath(APP_SETTINGS.decodeColumn(column).stored ?? {});
@@ -31,8 +33,8 @@ export async function findDifferences(
   );
   const hostnames: string[] = [];
   for (const one of query.hostnames) {
-    const stored = await store.getObject("hostnames", one.id);
-    if (stored?.appId !== query.app || !hasFields(stored, one)) hostnames.push(one.id);
+    const hostname = await store.getObject("hostnames", one.id);
+    if (hostname?.appId !== query.app || !hasFields(hostname, one)) hostnames.push(one.id);
   }
   const cost = 1 + query.hostnames.length + Math.floor(column.length / CHARACTERS_PER_UNIT);
   if (rules === undefined) return { isGranted, settings, hostnames, cost };

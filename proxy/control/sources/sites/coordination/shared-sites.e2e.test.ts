@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import type { StoredObject } from "#replica/store/write/objects.ts";
 import { PublishingFixture } from "../../../apps/objects/publishing-fixture.ts";
 import { FileSource } from "../../files/file-source.ts";
@@ -266,10 +267,23 @@ test.each([
   [3, 2],
 ])("concurrent edits to versions %i and %i leave one whole definition", async (first, second) => {
   await publishOn(a, b, c);
-  b.write(first);
-  c.write(second);
+  const rule = { ip_allow: "10.2.0.0/16" };
+  b.write(first, rule);
+  c.write(second, rule);
   await Promise.all([b.run(), c.run()]);
-  expect(["2 2", "3 3"]).toContain(await settle());
+  expect(["2 2", "2 3"]).toContain(await settle());
+});
+
+test("concurrent edits with different allow lists close the site until its next edit", async () => {
+  await publishOn(a, b, c);
+  b.write(2);
+  c.write(3);
+  await Promise.all([b.run(), c.run()]);
+  await settle();
+  const stored = await a.fixture.base.backend.get("apps", app());
+  expect(APP_SETTINGS.readColumn(stored?.settings ?? "").brokenRules).toEqual(["ip_allow"]);
+  b.write(4);
+  expect(await settle()).toBe("4 4");
 });
 
 test.each(
@@ -292,7 +306,7 @@ test.each(
     for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
     await settle();
     expect((await a.servingApp())?.settings).toContain("10.2.0.0/16");
-    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+    await expectRuleInColumn();
     expect(b.fixture.currentProblems).toEqual([expect.stringContaining("update this file")]);
   },
 );
@@ -328,7 +342,7 @@ test.each([
     for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
     await settle();
     expect((await a.servingApp())?.settings).toContain("10.2.0.0/16");
-    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+    await expectRuleInColumn();
     expect(b.fixture.currentProblems).not.toEqual([]);
   },
 );
@@ -349,7 +363,7 @@ test.each([{}, { via: true }])(
     await replicate();
     for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
     expect(await settle()).toBe("2 2");
-    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+    await expectRuleInColumn();
   },
 );
 
@@ -399,29 +413,29 @@ test.each(["created", "edited"].flatMap((how) => [0, 2].map((at) => ({ how, at }
     for (const { fixture } of hosts) await fixture.base.backend.act({ kind: "sweepGuards" });
     await settle();
     expect((await a.servingApp())?.settings).toContain("/admin");
-    expect(await a.fixture.base.backend.readLostRules()).toEqual([]);
+    await expectRuleInColumn();
   },
 );
 
 test.each([
   ["site", (values: object) => b.write(1, { ip_allow: undefined, ...values })],
   ["long-form file", (values: object) => b.writeApp(values)],
-])("an unrelated edit of the winner's %s leaves a conflict closed", async (_name, edit) => {
+])("an unrelated edit of the winner's %s keeps a concurrent rule", async (_name, edit) => {
   await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: { ip_allow: "10.9.0.0/16" } });
-  const isClosedAfter = async (values: object) => {
+  const isProtectedAfter = async (values: object) => {
     edit(values);
     await b.run();
     await replicate();
     await b.fixture.base.backend.act({ kind: "sweepGuards" });
-    const lost = await b.fixture.base.backend.readLostRules();
-    return lost.some((one) => one.app === app() && one.isClosed);
+    const stored = await b.fixture.base.backend.get("apps", app());
+    return stored?.settings?.includes("10.9.0.0/16");
   };
   edit({ body_timeout_ms: 1_000 });
   await b.run();
-  expect(await isClosedAfter({ body_timeout_ms: 2_000 })).toBe(true);
-  expect(await isClosedAfter({ body_timeout_ms: 3_000 })).toBe(true);
-  expect(await isClosedAfter({ ip_allow: "10.9.0.0/16" })).toBe(false);
-  expect(await isClosedAfter({})).toBe(false);
+  expect(await isProtectedAfter({ body_timeout_ms: 2_000 })).toBe(true);
+  expect(await isProtectedAfter({ body_timeout_ms: 3_000 })).toBe(true);
+  expect(await isProtectedAfter({ ip_allow: "10.9.0.0/16" })).toBe(true);
+  expect(await isProtectedAfter({})).toBe(false);
 });
 
 test("a protected site publishes no backend until another host's app has its rule", async () => {
@@ -845,4 +859,14 @@ async function replicate(commitsMax = Infinity): Promise<number> {
 
 async function owner(): Promise<string | undefined> {
   return (await a.fixture.base.backend.get("apps", app()))?.nodeId;
+}
+
+/** Expects that the site has repaired its row, so that no version overrules the column. */
+async function expectRuleInColumn(): Promise<void> {
+  const { store, backend } = a.fixture.base;
+  const [stored, resolved] = [
+    await store.getObject("apps", app()),
+    await backend.get("apps", app()),
+  ];
+  expect(stored?.settings).toBe(resolved?.settings);
 }

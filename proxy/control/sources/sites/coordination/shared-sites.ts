@@ -9,13 +9,13 @@
 import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { LostRule } from "#model/rows/lost-rules.ts";
 import {
   encodeSiteRecord,
   parseSiteRecordId,
   siteRecordId,
   type SiteRecord,
 } from "#model/rows/site-records.ts";
+import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { AppDocument, StoredObject } from "#replica/store/write/objects.ts";
 import type { Origin } from "#replica/store/write/origins.ts";
@@ -26,10 +26,11 @@ import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
 import { isRestricted, lackedRules } from "../../app-holds.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
+import { findSeenEntries } from "../stale-edits.ts";
 import { findApiConflict } from "./api-apps.ts";
-import { findSeenEntries, hasUnseenRule, restoresRules } from "./concurrent-rules.ts";
 import { DefaultServices } from "./default-services.ts";
 import { HeldRules } from "./held-rules.ts";
+import { hasUnseenRule, hasWinningRules } from "./merged-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
@@ -51,7 +52,7 @@ import { StagedChanges } from "./staged-changes.ts";
 
 interface SharedSitesOptions {
   readonly publisher: Publisher;
-  readonly store: Pick<StoreClient, "select">;
+  readonly store: Pick<StoreClient, "select" | "readContestedApps">;
   /** Returns false while the database may lack the changes that other hosts have made. */
   readonly isCurrent: () => boolean;
   readonly nowMs: () => number;
@@ -79,8 +80,7 @@ interface Site extends SiteState {
   readonly own: HostRecord | undefined;
   readonly others: readonly HostRecord[];
   readonly obsoleteKeys: ReadonlySet<string>;
-  /** The rules that any app has lost. */
-  readonly lostRules: readonly LostRule[];
+  readonly contested: readonly ContestedApp[];
   readonly review: SitesReview;
   /** The result of `findSeenEntries`. */
   readonly seenEntries?: readonly string[] | undefined;
@@ -205,11 +205,11 @@ export class SharedSites {
       if (reason !== null) review.problems.push(`${unit}: ${reason}`);
     };
     let states = new Map<string, SiteState>();
-    let lostRules: readonly LostRule[] = [];
+    let contested: readonly ContestedApp[] = [];
     let awaited = new Set<string>();
     try {
       awaited = await this.#held.detect(wanted, obsolete);
-      if (definitions.size > 0) lostRules = await this.#publisher.backend.readLostRules();
+      if (definitions.size > 0) contested = await this.#options.store.readContestedApps();
       states = await readSiteStates(this.#options.store, [...unitByApp.keys()]);
     } catch (error) {
       review.problems.push(`the published sites could not be read: ${errorText(error)}`);
@@ -223,7 +223,7 @@ export class SharedSites {
       const own = state.records.find(({ host }) => host === nodeId);
       const others = state.records.filter((record) => record !== own);
       const unit = unitByApp.get(appId) ?? "";
-      const site = { ...state, appId, unit, own, others, obsoleteKeys, lostRules, review };
+      const site = { ...state, appId, unit, own, others, obsoleteKeys, contested, review };
       const wasSite = state.records.length > 0 || obsoleteKeys.has(this.#recordKey(appId));
       if (definition === undefined && !wasSite) continue;
       const isAmbiguous = ambiguous.some(({ document }) => document.id === appId);
@@ -271,7 +271,8 @@ export class SharedSites {
     const site = { ...state, seenEntries: await findSeenEntries(this.#publisher, definition) };
     const { appId, owner, records } = site;
     const { digest } = definition;
-    const isRepair = !isAmbiguous && (await restoresRules(this.#publisher, site, definition));
+    const isRepair =
+      !isAmbiguous && (await hasWinningRules(this.#publisher, site.contested, definition));
     if (isRepair && owner === this.#publisher.nodeId) await this.#claim(site, "apps", appId);
     const isChanged = isRepair || (!isAmbiguous && (await this.#isChanged(site, definition)));
     const role = roleOf({ host: this.#publisher.nodeId, digest, isChanged, owner, records });

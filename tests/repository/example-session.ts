@@ -245,8 +245,8 @@ esac
 `;
 const EXEC_CLI = `exec '${process.execPath}' '${cliScript()}' "$@"\n`;
 const LOG_TAIL_CHARACTERS = 1_500;
-/** A port from 3000 to 9999 after a colon or in a call of `listen`. */
-const PORT = /(?<=[\w\]]:|listen\()[3-9]\d{3}\b/g;
+/** A port from 3000 to 9999 after a colon, in a call of `listen`, or in a token's `loopback_ports`. */
+const PORT = /(?<=[\w\]]:|listen\(|"loopback_ports": \[")[3-9]\d{3}\b/g;
 /** Makes an HTTP error status fail the step, and keeps progress meters out of the output. */
 const CURL_OPTIONS = 'fail-with-body\nsilent\nshow-error\nnoproxy = "*"\n';
 /** Keeps the watchdog from reporting stalls when the computer that runs the tests is busy. */

@@ -28,6 +28,8 @@ const PAGES = [
     .filter((name) => name !== "from-traefik-and-caddy.md")
     // custom-domains.e2e.test.ts runs the page that needs a CA and a DNS server.
     .filter((name) => name !== "custom-domains.md")
+    // This page continues from another tutorial, and has its own test below.
+    .filter((name) => name !== "hosting-platform.md")
     // This page has no examples.
     .filter((name) => name !== "relay.md")
     .map((name) => `docs/guides/${name}`)
@@ -74,6 +76,16 @@ for (const page of PAGES) {
     },
   );
 }
+
+test.runIf(hasTools)(
+  "the examples in docs/guides/hosting-platform.md work (needs curl and openssl)",
+  options,
+  async () => {
+    await using session = new ExampleSession();
+    await session.runPage("docs/getting-started/three-hosts.md");
+    await expect(session.runPage("docs/guides/hosting-platform.md")).resolves.toBeUndefined();
+  },
+);
 
 test.runIf(hasTools)(
   "the steps in docs/operations/backup.md recover a cluster that has lost every disk (needs curl and openssl)",

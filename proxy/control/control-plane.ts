@@ -107,7 +107,7 @@ export function apiHandlersOf(
       },
     })),
   );
-  const hookOf = <Name extends "authenticate" | "admitWrite" | "findPage">(
+  const hookOf = <Name extends "authenticate" | "admitWrite" | "traceRequest" | "findPage">(
     name: Name,
   ): ServiceHooks[Name] => {
     const hooks = [...instances.values()].flatMap((instance) =>
@@ -121,6 +121,7 @@ export function apiHandlersOf(
     errors: SERVICE_ERRORS,
     authenticate: hookOf("authenticate"),
     admitWrite: hookOf("admitWrite"),
+    traceRequest: hookOf("traceRequest"),
     findPage: hookOf("findPage"),
   };
 }

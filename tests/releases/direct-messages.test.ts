@@ -10,6 +10,8 @@ import { MachineDrains } from "#proxy/control/apps/objects/drain/machine-drains.
 import { EdgeSurvey } from "#proxy/control/apps/purges/edge-survey.ts";
 import { PurgeWaiter } from "#proxy/control/apps/purges/purge-waiter.ts";
 import { AppDeletions } from "#proxy/control/apps/tokens/app-deletions.ts";
+import { TokenPoll } from "#proxy/control/apps/tokens/cluster/token-poll.ts";
+import { TokenHistory } from "#proxy/control/apps/tokens/history/token-history.ts";
 import { OtherRegions } from "#proxy/control/apps/tokens/other-regions.ts";
 import { EdgeLink } from "#proxy/control/certificates/acme/edge-link.ts";
 import { sharePlatformSettings } from "#proxy/control/certificates/domains/platform-settings.ts";
@@ -146,6 +148,29 @@ test("deletions keeps the bytes of 0.9", async () => {
   await AppDeletions.start({ ...options, store: store as never });
   expect(await send("deletions", '{"id":"a","app":"shop"}')).toEqual([
     '{"id":"a","deletions":["1-0a"]}',
+  ]);
+});
+
+test("tokens keeps the bytes of 0.9", async () => {
+  const listOthers = () =>
+    Promise.resolve([{ name: "o", actorId: "old", kind: "edge", isUp: true }]);
+  const poll = new TokenPoll({ direct, listOthers, serve: () => Promise.resolve(true), log });
+  const fields = `"kind":"revoked","values":["${"a".repeat(64)}"]`;
+  expect(await send("tokens", `{"id":"a",${fields}}`)).toEqual(['{"id":"a","isConfirmed":true}']);
+  const waiting = poll.awaitAll("revoked", ["a".repeat(64)]);
+  await respond("tokens", `{"id":ID,${fields}}`, '{"id":ID,"isConfirmed":true}', "string");
+  expect(await waiting).toEqual({ unconfirmed: [], offline: [] });
+});
+
+test("token-log keeps the bytes of 0.9", async () => {
+  const options = { node: "n", actorId: "new", direct, log, listOthers: () => Promise.resolve([]) };
+  const history = await TokenHistory.open({ ...options, path: "/nonexistent/tokens-history" });
+  history.recordWrite({ name: "ci", scope: "admin", created_at: 5, expires_at: null }, 7);
+  const query = '{"kind":"writes","actorId":"new","versions":["7"]}';
+  const [part = ""] = await send("token-log", `\0abcd${query}`);
+  expect([part.slice(0, 7), inflate(part.slice(7))]).toEqual([
+    "\x01abcd\0\x01",
+    { entries: [{ time: expect.any(Number), key: "ci 5", write: "new:7" }], hasMore: false },
   ]);
 });
 

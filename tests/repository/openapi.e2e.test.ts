@@ -311,6 +311,8 @@ async function manageTokens(): Promise<void> {
   });
   await call("GET /v1/tokens");
   await call("DELETE /v1/tokens/{ci}");
+  await call("GET /v1/tokens/{ci}/history");
+  await call("POST /v1/tokens/-/confirm");
 }
 
 async function readTraffic(): Promise<void> {

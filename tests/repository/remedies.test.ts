@@ -31,6 +31,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "certificate-missing": "patina certs add ends a missing certificate",
   "stored-certificates-expired": "patina certs replaces or removes an expired certificate",
   "stored-certificates-expire": "and one that is overdue for renewal",
+  "cluster-tokens-unconfirmed": "patina tokens confirm ends the rejection of cluster tokens",
   "signer-unreachable": "patina tls renew ends a failed renewal",
   "certificate-renewal-failed": "after a long shutdown the signer renews itself",
   "host-down": "a host that is down leaves the status",

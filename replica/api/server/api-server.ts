@@ -59,6 +59,8 @@ export interface ApiHandlers {
   readonly authenticate?: ((secret: string, response: ApiResponse) => ApiToken | null) | undefined;
   /** Runs before each write. It throws to reject the write, or returns a promise to delay it. */
   readonly admitWrite?: (() => Promise<void> | undefined) | undefined;
+  /** Receives each admitted request with a scoped token, and returns the request that its route gets. */
+  readonly traceRequest?: ((request: ApiRequest) => ApiRequest) | undefined;
   /** Returns the handler of a request for a static page, which needs no token, or else null. */
   readonly findPage?:
     | ((message: ApiMessage) => ((response: ApiResponse) => Promise<void>) | null)
@@ -304,7 +306,7 @@ export class ApiServer {
       const via = entrance === "member" || entrance === "self" ? viaOf(message) : NO_MEMBERS;
       pool = this.#admit(route, token, via.length);
       const isAppToken = token?.scope === "app";
-      const request: ApiRequest = {
+      let request: ApiRequest = {
         message,
         response,
         url,
@@ -319,6 +321,7 @@ export class ApiServer {
       };
       const admission = isWriteRoute(route) ? this.#options.admitWrite?.() : undefined;
       if (admission !== undefined) await admission;
+      if (token !== null) request = this.#options.traceRequest?.(request) ?? request;
       if (isClusterToken(token) && (await route.forward?.(request)) === true) return;
       if (this.#options.backend.isIncomplete?.()) response.setHeader(INCOMPLETE_HEADER, "true");
       if (isWriteRoute(route)) durable = this.#awaitingFsync(response);

@@ -1,11 +1,17 @@
 /** Authenticates the API's host tokens and cluster tokens, and serves the routes that manage them. */
 import { isApiOpen } from "#replica/api/api-access.ts";
 import { MEMBERS_SERVICE } from "../../members/service.ts";
-import type { ControlContext, ControlService, ServiceHooks } from "../../service.ts";
+import type {
+  ControlContext,
+  ControlService,
+  ServiceHooks,
+  ServiceRequest,
+} from "../../service.ts";
 import { isClusterSecret, type AppGrant } from "../../token-info.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { AppDeletions } from "./app-deletions.ts";
 import type { ClusterTokens, ClusterTokensOptions } from "./cluster/cluster-tokens.ts";
+import { traceRequest } from "./history/recording-backend.ts";
 import { TokenHistory } from "./history/token-history.ts";
 import { followProtectedApps } from "./protected-apps.ts";
 import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
@@ -59,6 +65,7 @@ export function acceptTokens(
   return {
     tokens,
     ...parts,
+    traceRequest: history && ((request) => traceRequest(request as ServiceRequest, history)),
     authenticate(secret, response) {
       const abort = () => void response.destroy();
       const ofCluster = isClusterSecret(secret) ? cluster?.find(secret) : null;

@@ -53,6 +53,7 @@ export class TokenHistory {
   readonly #saver: PeriodicTask;
   readonly #failures = new Repeats();
   readonly #details = new WeakMap<ApiMessage, string>();
+  readonly #forwarded = new WeakSet<ApiMessage>();
   /** The results for other hosts' transactions, which never change. Null if no token wrote it. */
   readonly #writers = new LruCache<string, LogEntry | null>(CACHED_WRITES_MAX);
   /** When each member last failed to name tokens. Older releases never respond, and must not delay every read. */
@@ -96,8 +97,14 @@ export class TokenHistory {
     response.once("close", () => {
       const status = response.headersSent ? (response.statusCode ?? null) : null;
       const detail = this.#details.get(message);
+      if (detail === undefined && this.#forwarded.has(message)) return;
       this.#log.add(token, { request: { method, path, status, client, detail } });
     });
+  }
+
+  /** Omits a request unless it gets a detail, because the member that the client has called records it. */
+  markForwarded(message: ApiMessage): void {
+    this.#forwarded.add(message);
   }
 
   /** Adds a fact that a request's path does not show. */

@@ -6,8 +6,6 @@ import { until } from "#tests/support/request-fixture.ts";
 import { configFile, type PatinaConfig } from "../../../config/config.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
 import { toCheck } from "../objects/documents/check-documents.ts";
-import { LoopbackNames } from "../objects/loopback-names.ts";
-import { Publisher } from "../objects/publisher.ts";
 import { PublishingFixture } from "../objects/publishing-fixture.ts";
 import { DockerSourceFixture } from "../../sources/docker/docker-source-fixture.ts";
 import { AddressLimits } from "./address-limits.ts";
@@ -99,19 +97,8 @@ test("a token's machine is cordoned when another app's container receives its ad
 });
 
 test("the condition of a machine whose address was reused ends when it is uncordoned or deleted", async () => {
-  const conditions = new ConditionsFixture();
-  const { nodeId, resolver, expiredHosts } = host.publisher;
-  const publisher = await Publisher.open({
-    nodeId,
-    resolver,
-    expiredHosts,
-    loopbackNames: await LoopbackNames.open(`${host.base.databasePath}.loopback-names`),
-    log: conditions.log,
-    backend: host.base.backend,
-    store: host.base.store,
-    write: () => Promise.reject(new Error("no machine has a DNS name")),
-  });
-  const { limits, put } = start("granted", configOf("granted"), conditions.log);
+  const { conditions, publisher } = host;
+  const { limits, put } = start("granted");
   const [first, second] = [
     machineOf("mine", "198.51.100.2:80"),
     machineOf("mine", "198.51.100.2:81"),
@@ -323,18 +310,14 @@ function strictConfig(written: object): PatinaConfig {
   };
 }
 
-function start(
-  ports: "granted" | "all" | undefined,
-  config = configOf(ports),
-  log = new ConditionsFixture().log,
-) {
+function start(ports: "granted" | "all" | undefined, config = configOf(ports)) {
   const limits = new AddressLimits({
     config,
     targets: targetsOf(config),
     store: host.base.store,
     publisher: host.publisher,
     listTokens: () => [GRANT],
-    log,
+    log: new ConditionsFixture().log,
   });
   onTestFinished(async () => {
     limits.stop();

@@ -2,7 +2,6 @@
  * Limits the addresses of app tokens. A token's networks do not extend to other apps' backends and containers,
  * whose access rules it could otherwise bypass, or to the ports that a firewall closes on the host itself.
  */
-import { raiseCondition } from "#model/conditions/conditions.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
@@ -41,7 +40,7 @@ interface AddressLimitsOptions {
   readonly config: PatinaConfig;
   readonly targets: LocalTargets;
   readonly store: Pick<StoreClient, "select">;
-  readonly publisher: Pick<Publisher, "backend" | "origins">;
+  readonly publisher: Pick<Publisher, "backend" | "origins" | "cordons">;
   /** Returns the stored app tokens. Their service starts after this class is constructed. */
   readonly listTokens: () => readonly AppGrant[];
   readonly log: Logger;
@@ -285,11 +284,11 @@ export class AddressLimits {
   }
 
   async #cordon({ machine: id, host }: StartedService): Promise<void> {
-    const { publisher, log } = this.#options;
+    const { publisher } = this.#options;
     const { version } = await publisher.backend.act({ kind: "cordon", id, isCordoned: true });
     if (version === null) return;
     const text = `the machine ${id} was cordoned, because its address ${host} leads to a container of another app`;
-    raiseCondition(log, "machine-address-reused", text, { machine: id });
+    await publisher.cordons.reportReusedAddress(id, text);
   }
 
   async #readStarted(): Promise<StartedService[]> {

@@ -21,6 +21,6 @@ export interface ConditionDeclaration {
   readonly subject?: string;
   /** Whether the subject is another host, which all edges of the cluster report in the same words. */
   readonly isShared?: true;
-  /** The time after which the condition expires, if its owner cannot observe its end. */
+  /** The time after which the report of a past event expires. A condition with a lasting cause has none. */
   readonly lastsMs?: number;
 }

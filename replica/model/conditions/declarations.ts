@@ -84,7 +84,6 @@ const DECLARATIONS = {
     meaning: "A machine was cordoned, because another host or app has taken its address",
     remedy: "Delete the machine, or run `patina machines uncordon` if its app runs at that address",
     subject: "machine",
-    lastsMs: RECENT_MS,
   },
   "check-failing": {
     severity: "warning",
@@ -153,9 +152,8 @@ const DECLARATIONS = {
     label: "CONFLICT",
     kind: "setting",
     meaning: "Another region defines a hostname or an app differently",
-    remedy: "Delete the name in one of the regions",
+    remedy: "Give the name the same definition in both regions, or delete it in one",
     subject: "name",
-    lastsMs: RECENT_MS,
   },
   "port-conflict": {
     severity: "error",

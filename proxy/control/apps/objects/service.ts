@@ -127,6 +127,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     });
     resources.defer(() => sweeper.stop());
     resources.use(followNames(publisher, dns.interval_ms, log));
+    resources.use(reviewCordons(publisher, log));
     return {
       publisher,
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
@@ -183,6 +184,12 @@ function followNames(publisher: Publisher, periodMs: number, log: Logger): Perio
   return every(periodMs, () => publisher.addresses.followNames(), report);
 }
 
+function reviewCordons({ cordons }: Publisher, log: Logger): PeriodicTask {
+  const text = "could not review the cordons of reused addresses, and will retry";
+  const report = (error: unknown) => log.warn?.("checks-not-kept", `${text}: ${errorText(error)}`);
+  return every(CORDON_REVIEW_MS, () => cordons.review(), report);
+}
+
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
@@ -207,3 +214,5 @@ export function backendFor(token: ServiceRequest["token"], objects: Objects): Ob
   const charged = chargeForSettings(whileValid(backend, token, state), token);
   return confineToApp(charged, token, regions, addresses, reserved);
 }
+
+const CORDON_REVIEW_MS = 5_000;

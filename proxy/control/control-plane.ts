@@ -91,6 +91,9 @@ export function apiHandlersOf(
       async forward(request) {
         if (!members || instance === null || route.forwardTo === undefined) return false;
         const authenticated = request as ServiceRequest;
+        // HTTP/2 aborts a request whose body stays unread for five minutes, as that of a drain would.
+        if (request.via.length > 0) await request.bodies.buffer(request.message);
+        await members.catchUp(authenticated);
         const host = await route.forwardTo(authenticated, instance, members);
         if (host === null || host === members.self) return false;
         await members.forward(authenticated, host);

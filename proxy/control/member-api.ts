@@ -50,6 +50,8 @@ export interface Members {
   find(name: string): Promise<Member | null>;
   /** Returns the edges and worker hosts in the order of their names, except for those that are gone. */
   list(kind?: "edge"): Promise<Member[]>;
+  /** Returns whether a member responds, and serves forwarded requests. A member that has just died takes seconds. */
+  canReach(request: Caller, member: Member): Promise<boolean>;
   /** Resolves with a response of any status. */
   call(request: Caller, name: string, call: MemberCall): Promise<MemberReply>;
   /** Calls several members concurrently. Each name appears in either `replies` or `failures`. */

@@ -63,6 +63,9 @@ export class MemberClient implements Members {
   readonly list: Members["list"] = (kind) => this.#directory.list(kind);
   readonly catchUp: Members["catchUp"] = (request) => this.#writes.catchUp(request);
 
+  readonly canReach: Members["canReach"] = async (request, { name, actorId }) =>
+    name === this.self || (await this.#sessions.acquire(actorId, signalOf(request))).ok;
+
   readonly ownerOf: Members["ownerOf"] = async (request, kind, id) => {
     const owner = (await this.#replica.store.getObject(kind, id))?.nodeId;
     if (owner !== undefined && (await this.find(owner)) !== null) return owner;

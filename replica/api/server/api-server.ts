@@ -114,7 +114,7 @@ export class ApiServer {
   readonly #http2: Http2Connections[] = [];
   /** The servers of `serveConnection`, and a promise for the end of each of their connections. */
   readonly #internalServers = new Map<Entrance, Http2Connections>();
-  readonly #internalEnds = new Set<Promise<void>>();
+  readonly #internalEnds = new Map<Duplex, Promise<void>>();
   #isClosing = false;
   readonly #drops = new Repeats();
   /** Requests in progress by pool of routes, or by app for app tokens. */
@@ -164,8 +164,8 @@ export class ApiServer {
   serveConnection(connection: Duplex, entrance: "member" | "self"): void {
     if (this.#isClosing) return void connection.destroy();
     const ended = new Promise<void>((resolve) => void connection.once("close", resolve));
-    this.#internalEnds.add(ended);
-    void ended.then(() => this.#internalEnds.delete(ended));
+    this.#internalEnds.set(connection, ended);
+    void ended.then(() => this.#internalEnds.delete(connection));
     const server = this.#internalServers.getOrInsertComputed(entrance, () => {
       const created = new Http2Connections(
         http.createServer(),
@@ -210,8 +210,9 @@ export class ApiServer {
     const deadline = setTimeout(() => {
       for (const server of servers) server.closeAllConnections();
       for (const connections of this.#http2) connections.destroy();
+      for (const connection of this.#internalEnds.keys()) connection.destroy();
     }, CLOSE_LIMIT_MS);
-    await Promise.all([closed, ...this.#internalEnds]);
+    await Promise.all([closed, ...this.#internalEnds.values()]);
     clearInterval(sweep);
     clearTimeout(deadline);
     this.#bodies.close();

@@ -28,11 +28,11 @@ interface Parts extends PlacementParts {
 
 type ForwardTo = NonNullable<ServiceRoute<Parts>["forwardTo"]>;
 
-/** Returns the `forwardTo` of one of the object routes. Reads have none. */
+/** Returns the `forwardTo` of one of the object routes. */
 export function forwardingOf({ method, path }: Pick<ServiceRoute<never>, "method" | "path">): {
   forwardTo?: ForwardTo;
 } {
-  if (method === "GET") return {};
+  if (method === "GET") return path === "/v1/machines/{id}" ? { forwardTo: readerOfMachine } : {};
   const [, , kind = "", , action] = path.split("/");
   const forwardTo: ForwardTo = async (request, parts, members) => {
     // The owner may be down, which is the purpose of a takeover.
@@ -55,6 +55,21 @@ export function forwardingOf({ method, path }: Pick<ServiceRoute<never>, "method
 /** Such a request is rejected where it arrives, so that no error reveals the host of another app's object. */
 export function isForeign({ token }: ServiceRequest, appId: string): boolean {
   return token?.scope === "app" && token.app !== appId;
+}
+
+/**
+ * Only the owner has a machine's DNS names and check definitions, which a client would otherwise drop when it
+ * publishes the machine again. The replicated rows are used while the owner is unavailable.
+ */
+async function readerOfMachine(
+  request: ServiceRequest,
+  { backend }: Parts,
+  members: Members,
+): Promise<string | null> {
+  const stored = await backend.get("machines", pathParameter(request, "id", "the id"));
+  if (stored === null || isForeign(request, stored.appId)) return null;
+  const owner = await members.find(stored.nodeId);
+  return owner !== null && (await members.canReach(request, owner)) ? owner.name : null;
 }
 
 interface MachineWrite {

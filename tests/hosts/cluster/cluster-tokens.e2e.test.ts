@@ -106,22 +106,20 @@ test("the history names the token of a change, and one command lists what a revo
   const token = await cluster.createToken({ name: "thief", scope: "admin" });
   const local = (await succeed("w", "tokens create of-w --app wiki --hostname wiki.test")).trim();
   const body = { app: "wiki" };
-  await cluster.call("w", "PUT /v1/hostnames/wiki.test", { token: local, body });
-  await cluster.call("w", "PUT /v1/hostnames/stolen.test", { token, body });
-  await cluster.call("w", "POST /v1/transactions", {
-    token,
-    body: ["INSERT INTO hostnames (id, app_id, node_id) VALUES ('sql.test', 'wiki', 'w')"],
-  });
-  await cluster.call("first", "POST /v1/tokens", { token, body: { name: "door", scope: "admin" } });
-  await until("the edge names the tokens", async () => {
-    const text = await succeed("first", "history wiki");
-    return [/of-w .*wiki\.test/, /thief .*stolen\.test/, /thief .*sql\.test/].every((one) =>
-      one.test(text),
-    );
-  });
+  const sql = "INSERT INTO hostnames (hostname, app_id, node_id) VALUES ('sql.test', 'wiki', 'w')";
+  for (const [line, options] of [
+    ["PUT /v1/hostnames/wiki.test", { token: local, body }],
+    ["PUT /v1/hostnames/stolen.test", { token, body }],
+    ["POST /v1/transactions", { token, body: [sql] }],
+    ["POST /v1/tokens", { token, body: { name: "door", scope: "admin" } }],
+  ] as const)
+    expect(await cluster.call("w", line, options)).toMatchObject({ status: 200 });
+  for (const line of [/of-w .*wiki\.test/, /thief .*stolen\.test/, /thief .*sql\.test/])
+    await expect.poll(() => succeed("first", "history wiki"), { timeout: 30_000 }).toMatch(line);
   await succeed("first", "tokens revoke thief");
   const text = await succeed("first", "tokens history thief");
-  expect(text).toMatch(/first +127\.0\.0\.1 +POST \/v1\/tokens 200: created the admin token door/);
+  expect(text).toMatch(/first .*POST \/v1\/tokens 200: created the admin token door/);
+  expect(text).toMatch(/w +127\.0\.0\.1 +POST \/v1\/transactions 200/);
   expect(text.match(/PUT \/v1\/hostnames\/stolen\.test 200/g)).toHaveLength(1);
   expect(text).toContain("hostname stolen.test added");
   expect(text).not.toContain("wiki.test");

@@ -29,7 +29,7 @@ export class SuspendedRequests {
         exchange.failAttempt(clientFailure("APP_SUSPENDED"));
   }
 
-  /** A routing rule or a replay can have sent the request to another app than that of its hostname. */
+  /** A filter can have sent the request to another app than that of its hostname. */
   #isSuspended({ record, appId }: OpenExchange): boolean {
     const routes = [record.route, appRouteOf(appId), ...(record.isTcp ? [] : [record.hostRoute])];
     return routes.some(

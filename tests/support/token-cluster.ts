@@ -17,8 +17,10 @@ export class TokenCluster implements AsyncDisposable {
   /** The secret of the cluster admin token `platform`. */
   admin = "";
   readonly #running = new Map<string, PatinaProcess>();
+  readonly #workers: readonly string[];
 
-  private constructor(platform: Platform) {
+  private constructor(platform: Platform, workers: readonly string[]) {
+    this.#workers = workers;
     this.platform = platform;
   }
 
@@ -28,7 +30,7 @@ export class TokenCluster implements AsyncDisposable {
     workers = [],
   }: { edges?: readonly string[]; workers?: readonly string[] } = {}): Promise<TokenCluster> {
     const platform = await Platform.create("--role=edge", ...(await freePortFlags()));
-    const cluster = new TokenCluster(platform);
+    const cluster = new TokenCluster(platform, workers);
     try {
       await platform.stopSigner("first");
       await cluster.start("first");
@@ -48,7 +50,8 @@ export class TokenCluster implements AsyncDisposable {
   /** Starts hosts that have joined, and waits until their APIs respond. */
   async start(...hosts: string[]): Promise<void> {
     for (const host of hosts) {
-      const args = ["run", "--config", this.platform.path(host, "../patina.toml")];
+      const verb = this.#workers.includes(host) ? "agent" : "run";
+      const args = [verb, "--config", this.platform.path(host, "../patina.toml")];
       this.#running.set(host, startPatina(args, { env: TOLERANT_CONFIG }));
     }
     for (const host of hosts) {

@@ -74,7 +74,7 @@ export async function planRemoval(removal: Removal): Promise<Plan> {
   if (isFromKubernetes({ id: app })) throw declaredError(app, ["Kubernetes"]);
   const parts = await listParts(removal);
   const owners = new Set(parts.flatMap((part) => (isHosted(part) ? [] : part.owner)));
-  const tokens = [...(await removeOwnParts(removal, true))];
+  const tokens = [...(await removeOwnParts(removal, true)), ...clusterTokensOf(removal)];
   const called = new Set<string>();
   for (const owner of owners.difference(new Set([members.self]))) {
     const names = await checkOwner(removal, owner);
@@ -202,7 +202,12 @@ async function suspendAndRevoke({ app, replica, members, tokens }: Removal): Pro
   const params = [deletionRowId(app, newDeletionId(nowMs)), BigInt(nowMs)];
   await suspend(replica, { app, node: members.self }, [{ sql: RECORD_DELETION, params }]);
   await tokens?.deletions?.revokeEnded([app]);
-  return [];
+  const revocation = await tokens?.cluster?.revokeWhere(
+    (token) => token.scope === "app" && token.app === app,
+  );
+  return (revocation?.unconfirmed ?? []).map(
+    (host) => `${host} has not confirmed the revocation of the app's tokens`,
+  );
 }
 
 /** A grant that names other apps keeps them. */
@@ -242,6 +247,10 @@ function describeLeftovers({ isRegional }: Removal, parts: readonly AppPart[]): 
 
 function hostTokensOf({ app, tokens }: Removal): string[] {
   return namesOfApp(tokens?.tokens?.list() ?? [], app);
+}
+
+function clusterTokensOf({ app, tokens }: Removal): string[] {
+  return namesOfApp(tokens?.cluster?.list() ?? [], app);
 }
 
 function namesOfApp(tokens: readonly TokenInfo[], app: string): string[] {

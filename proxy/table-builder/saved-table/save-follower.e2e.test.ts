@@ -6,6 +6,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { guardColumn, guardToId } from "#model/rows/route-guards.ts";
+import { SUSPENSION_COLUMN, suspensionRowId } from "#model/rows/suspensions.ts";
 import { NO_QUARANTINE } from "#routing/quarantine/quarantine.ts";
 import { RoutingTable } from "#routing/routing-table.ts";
 import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
@@ -118,6 +119,15 @@ test("with a table that is too large to follow, only the affected apps lose thei
   for (const host of ["a.test", "c.test"])
     expect(await edge.answerers(1, { host })).toEqual(["PROXY_SHUTDOWN"]);
   expect(await dialPeer(stack, tcpPortOf(edge)).outcome).toBe("ECONNRESET");
+});
+
+test("a follower of a large table denies an app that has been suspended", async () => {
+  const { active, edge, connect } = await startLargePair();
+  const idle = await connect("a");
+  const id = suspensionRowId("a", "host");
+  active.apply([rowOf("apps", [id], { id, settings: SUSPENSION_COLUMN })]);
+  await idle.closed();
+  expect(await edge.answerers(1, { host: "a.test" })).toEqual(["APP_SUSPENDED"]);
 });
 
 test("if the tightened rows are too many to list, a follower of a large table closes all idle connections", async () => {

@@ -4,6 +4,7 @@
  * changed. See docs/internals/decisions/0066-host-expiry.md.
  */
 import type Database from "better-sqlite3";
+import { hostDrainRowId } from "#model/rows/cordon.ts";
 import { grantRowId } from "#model/rows/grants.ts";
 import { GUARD_PREFIX } from "#model/rows/route-guards.ts";
 import {
@@ -61,7 +62,7 @@ export class HostRecords {
     const hasMachines = Number(this.#prepare(COUNT_MACHINES).pluck().get({ name })) > 0;
     // The machines of a restricted host depend on its identity and its lease.
     if (hasMachines) return this.#delete(name, EDGE_ROWS);
-    this.#delete(name, [...EDGE_ROWS, ...IDENTITY_ROWS, DISPLACEMENTS]);
+    this.#delete(name, [...EDGE_ROWS, ...IDENTITY_ROWS, DISPLACEMENTS, DRAIN]);
     const ids = this.#read(name, REGISTRATIONS).map(({ id }) => String(id));
     this.#unregister(
       name,
@@ -190,6 +191,7 @@ const DISPLACEMENTS: HostRows = {
   table: "apps",
   where: `t.id = '${grantRowId({ kind: "displaced", name: "" })}' || :name`,
 };
+const DRAIN: HostRows = { table: "apps", where: `t.id = '${hostDrainRowId("")}' || :name` };
 const GUARD_START = `'${GUARD_PREFIX}' || m.app_id || '/machines/' || m.id`;
 /** `0` is the character after the slash. */
 const MACHINE_GUARDS: HostRows = {

@@ -36,6 +36,7 @@ test("during a rebuild, an edge routes to a restricted host's machine until it i
     const text = existsSync(saved) ? readFileSync(saved, "utf8") : "";
     return text.includes("r~one") && text.includes("two.test");
   });
+  await edge.api("POST", "/v1/apps/debtor/suspend");
 
   const traffic = new Traffic(edge);
   await traffic.flows();
@@ -49,6 +50,7 @@ test("during a rebuild, an edge routes to a restricted host's machine until it i
   expect(existsSync(`${edge.databaseFile}.rebuilding`)).toBe(true);
   await patina(edge, "rebuild", "republish", `${edge.databaseFile}.saved-0.json`);
   await edge.logged("rebuild-done");
+  expect((await edge.api("GET", "/v1/apps/debtor/suspension")).text).toBe('{"suspended":true}');
   await traffic.flows();
   expect(await traffic.stop()).toEqual([]);
 });

@@ -11,7 +11,8 @@ import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import { ProcessLimits } from "#proxy/exchange/core/process-limits.ts";
 import { UsageReader } from "#proxy/usage/usage-reader.ts";
 import { LARGE_UPLOAD_BYTES } from "#proxy/http3/large-uploads.ts";
-import { settingsRow } from "#routing/rows-fixture.ts";
+import { SUSPENSION_COLUMN, suspensionRowId } from "#model/rows/suspensions.ts";
+import { rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { needs } from "../../support/peer-tests.ts";
 import { APP } from "#proxy/usage/usage-counters.ts";
 import { HTTP3_CLIENTS } from "./clients.ts";
@@ -102,6 +103,20 @@ for (const name of HTTP3_CLIENTS) {
       await stream.read(4);
       response.destroy();
       await expect(stream.read()).rejects.toThrow(/0x102|H3_INTERNAL_ERROR|258/);
+    });
+
+    test("a suspension resets its app's open response, and denies the next request", async () => {
+      const { machine, next } = manualMachine();
+      const { connect, edge } = await start({ machine });
+      const connection = await connect(name);
+      const stream = await connection.open();
+      (await next()).response.write("part");
+      await stream.response();
+      await stream.read(4);
+      const id = suspensionRowId("a", "host");
+      edge.apply([rowOf("apps", [id], { id, settings: SUSPENSION_COLUMN })]);
+      await expect(stream.read()).rejects.toThrow(/0x102|H3_INTERNAL_ERROR|258/);
+      expect((await connection.fetch({ path: "/" })).status).toBe(403);
     });
 
     test("an aborted response is reset only after the upload if the client is Chromium", async () => {

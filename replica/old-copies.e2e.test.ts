@@ -111,6 +111,7 @@ test("a clone of a running host takes a new ID, and the original keeps its own",
   await expect(startClone()).rejects.toMatchObject({ code: "STORE_RENEWED" });
   const clone = await startClone();
   expect([original.actorId, clone.actorId === first.actorId]).toEqual([first.actorId, false]);
+  await expect(clone.sql("DELETE FROM nodes")).rejects.toThrow(/^409.*the original's name/);
   await Promise.all([original.write("original"), clone.write("clone")]);
   for (const host of [peer, original, clone]) {
     await expect.poll(host.rowIds, PATIENT).toEqual(["clone", "original", "shared"]);

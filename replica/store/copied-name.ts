@@ -17,7 +17,7 @@ export function saveCopiedName(databasePath: string, node: string): void {
 /** Returns why this host must not write anything under its node name, or null unless it is a clone. */
 export function copiedNameReason(databasePath: string, node: string): string | null {
   if (cloneSuffixOf(databasePath, node) === null) return null;
-  return `this clone still has the original's name ${node}, so it accepts no writes; see patina status`;
+  return `this clone still has the original's name ${node}, so it publishes nothing; see patina status`;
 }
 
 /** Returns the suffix for the clone's new default name, or null if `node` is not a copied name. */

@@ -106,7 +106,7 @@ test.runIf(HAS_QUICHE)(
     };
     const first = connect(null);
     expect(first).toMatchObject({
-      verdict: { keyPin: removedKeys[1] },
+      verdict: { leaf: { keyPin: removedKeys[1] } },
       session: expect.anything(),
     });
     revoked = removedKeys;

@@ -55,7 +55,7 @@ export class Ledger {
    * version is allocated, and this actor's versions are accepted from peers like any others.
    */
   needsVersionRecovery = false;
-  /** The reason for rejecting all local writes, if the host's name belongs to another copy of it. */
+  /** The reason for rejecting local writes to built-in tables, if the host's name belongs to another copy of it. */
   copyReason: string | null = null;
   /**
    * True between `begin` and `save`, while changes to the record of received versions are tracked.

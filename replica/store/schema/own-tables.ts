@@ -35,6 +35,11 @@ export function reservedName(ownTable: string): string {
   return `${RESERVED_PREFIX}${ownTable}`;
 }
 
+/** Returns whether a table in changes is one of Patina's own. */
+export function isBuiltIn(table: string): boolean {
+  return OWN_TABLES.has(table) || table.startsWith(RESERVED_PREFIX);
+}
+
 /** Returns true if the name is reserved, so that a user table cannot have it. */
 export function isReservedName(name: string): boolean {
   const lower = name.toLowerCase();

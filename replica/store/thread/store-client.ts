@@ -260,7 +260,7 @@ export class StoreClient implements ChangeStore {
     return this.#withCommit(this.#calls.call("changeHost", args));
   }
 
-  /** Makes all further local writes fail with `STORE_COPY`, until the store is opened again. */
+  /** Makes local writes to built-in tables fail with `STORE_COPY`, until the store is opened again. */
   async rejectWrites(reason: string): Promise<void> {
     this.copyReason = reason;
     await this.#calls.call("rejectWrites", [reason]);

@@ -24,7 +24,7 @@ import { createKeyUpdateTriggers } from "../crsqlite/key-updates.ts";
 import { incompleteError, isStorageFailure, storeError, toStoreError } from "../errors.ts";
 import type { Ledger } from "../merge/ledger.ts";
 import { guessInsert, NewRows, type InsertGuess } from "../crsqlite/new-rows.ts";
-import { withNamesInFile } from "../schema/own-tables.ts";
+import { isBuiltIn, withNamesInFile } from "../schema/own-tables.ts";
 import { isOwnershipViolation, type OwnerTriggers } from "./owner-triggers.ts";
 import {
   firstKeyword,
@@ -140,6 +140,7 @@ export class LocalWriter {
       let written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
       if (sqlAccess?.finish() === true) written = this.#changesOf(local);
       assertMergeable(written);
+      this.#assertOwnName(written);
       const kinds = statements.map(({ sql }) => this.#prepared.get(sql)?.kind ?? "update");
       const isUpsert = kinds.includes("upsert") && !kinds.includes("update");
       if (written.changes.length > 0) this.#context.onSqlVersion(local, isUpsert);
@@ -167,6 +168,14 @@ export class LocalWriter {
     if (dependsOnMissingRows(state, classified)) throw incompleteError();
   }
 
+  /** Rejects a write by a copy of a host, unless `rows` are all in user tables, which no host owns. */
+  #assertOwnName(rows?: VersionRows): void {
+    const { copyReason } = this.#context.ledger;
+    if (copyReason === null || rows?.changes.some(({ table }) => isBuiltIn(table)) === false)
+      return;
+    throw storeError("STORE_COPY", copyReason);
+  }
+
   /** Rejects a transaction that is too large, because all its changes are read back into memory. */
   #assertSize(): void {
     const changes = Number(this.#statements.changeCount.get()) - this.#firstSeq;
@@ -184,6 +193,7 @@ export class LocalWriter {
    * `work` may list the rows that it updates, which saves reading them back.
    */
   write(ts: bigint, work: (updates: RowUpdate[]) => void): LocalCommit | null {
+    this.#assertOwnName();
     return this.#write(ts, (local) => {
       const updates: RowUpdate[] = [];
       work(updates);
@@ -193,6 +203,7 @@ export class LocalWriter {
 
   /** Like `write`, for `work` that moves existing clocks to the local `db_version` that it receives. */
   rewrite(ts: bigint, work: (local: number) => void): LocalCommit | null {
+    this.#assertOwnName();
     return this.#write(ts, (local) => {
       work(local);
       return this.#context.rows.read(local, OWN_ORDINAL);
@@ -235,9 +246,7 @@ export class LocalWriter {
    * local `db_version` and returns the changes that it made.
    */
   #write(ts: Timestamp, work: (local: number) => VersionRows): LocalCommit | null {
-    const { copyReason, needsVersionRecovery } = this.#context.ledger;
-    if (copyReason !== null) throw storeError("STORE_COPY", copyReason);
-    if (needsVersionRecovery) throw recoveryPendingError();
+    if (this.#context.ledger.needsVersionRecovery) throw recoveryPendingError();
     if (this.#batch !== null) {
       this.#batch.writes += 1;
       return this.#writeInBatch(ts, work);

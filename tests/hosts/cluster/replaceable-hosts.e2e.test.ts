@@ -5,6 +5,7 @@ import { DAY_MS } from "#base/text/duration.ts";
 import { freePorts } from "#cli/demo/ports.ts";
 import { saveLocalIp } from "#cli/enrollment/boot.ts";
 import { identityTextOf, ownRecordOf } from "#proxy/control/hosts/enrollment/host-identity.ts";
+import { restrictedRenewal } from "#proxy/control/hosts/enrollment/protocol.ts";
 import { decodeToken, encodeToken } from "#proxy/control/hosts/enrollment/signer/join-tokens.ts";
 import { Sweeper } from "#proxy/control/hosts/enrollment/signer/signer-sweep.ts";
 import { RemovalStore } from "#proxy/removals/removal-store.ts";
@@ -97,7 +98,9 @@ describe("the boot command", () => {
     const boot = () => platform.run("r", "join", token, NOW);
     await boot();
     await platform.signer("first").reassign(recordOf(platform, "r"), FOREIGN_IP);
-    await platform.succeed("r", "tls", "renew");
+    const certificate = platform.certificate("r", "tls/client.pem");
+    const renewal = await platform.signer("first").renew(certificate, {}, FOREIGN_IP);
+    fs.writeFileSync(platform.path("r", "tls/client.pem"), restrictedRenewal.parse(renewal).client);
     await platform.stopSigner("first");
     const failure = { code: 11, stderr: expect.stringContaining("address has changed") };
     expect(await boot()).toMatchObject(failure);

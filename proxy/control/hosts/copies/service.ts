@@ -14,8 +14,10 @@ export const COPIES_SERVICE: ControlService<{ readonly own: OwnCopy | null }> = 
     const own = await startOwnCopy(context);
     // The Kubernetes source does not run on a copy, and a starting edge would wait for it.
     if (store.copyReason !== null) context.reportEndpointsChecked?.();
+    // The store still accepts writes to user tables, which would never leave a superseded copy.
     const rejectIfCopy = (): undefined => {
-      if (store.copyReason !== null) throw storeError("STORE_COPY", store.copyReason);
+      if (own?.superseded.aborted && store.copyReason !== null)
+        throw storeError("STORE_COPY", store.copyReason);
     };
     return { own, admitWrite: () => own?.firstCheck?.then(rejectIfCopy) ?? rejectIfCopy() };
   },
@@ -33,7 +35,7 @@ async function startOwnCopy(context: ControlContext): Promise<OwnCopy | null> {
 
 function reportCopiedName({ config, replica, log }: ControlContext): void {
   const { node } = config.replica;
-  const text = `the clone at ${replica.gossipAddress} still has the original's name ${node}, so it publishes nothing and accepts no writes`;
+  const text = `the clone at ${replica.gossipAddress} still has the original's name ${node}, so it publishes nothing`;
   listCondition(log, "node-name-copied", text);
   log.error(
     "node-name-copied",

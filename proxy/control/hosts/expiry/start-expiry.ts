@@ -10,6 +10,7 @@ import { RemovalStore } from "../../../removals/removal-store.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
 import { HOST_POLICIES, verifyHost } from "../../../tls/host-verifier.ts";
 import { certificatesIn } from "../../../tls/pem-files.ts";
+import { CHECKS_SERVICE } from "../../apps/checks/service.ts";
 import { movedColumn, readFormerIps } from "../addresses/former-addresses.ts";
 import { COPIES_SERVICE } from "../copies/service.ts";
 import type { ControlContext } from "../../service.ts";
@@ -48,6 +49,8 @@ export async function startExpiry(context: ControlContext): Promise<Expiry> {
     isRemoved: (name) => isBlockedByName.get(name) === true,
     log,
   });
+  // Another copy of this host may have overwritten the results of its checks.
+  hosts.onCopyGone(() => context.find(CHECKS_SERVICE)?.runner.refresh());
   await hosts.start();
   resources.defer(() => hosts.stop());
   removals.watch(config, () => {

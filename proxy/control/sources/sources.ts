@@ -224,7 +224,14 @@ function createMemberFiles(options: SourcesOptions, holds: AppHolds): MemberFile
   const path = join(stateFolder, "accepted-rules.json");
   return {
     sites: new SharedSites({ publisher, store: replica.store, isCurrent, nowMs, log }),
-    unapplied: new UnappliedRules({ publisher, holds, path, isCurrent, nowMs }),
+    unapplied: new UnappliedRules({
+      publisher,
+      store: replica.store,
+      holds,
+      path,
+      isCurrent,
+      nowMs,
+    }),
   };
 }
 

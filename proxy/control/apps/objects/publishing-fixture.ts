@@ -113,6 +113,7 @@ export class PublishingFixture implements AsyncDisposable {
       sites && source === "files"
         ? new UnappliedRules({
             publisher: this.publisher,
+            store: this.base.store,
             holds: this.#holds,
             path: `${this.base.databasePath}.accepted-rules.json`,
             isCurrent: () => this.isCurrent,

@@ -145,6 +145,21 @@ test.each(FORMS)(
   },
 );
 
+test.each(FORMS)(
+  "a late copy of a replaced rule in a $name withdraws nothing, but a return to that rule does",
+  async ({ form }) => {
+    await publishElsewhere({});
+    await edit(form({}));
+    for (const settings of [OFFICE, {}]) await publishElsewhere(settings);
+    for (const settings of [OFFICE, {}]) {
+      await edit(form(settings));
+      expect(await host.ids()).toHaveLength(2);
+    }
+    await edit(form(OFFICE));
+    expect(await host.ids()).toEqual([]);
+  },
+);
+
 test("the files that an upgraded host finds are not edits", async () => {
   await publishElsewhere(OFFICE);
   await edit(site(OFFICE));
@@ -165,7 +180,7 @@ test.each([
   expect(await host.ids()).toHaveLength(2);
 });
 
-/** Writes the app as Corrosion would on another host. */
+/** Writes the app with another host as its owner. */
 async function publishElsewhere(settings: object): Promise<void> {
   const column = APP_SETTINGS.toColumn({ via: true, ...settings });
   await host.merge(

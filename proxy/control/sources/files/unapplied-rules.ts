@@ -8,7 +8,10 @@
 import { errorText } from "#base/errors.ts";
 import { readStateFileSync } from "#base/state-file.ts";
 import { guardedRulesOf, missingRules } from "#model/rows/route-guards.ts";
+import { accessSettingsOf } from "#model/settings/access-settings.ts";
 import { isObject } from "#model/settings/setting-values.ts";
+import { AccessHistory } from "#replica/store/access/access-history.ts";
+import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { writePrivately } from "../../hosts/enrollment/record-files.ts";
@@ -17,6 +20,7 @@ import type { AppCopy, UnreadUnit } from "../source-update.ts";
 
 interface UnappliedRulesOptions {
   readonly publisher: Publisher;
+  readonly store: Pick<StoreClient, "readAccess">;
   readonly holds: AppHolds;
   readonly path: string;
   /** Returns false while the database may lack the changes that other hosts have made. */
@@ -29,19 +33,25 @@ export interface FilesPass {
   /** The apps of the valid files, including those that the pass has skipped. */
   readonly copies: readonly AppCopy[];
   readonly unread: readonly UnreadUnit[];
-  /** The apps whose copy is an earlier version of the published one. */
+  /** The sites whose copy is an earlier version, according to the owner's record. */
   readonly outdated: ReadonlySet<string>;
 }
 
+interface Accepted {
+  /** Each copy lists its rules and their digests, separated by spaces. */
+  readonly copies: readonly string[];
+  /** The generation of the app's access settings at that time, or 0 if it is unknown. */
+  readonly generation: number;
+}
+
 interface State {
-  /** The accepted copies of each app. A copy lists its rules and their digests, separated by spaces. */
-  readonly accepted: readonly (readonly [app: string, copies: readonly string[]])[];
+  readonly accepted: readonly (readonly [app: string, Accepted])[];
   readonly withdrawn: readonly string[];
 }
 
 export class UnappliedRules {
   readonly #options: UnappliedRulesOptions;
-  readonly #accepted: Map<string, readonly string[]>;
+  readonly #accepted: Map<string, Accepted>;
   /** True until a new or upgraded host has read its files, which are then not edits. */
   #isFirstRead: boolean;
   #withdrawn: ReadonlySet<string>;
@@ -112,12 +122,15 @@ export class UnappliedRules {
   ): Promise<Map<string, string>> {
     const problemByApp = new Map<string, string>();
     for (const [id, copies] of copiesByApp) {
-      const accepted = this.#accepted.get(id) ?? [];
+      const accepted = this.#accepted.get(id)?.copies ?? [];
       const edited = copies.filter((one) => !accepted.includes(this.#summarize(one)));
       if (edited.length === 0 && copies.length >= accepted.length) continue;
       let isInEffect = true;
-      for (const copy of this.#isFirstRead || pass.outdated.has(id) ? [] : edited) {
-        if (copy.isPublished === true) continue;
+      const history = this.#isFirstRead
+        ? null
+        : new AccessHistory(await this.#options.store.readAccess(id));
+      for (const copy of edited) {
+        if (history === null || copy.isPublished || this.#isOutdated(copy, history, pass)) continue;
         for (const appId of await this.#findServingApps(copy, copiesByApp)) {
           const names = await this.#findUnapplied(copy, appId);
           if (names.length === 0) continue;
@@ -132,13 +145,20 @@ export class UnappliedRules {
       // A correction of an invalid file is compared with the last valid version.
       const isValid = this.#isFirstRead || copies.every(({ isRejected }) => isRejected !== true);
       if (!isInEffect || !isValid) continue;
-      this.#accepted.set(
-        id,
-        copies.map((one) => this.#summarize(one)),
-      );
+      const summaries = copies.map((one) => this.#summarize(one));
+      this.#accepted.set(id, { copies: summaries, generation: history?.generation ?? 0 });
       this.#isSaved = false;
     }
     return problemByApp;
+  }
+
+  /** Returns whether a copy arrives late. A return to settings from before the accepted copy is deliberate. */
+  #isOutdated({ document, rules }: AppCopy, history: AccessHistory, pass: FilesPass): boolean {
+    if (rules !== undefined) return false;
+    const access = accessSettingsOf(document.settings);
+    // An owner that runs Patina 0.8 writes no versions.
+    if (!history.hasReplaced(access)) return pass.outdated.has(document.id);
+    return history.hasReplaced(access, this.#accepted.get(document.id)?.generation);
   }
 
   /** Returns a copy's app, and the undeclared apps that still have its hostnames because its ID has changed. */
@@ -160,7 +180,7 @@ export class UnappliedRules {
     const { publisher } = this.#options;
     const { settings } = document;
     const published = (await publisher.backend.get("apps", appId))?.settings;
-    const entries = this.#accepted.get(appId)?.flatMap((summary) => summary.split(" "));
+    const entries = this.#accepted.get(appId)?.copies.flatMap((summary) => summary.split(" "));
     const isNew = (name: string): boolean => entries?.includes(name) !== true;
     if (rules !== undefined) return [...missingRules(rules.filter(isNew), published)];
     // A first copy has no edit. It needs the same rules for which its new machines would wait.
@@ -202,7 +222,9 @@ function readState(content: unknown): State | null {
   const isValid =
     isList(withdrawn) &&
     Array.isArray(accepted) &&
-    accepted.every((entry) => Array.isArray(entry) && isList(entry[1]));
+    accepted.every(
+      (entry) => Array.isArray(entry) && isObject(entry[1]) && isList(entry[1]["copies"]),
+    );
   return isValid ? (content as unknown as State) : null;
 }
 

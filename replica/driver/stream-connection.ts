@@ -29,9 +29,9 @@ export class StreamConnection extends Duplex {
     this.#resume = null;
   }
 
-  override _writev(parts: { chunk: Buffer }[], done: () => void): void {
+  override _writev(parts: { chunk: Buffer }[], acknowledge: () => void): void {
     const frame = Buffer.concat(parts.map(({ chunk }) => chunk));
-    this.#stream.send(frame).then(done, () => this.destroy());
+    this.#stream.send(frame).then(acknowledge, () => this.destroy());
   }
 
   override _final(done: () => void): void {

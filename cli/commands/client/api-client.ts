@@ -6,6 +6,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { http } from "#base/net/node-http.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { parseJson } from "#replica/api/body/api-json.ts";
+import { isGeneralCode } from "#replica/api/server/error-bodies.ts";
 
 /** Address and credentials of a replica's API. */
 export interface ApiOptions {
@@ -168,7 +169,10 @@ function reasonIn(text: string): string {
     : answer;
   const isAll = failed !== answer || Object.keys(answer).every((key) => /^(error|code)$/.test(key));
   if (!isAll || typeof failed?.error !== "string") return text.trim();
-  return typeof answer.code === "string" ? `${failed.error} (${answer.code})` : failed.error;
+  const { code } = answer;
+  return typeof code === "string" && !isGeneralCode(code)
+    ? `${failed.error} (${code})`
+    : failed.error;
 }
 
 /** Error codes that mean an established connection was closed. */

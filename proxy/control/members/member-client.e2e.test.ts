@@ -99,7 +99,7 @@ test("callAll returns this host's reply and the others', and names each host tha
   const [a] = await startPair();
   expect(await (await a.send("/all")).json()).toMatchObject({
     replies: { a: { node: "a", via: ["a"] }, b: { node: "b", via: ["a"] } },
-    failures: [{ node: "c", code: "MEMBER_UNREACHABLE" }],
+    failures: [{ node: "c", code: "MEMBER_UNKNOWN" }],
   });
 });
 

@@ -27,6 +27,11 @@ export function printProblem(
   return { body: JSON.stringify({ error, code: code ?? general }), type: "application/json" };
 }
 
+/** Returns whether an error code adds nothing to the response's status. */
+export function isGeneralCode(code: string): boolean {
+  return [...Object.values(CODE_BY_STATUS), "API_BAD_REQUEST", "API_INTERNAL"].includes(code);
+}
+
 function isForCorrosion({ url = "" }: ApiMessage): boolean {
   return isCorrosionPath(URL.parse(url, "http://localhost")?.pathname ?? "");
 }

@@ -99,8 +99,8 @@ export class ForwardingFuzzer {
     const { actor } = (await this.#cluster.call(member, `GET /v1/nodes/${member}`)).json;
     this.#count(`API ${status}`);
     if (writer !== "" && writer !== actor.replaceAll("-", "")) this.#count("forwarded");
-    // A deploy that gets no healthy machine in its short time is not a fault of the API.
-    const isFault = status >= 500 && json?.code !== "DEPLOY_FAILED";
+    // A deploy that runs out of its short time, and a drain of a denied machine, also have the status 504.
+    const isFault = status >= 500 && !["DEPLOY_FAILED", "DRAIN_TIMEOUT"].includes(json?.code);
     const isLeak = text.includes(BANK_HOST) && !JSON.stringify(body ?? {}).includes(BANK_HOST);
     if (!isFault && !isLeak && (status === 200 || typeof json?.code === "string")) return "";
     return `${app}: ${method} ${path} through ${member} got ${status} ${text.slice(0, 300)}`;

@@ -71,6 +71,7 @@ test.each(["10.0.0.1", "10.0.0.1:0", "10.0.0.1:70000", "example.org", "::1:80", 
     expect(status).toBe(422);
     expect(body).toEqual({
       error: "the document is invalid",
+      code: "API_INVALID_BODY",
       places: [
         `services.1.address: found ${JSON.stringify(address)}; allowed: ` + SERVICE_ADDRESS_FORM,
       ],

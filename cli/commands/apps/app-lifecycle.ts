@@ -38,7 +38,12 @@ export async function rm(app: string, options: LifecycleOptions): Promise<void> 
   report(await remove(false), `${app}: removed`, options);
 }
 
-function describeParts({ settings, warnings: _, kept_certificates: kept, ...lists }: AppRemoval) {
+function describeParts({
+  settings,
+  warnings: _warnings,
+  kept_certificates: kept,
+  ...lists
+}: AppRemoval) {
   const rows = Object.entries({ ...lists, "certificates that stay": kept })
     .filter(([, names]) => names.length > 0)
     .map(([title, names]) => [`  ${title}`, listSome(names)]);

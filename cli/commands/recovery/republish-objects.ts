@@ -15,7 +15,9 @@ type Check = SavedObjects["checks"][number]["check"];
 /** Throws `API_REFUSED` if an object is rejected. */
 export async function republishObjects(saved: SavedObjects, api: ApiOptions): Promise<void> {
   for (const app of saved.suspended ?? []) {
-    await send(api, { method: "POST", path: `/v1/apps/${encodeURIComponent(app)}/suspend` });
+    // An edge keeps its earlier routing table during a rebuild, so it cannot confirm the stored suspension.
+    const path = `/v1/apps/${encodeURIComponent(app)}/suspend?timeout=1ms`;
+    await send(api, { method: "POST", path }, EDGES_UNCONFIRMED_STATUS);
     print(`suspended ${visibleText(app)}`);
   }
   print(`published ${await publishGrants(saved, api)} of ${saved.grants.length} grants`);
@@ -115,10 +117,11 @@ async function publishChecks(
 }
 
 /** Returns a call's parsed response. It retries while a rebuilt host catches up or limits its write rate. */
-async function send(api: ApiOptions, call: ApiCall): Promise<unknown> {
+async function send(api: ApiOptions, call: ApiCall, acceptedStatus?: number): Promise<unknown> {
   const deadlineMs = performance.now() + RETRY_TIMEOUT_MS;
   for (let isFirst = true; ; isFirst = false) {
     const response = await callApi(api, call);
+    if (response.status === acceptedStatus) return JSON.parse(await response.text());
     const isTemporary = response.status === 429 || response.status === 503;
     if (!isTemporary || performance.now() > deadlineMs)
       return JSON.parse(await requireSuccess(response));
@@ -134,5 +137,6 @@ const INSERT_RECORD = `INSERT INTO ${CERTIFICATES_TABLE} (name, kind, record) VA
   ON CONFLICT DO NOTHING`;
 /** Number of records in a transaction, which then has about 200 KiB. */
 const RECORDS_PER_WRITE = 50;
+const EDGES_UNCONFIRMED_STATUS = 504;
 const RETRY_DELAY_MS = 500;
 const RETRY_TIMEOUT_MS = 60_000;

@@ -22,8 +22,8 @@ import type { UpstreamLink } from "../upstream/upstream-link.ts";
 import { RequestMeter } from "../usage/request-meter.ts";
 import { type AttemptFailure, clientFailure } from "./attempts/attempt-failures.ts";
 import { Attempts } from "./attempts/attempts.ts";
-import { FIRST_SYNC_WAIT_MS, mayWaitForSync } from "./attempts/first-sync-wait.ts";
 import { Hedge } from "./attempts/hedge.ts";
+import { findStartOverEvent, START_OVER_WAIT_MS } from "./attempts/start-over.ts";
 import { commitRequest } from "./request/compose-request.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
 import type { FailedAttempt } from "../upstream/core/retry.ts";
@@ -443,12 +443,11 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   }
 
   #fail(code: ProxyErrorCode): void {
-    const { firstSync } = this.parts;
-    if (firstSync === null || !this.#upload.canResend || !mayWaitForSync(this, code))
-      return this.#failWith(PROXY_ERRORS[code], "");
+    const event = this.#upload.canResend ? findStartOverEvent(this, code) : null;
+    if (event === null) return this.#failWith(PROXY_ERRORS[code], "");
     this.#attempts.leaveQueue();
     this.#upload.rewind();
-    this.#obey(this.#pipeline.startOverAfter(firstSync, FIRST_SYNC_WAIT_MS, PROXY_ERRORS[code]));
+    this.#obey(this.#pipeline.startOverAfter(event, START_OVER_WAIT_MS, PROXY_ERRORS[code]));
   }
 
   /** Sends an error response or, if a response has already begun, aborts the request. */

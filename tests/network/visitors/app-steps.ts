@@ -110,8 +110,9 @@ async function writeConflictingRules(
     { kind: "interrupt", host: other },
     () => cluster.network.isolate([cluster.host(other)]),
     async () => {
-      await Promise.all([write(host, rule), write(other, otherRule)]);
+      const writes = [write(host, rule), write(other, otherRule)];
       apps.recordRule(app, CONFLICT);
+      await Promise.all([...writes, sleep(CONFLICT_OUTAGE_MS)]);
       await cluster.network.heal();
     },
   );
@@ -247,5 +248,6 @@ async function findMachine(host: Host, backend: Backend): Promise<Machine | unde
 
 /** Time in which an edit normally reaches the edges. */
 const EDIT_MS = 1_000;
+const CONFLICT_OUTAGE_MS = 6_000;
 const RESTART_MS = 500;
 const SLOW_DOWN = { delayMs: 400, durationMs: 5_000 };

@@ -1,4 +1,4 @@
-/** Tests the requests that reach no machine while a restarted edge waits for its first sync. */
+/** Tests the requests that start over, after a restarted edge's first sync or a new access rule. */
 import type { RequestListener } from "node:http";
 import { text } from "node:stream/consumers";
 import { afterEach, expect, test, vi } from "vitest";
@@ -6,6 +6,7 @@ import { freePorts } from "#cli/demo/ports.ts";
 import { hostnameRow, machineRows, rowOf, settingsRow } from "#routing/rows-fixture.ts";
 import { until } from "#tests/support/request-fixture.ts";
 import { Pipeline } from "../exchange/pipeline.ts";
+import { APP_SETTINGS } from "../filters/settings.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { claimRow, dialPeer, ONE_PORT, tcpMachine, tcpPortOf } from "../testing/test-tcp.ts";
@@ -110,6 +111,27 @@ test("a TCP connection waits with its first bytes for the machine that the sync 
   edge.apply(REMOVE_OLD);
   finishSync();
   expect(await received.promise).toBe("hello");
+});
+
+test.each([
+  ["127.0.0.1", "m"],
+  ["192.0.2.1", "IP_DENIED"],
+])("a queued request whose app begins to allow only %s gets %s", async (allowed, answerer) => {
+  const edge = await TestEdge.start(stack);
+  const first = Promise.withResolvers<() => void>();
+  const holdFirst: RequestListener = ({ url }, response) =>
+    url === "/first" ? first.resolve(() => response.end()) : response.end();
+  await edge.machine("m", holdFirst, { hard: 1 });
+  const held = edge.ask("/first");
+  const release = await first.promise;
+  const queued = edge.ask();
+  await until(
+    "the request is queued",
+    () => edge.metrics.value("patina_http_queued_requests") === 1,
+  );
+  edge.apply([settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [allowed] })))]);
+  release();
+  expect((await Promise.all([held, queued])).map(answererOf)).toEqual(["m", answerer]);
 });
 
 /** Starts an edge whose only machine of the app `a` has stopped. */

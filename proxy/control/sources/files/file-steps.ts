@@ -6,7 +6,7 @@ import { ObjectAudit } from "../object-audit.ts";
 import type { SharedSites } from "../sites/coordination/shared-sites.ts";
 import { SiteWaits } from "../sites/coordination/site-waits.ts";
 import { SiteMachines } from "../sites/site-machines.ts";
-import { rejectStaleEdits } from "../sites/stale-edits.ts";
+import { keepAccessOfUnedited, rejectStaleEdits } from "../sites/stale-edits.ts";
 import type { PassDraft, PassSteps, Review, SourceContext } from "../source-policy.ts";
 import { copiesIn, machinesOf, type Wanted } from "../source-update.ts";
 import type { FilesPass, UnappliedRules } from "./unapplied-rules.ts";
@@ -73,6 +73,7 @@ export class FileSteps implements PassSteps {
       .filter((one) => one.kind === "apps" && !draft.isPublished(one))
       .flatMap((one) => unpublishedApp(publisher, one, isBinding));
     for (const key of skipped) wanted.delete(key);
+    await keepAccessOfUnedited(publisher, wanted);
     return {
       objects,
       machines,

@@ -3,8 +3,10 @@
  * invalid file, such an edit changes nothing, so later edits are compared with the last accepted copy.
  */
 import { siteRecordId } from "#model/rows/site-records.ts";
+import { accessSettingsOf, withAccessSettings } from "#model/settings/access-settings.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { hasDigest } from "../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
@@ -52,6 +54,28 @@ export async function rejectStaleEdits(
     }
   }
   return { frozen, problems };
+}
+
+/**
+ * Gives the sites in `wanted` that only gain the default profile their published access settings. An upgrade would
+ * otherwise restore a rule that the API has removed. Rejects if the store fails.
+ */
+export async function keepAccessOfUnedited(
+  { backend, origins }: Publisher,
+  wanted: Map<string, Wanted>,
+): Promise<void> {
+  for (const [key, one] of wanted) {
+    const { digest, digestWithoutDefaults = digest } = one;
+    if (digestWithoutDefaults === digest) continue;
+    if (origins.get(key)?.claim?.digest !== digestWithoutDefaults) continue;
+    const app = one.document as AppDocument;
+    const stored = await backend.get("apps", app.id);
+    if (stored === null) continue;
+    const access = accessSettingsOf(stored.settings);
+    if (access === accessSettingsOf(app.settings)) continue;
+    const settings = withAccessSettings(app.settings ?? null, access, APP_SETTINGS.names);
+    wanted.set(key, { ...one, document: { ...app, settings } });
+  }
 }
 
 /** Returns the site's app, and the apps from which it takes hostnames, as after a change of its first hostname. */

@@ -814,6 +814,13 @@ test("an upgrade of the owner keeps an access rule that was added through the AP
   expect((await a.servingApp())?.settings).toContain("ip_deny");
 });
 
+test("an upgrade of the owner does not restore an access rule that was removed through the API", async () => {
+  await publishOn(a);
+  await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: {} });
+  await upgrade(a);
+  expect((await a.servingApp())?.settings).toBe('{"limit_profile":"relaxed"}');
+});
+
 /** Restarts a host with the default profile, as an upgrade from 0.8 does. */
 async function upgrade(host: Host): Promise<void> {
   host.profile = "relaxed";

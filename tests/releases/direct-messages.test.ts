@@ -153,7 +153,7 @@ test("deletions keeps the bytes of 0.9", async () => {
 
 test("tokens keeps the bytes of 0.9", async () => {
   const listOthers = () =>
-    Promise.resolve([{ name: "o", actorId: "old", kind: "edge", isUp: true }]);
+    Promise.resolve([{ name: "o", actorId: "old", kind: "edge", isUp: true, address: "" }]);
   const poll = new TokenPoll({ direct, listOthers, serve: () => Promise.resolve(true), log });
   const fields = `"kind":"revoked","values":["${"a".repeat(64)}"]`;
   expect(await send("tokens", `{"id":"a",${fields}}`)).toEqual(['{"id":"a","isConfirmed":true}']);

@@ -6,6 +6,7 @@ import { request } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { isGeneralCode } from "#replica/api/server/error-bodies.ts";
 import { createLogger } from "#base/logger.ts";
 import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { callPatina } from "#tests/support/command-fixture.ts";
@@ -487,5 +488,6 @@ async function call(token: string, line: string, body?: unknown): Promise<string
   const [method = "", path = ""] = line.split(" ");
   const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
   const { status, text } = await api.call({ method, path, headers, body });
-  return (JSON.parse(text) as { code?: string }).code ?? status;
+  const { code } = JSON.parse(text) as { code?: string };
+  return code === undefined || isGeneralCode(code) ? status : code;
 }

@@ -246,7 +246,7 @@ function idOf(secret: string): string {
 }
 
 function listing(name: string, isUp: boolean) {
-  return Promise.resolve([{ name, actorId: name, kind: "edge", isUp }]);
+  return Promise.resolve([{ name, actorId: name, kind: "edge", isUp, address: "" }]);
 }
 
 function trust(...authorities: readonly { certificatePem: string }[]): void {

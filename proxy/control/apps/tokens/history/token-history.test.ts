@@ -105,6 +105,7 @@ function startPair(prefix: string): Promise<[TokenHistory, TokenHistory]> {
       actorId: name,
       kind: "edge",
       isUp: name === other,
+      address: "",
     }));
     const path = join(directory, `${prefix}-${node}`);
     const options = { node, actorId: node, path, log, listOthers: () => Promise.resolve(others) };

@@ -4,7 +4,8 @@
  */
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
-import { AccessRows, openAccessReader } from "../store/access/access-rows.ts";
+import { openAccessReader } from "../store/access/access-reader.ts";
+import { AccessRows } from "../store/access/access-rows.ts";
 import { hasTable } from "../store/sql/catalog.ts";
 import { readState } from "../store/sql/state-table.ts";
 import { readCrrTables, type CrrTable } from "../store/crsqlite/crr-tables.ts";

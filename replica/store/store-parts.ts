@@ -1,7 +1,6 @@
 /** Creates the store's components that depend on the table definitions. A schema change replaces them. */
 import type Database from "better-sqlite3";
-import { AccessReader } from "./access/access-reader.ts";
-import { openAccessReader } from "./access/access-rows.ts";
+import { AccessReader, openAccessReader } from "./access/access-reader.ts";
 import { SqlAccessWrites } from "./access/sql-access-writes.ts";
 import type { LocalCommit, Statement } from "../types.ts";
 import { RowOwners } from "./change-stream/row-owners.ts";

@@ -4,7 +4,7 @@
  * calls it, and tests can call it directly.
  */
 import type Database from "better-sqlite3";
-import { saveIsMirror } from "./access/access-rows.ts";
+import { saveIsMirror } from "./access/access-reader.ts";
 import type { PublisherStats } from "../core/change-stream/stream-publisher.ts";
 import { Collector, type CollectorReply } from "../core/collection/collector.ts";
 import type { Incomplete, ReusedVersions } from "../core/recovery/completeness.ts";

@@ -27,7 +27,8 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "machine-address-reused": "whose address was reused ends when it is uncordoned",
   "table-full": "a restart with a larger limit ends a full routing table",
   "http3-unavailable": "while another program has the UDP port",
-  "access-rule-removed": "ends the report of a rule that SQL has removed",
+  "access-rule-overruled": "has the rule that overrules an app's row",
+  "access-rule-removed": "ends the report of another host's weaker rule",
   "certificate-missing": "patina certs add ends a missing certificate",
   "stored-certificates-expired": "patina certs replaces or removes an expired certificate",
   "stored-certificates-expire": "and one that is overdue for renewal",
@@ -75,7 +76,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "monitor/unapplied-config.ts: patina reload":
     "a reload or a restart applies the config's pending changes",
   "monitors/removal-watch.ts: patina collect": "an edge reports a hostname that its repair removed",
-  "objects/guard-sweeper.ts: patina apps": "ends the report of a rule that SQL has removed",
+  "objects/guard-sweeper.ts: patina apps": "ends a conflict between two allow lists",
   "own-address/service.ts: patina init": "a signer that lose their addresses recover",
   "own-address/service.ts: patina join": "a signer that lose their addresses recover",
   "problems/setting-checks.ts: patina apps": "patina apps unset ends the problem of an access rule",

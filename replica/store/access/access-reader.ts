@@ -15,6 +15,7 @@ import { writerOf } from "./write-marks.ts";
 import { SENTINEL } from "../../types.ts";
 import type { CrrTables } from "../crsqlite/crr-tables.ts";
 import { hideFromPlanner } from "../sql/sql-text.ts";
+import { deleteState, readState, writeState } from "../sql/state-table.ts";
 import { longRowOfApp } from "../write/long-settings-rows.ts";
 
 /** The result of `selectOwnRow`: whether the row exists, its column, and its clocks as JSON. */
@@ -24,11 +25,14 @@ export type OwnRow = readonly [hasRow: unknown, column: unknown, clocks: string]
 export class AccessReader {
   /** The name of `apps` in the database file. */
   readonly table: string;
+  /** True in a mirror of a Corrosion agent, whose clocks are not those that its versions refer to. */
+  readonly isMirror: boolean;
   readonly #database: Database.Database;
   readonly #statements = new Map<string, Database.Statement>();
 
   constructor(database: Database.Database, tables: CrrTables) {
     this.#database = database;
+    this.isMirror = readState(database, IS_MIRROR) === "yes";
     this.table = tables.get("apps")?.name ?? "apps";
   }
 
@@ -74,6 +78,22 @@ export class AccessReader {
   }
 }
 
+/** Returns null for a mirror, and for the global cluster, which has the resolved settings of the regions. */
+export function openAccessReader(
+  database: Database.Database,
+  tables: CrrTables,
+): AccessReader | null {
+  if (!tables.has("apps") || tables.has("patina_region_apps")) return null;
+  const reader = new AccessReader(database, tables);
+  return reader.isMirror ? null : reader;
+}
+
+/** Records whether the database mirrors a Corrosion agent, for all connections that read it. */
+export function saveIsMirror(database: Database.Database, isMirror: boolean): void {
+  if (isMirror) writeState(database, IS_MIRROR, "yes");
+  else if (readState(database, IS_MIRROR) !== undefined) deleteState(database, IS_MIRROR);
+}
+
 /** Returns the SQL expressions of an `OwnRow`, for the row whose ID is the expression `id`. */
 export function selectOwnRow(table: string, id: string): string {
   return `EXISTS (SELECT 1 FROM ${table} WHERE id = ${id}), (SELECT settings FROM ${table} WHERE id = ${id}),
@@ -103,6 +123,7 @@ function writeOf(json: string): { clock: ColumnClock; writer: ColumnWriter; ts: 
   return { clock, writer: isKnown ? writerOf(ts) : "versioned", ts };
 }
 
+const IS_MIRROR = "is_mirror";
 export const ANY_IN_RANGE = "SELECT 1 FROM $apps WHERE id > ? AND id < ? LIMIT 1";
 const NAMES_IN_RANGE = "SELECT id, name FROM $apps WHERE id > ? AND id < ?";
 const OWN_ROW = `SELECT ${selectOwnRow("$apps", ":id")}`;

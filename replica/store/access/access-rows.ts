@@ -2,7 +2,6 @@
  * Prepares the rows of `apps` for routing, in the change stream and in table snapshots. It attaches the survivors
  * to each unsettled app, omits the rows of versions, and removes the guards that no longer apply.
  */
-import type Database from "better-sqlite3";
 import {
   ACCESS_PREFIX,
   appOfVersionRow,
@@ -22,30 +21,7 @@ import {
 import { type AccessHistory, digestOf } from "./access-history.ts";
 import { isGuardAnswered } from "./guard-verdicts.ts";
 import type { RowChange } from "../../types.ts";
-import type { CrrTables } from "../crsqlite/crr-tables.ts";
-import { readState, writeState } from "../sql/state-table.ts";
-import { AccessReader, rangeOf } from "./access-reader.ts";
-
-/**
- * Returns null for a database whose apps have no versions. The global cluster has the resolved settings of the
- * regions, and the clocks in a mirror of a Corrosion agent are not those of its cluster.
- */
-export function openAccessReader(
-  database: Database.Database,
-  tables: CrrTables,
-): AccessReader | null {
-  if (!tables.has("apps") || tables.has("patina_region_apps")) return null;
-  return isMirror(database) ? null : new AccessReader(database, tables);
-}
-
-/** Records whether the database mirrors a Corrosion agent, for all connections that read it. */
-export function saveIsMirror(database: Database.Database, value: boolean): void {
-  if (isMirror(database) !== value) writeState(database, IS_MIRROR, value ? "yes" : "no");
-}
-
-function isMirror(database: Database.Database): boolean {
-  return readState(database, IS_MIRROR) === "yes";
-}
+import { type AccessReader, rangeOf } from "./access-reader.ts";
 
 /** Caches what it reads, so use one instance only while the database does not change. */
 export class AccessRows {
@@ -151,7 +127,6 @@ function mayLack({ access, survivors }: AccessHistory, rules: readonly string[])
   return candidates.values().some((settings) => missingRules(rules, settings).length > 0);
 }
 
-const IS_MIRROR = "is_mirror";
 const IDS = "SELECT id FROM $apps WHERE id > ? AND id < ?";
 const ANY_GUARD = `${IDS} LIMIT 1`;
 const NAME = "SELECT name FROM $apps WHERE id = ?";

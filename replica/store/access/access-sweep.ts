@@ -66,7 +66,9 @@ export class AccessSweep {
     this.#access = access;
   }
 
+  /** A mirror has none to sweep, because it copies the deletes of its cluster. */
   hasRows(): boolean {
+    if (this.#access.reader.isMirror) return false;
     const any = this.#access.reader.prepare(ANY_IN_RANGE);
     return [GUARD_PREFIX, ACCESS_PREFIX].some((prefix) => any.get(rangeOf(prefix)) !== undefined);
   }

@@ -43,7 +43,8 @@ export class AccessWrites {
 
   /** Returns null unless an app's versions compete with its column. */
   findUnsettled(appId: string): UnsettledAccess | null {
-    return this.reader.hasVersions(appId) ? this.reader.history(appId).unsettled : null;
+    const { reader } = this;
+    return reader.isMirror || !reader.hasVersions(appId) ? null : reader.history(appId).unsettled;
   }
 
   isCurrent(appId: string, { fingerprint }: AccessCondition): boolean {
@@ -68,6 +69,7 @@ export class AccessWrites {
     const { mode = "replace" } = writer.access ?? {};
     const access = accessSettingsOf(column);
     this.apply(appId, planWrite(before, { access, clock, mode, random }), writer);
+    this.#guards.releaseRecords(appId, before);
     if (mode === "replace") this.#guards.appWritten(appId, { before, access }, writer);
   }
 

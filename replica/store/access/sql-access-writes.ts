@@ -4,8 +4,10 @@
  */
 import type Database from "better-sqlite3";
 import { compareClocks } from "#model/rows/access-versions.ts";
+import { ruleRecordId } from "#model/rows/route-guards.ts";
 import { accessSettingsOf } from "#model/settings/access-settings.ts";
-import { type OwnRow, selectOwnRow } from "./access-reader.ts";
+import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
+import { ANY_IN_RANGE, type OwnRow, rangeOf, selectOwnRow } from "./access-reader.ts";
 import { storeError } from "../errors.ts";
 import type { AccessWrites } from "./access-writes.ts";
 import type { ObjectWriter } from "../write/object-rows.ts";
@@ -55,10 +57,12 @@ export class SqlAccessWrites {
    * Call it once the clocks of unchanged rows have been restored. Returns whether it may have written a row. Throws
    * `STORE_CHANGED` if SQL, which reads only the column, has changed access settings that other versions contest.
    */
-  finish(): boolean {
+  finish(onProgress?: () => void): boolean {
     const access = this.#access;
     let hasWritten = false;
     for (const [appId, own] of this.#beforeByApp) {
+      onProgress?.();
+      if (this.#staysPublic(appId, own)) continue;
       const after = access.reader.column(appId);
       const before = access.reader.history(appId, own);
       // The survivors of a deleted app close it.
@@ -76,7 +80,21 @@ export class SqlAccessWrites {
     }
     return hasWritten;
   }
+
+  /** Keeps large transactions of public apps fast. */
+  #staysPublic(appId: string, [, before]: OwnRow): boolean {
+    const { reader } = this.#access;
+    const after = reader.prepare(SETTINGS).pluck().get(appId);
+    return (
+      [before, after].every(
+        (one) => typeof one !== "string" || accessSettingsOf(one) === EMPTY_SETTINGS,
+      ) &&
+      !reader.hasVersions(appId) &&
+      reader.prepare(ANY_IN_RANGE).get(rangeOf(ruleRecordId(appId, ""))) === undefined
+    );
+  }
 }
 
+const SETTINGS = "SELECT settings FROM $apps WHERE id = ?";
 /** An update of the key also runs as an insert. */
 const ROW_BY_EVENT = { INSERT: "NEW", UPDATE: "NEW", DELETE: "OLD" };

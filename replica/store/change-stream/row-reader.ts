@@ -4,8 +4,8 @@
  * valid across restarts.
  */
 import type Database from "better-sqlite3";
-import type { AccessReader } from "../access/access-reader.ts";
-import { AccessRows, openAccessReader } from "../access/access-rows.ts";
+import { type AccessReader, openAccessReader } from "../access/access-reader.ts";
+import { AccessRows } from "../access/access-rows.ts";
 import type { StreamPage } from "../../core/change-stream/stream-publisher.ts";
 import type { RowChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "../crsqlite/crr-tables.ts";

@@ -75,15 +75,17 @@ test("publishing skips a machine that exists again, and does not add its former 
 test("a hostname is published only after its protected app, and then with its guard", () => {
   host.putObject("apps", { id: "shop", name: "", settings: PROTECTED }, TS);
   host.putObject("hostnames", { id: "shop.test", appId: "shop" }, TS);
-  const apps = rowsOf(host, "SELECT id, settings FROM apps ORDER BY id");
-  expect(apps).toHaveLength(3);
+  // The app's next write gives it a version again.
+  const select = "SELECT id, settings FROM apps WHERE id NOT GLOB 'settings/@access/*' ORDER BY id";
+  const apps = rowsOf(host, select);
+  expect(apps).toHaveLength(2);
   removeByRepair("apps", "hostnames");
   expect(publish(host, "shop.test")).toContainEqual(
     expect.stringContaining("its app shop was removed"),
   );
   expect(rowsOf(host, "SELECT * FROM hostnames")).toEqual([]);
   expect(publish(host)).toEqual([]);
-  expect(rowsOf(host, "SELECT id, settings FROM apps ORDER BY id")).toEqual(apps);
+  expect(rowsOf(host, select)).toEqual(apps);
   expect(host.objects.get("hostnames", "shop.test")).toMatchObject({ appId: "shop" });
 });
 

@@ -12,11 +12,12 @@ import {
   guardColumn,
   guardedRulesOf,
   guardToId,
+  idToGuard,
   missingRules,
   ruleRecordId,
 } from "#model/rows/route-guards.ts";
 import type { AccessHistory } from "../access/access-history.ts";
-import { guardNameOf } from "../access/guard-verdicts.ts";
+import { guardNameOf, isGuardAnswered, isVersionedGuard } from "../access/guard-verdicts.ts";
 import { type AccessReader, rangeOf } from "../access/access-reader.ts";
 import type { ObjectRows, ObjectWriter as Writer } from "./object-rows.ts";
 
@@ -81,6 +82,23 @@ export class GuardRows {
 
   routeRemoved(route: Route): void {
     this.#prepare(DELETE_RANGE).run(rowsOf(route));
+  }
+
+  /**
+   * Deletes the records of 0.8, and their guards, whose rules SQL has removed since the last sweep. After another
+   * write of the app, the column would no longer show who has removed them.
+   */
+  releaseRecords(appId: string, before: AccessHistory): void {
+    const read = (prefix: string) =>
+      this.#prepare(RANGE).raw().all(rangeOf(prefix)) as [string, string, unknown][];
+    for (const [, record, column] of read(ruleRecordId(appId, ""))) {
+      const isRemoved = missingRules(guardedRulesOf(column), before.access).length > 0;
+      if (!isRemoved || !isGuardAnswered(before, record, record)) continue;
+      for (const [id, name, settings] of read(`${GUARD_PREFIX}${appId}/`)) {
+        const isOfRecord = settings === column && !isVersionedGuard(name);
+        if (isOfRecord && idToGuard(id)?.kind !== "regions") this.#rows.delete("apps", [id]);
+      }
+    }
   }
 
   /** Unguards the rules that an app's new `access` settings remove on purpose. */
@@ -222,6 +240,7 @@ function rowsOf(guard: Guard): [string, string] {
 /** Number of an app's machines that are checked for one without a guard, which bounds a write's cost. */
 export const MACHINES_SAMPLED = 32;
 const NAME = "SELECT name FROM patina_apps WHERE id = ?";
+const RANGE = "SELECT id, name, settings FROM patina_apps WHERE id > ? AND id < ?";
 const SETTINGS = "SELECT settings FROM patina_apps WHERE id = ?";
 const DELETE_RANGE = "DELETE FROM patina_apps WHERE id > ? AND id < ?";
 const DELETE_OF_SERVICE = `${DELETE_RANGE} AND id GLOB '*' || ?`;

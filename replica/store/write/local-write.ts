@@ -138,7 +138,8 @@ export class LocalWriter {
       if (sqlAccess === null) enforced();
       else sqlAccess.track(enforced);
       let written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
-      if (sqlAccess?.finish() === true) written = this.#changesOf(local);
+      if (sqlAccess?.finish(this.#context.hooks.progressed) === true)
+        written = this.#changesOf(local);
       assertMergeable(written);
       this.#assertOwnName(written);
       const kinds = statements.map(({ sql }) => this.#prepared.get(sql)?.kind ?? "update");

@@ -147,6 +147,24 @@ test("a write fails if another version has arrived since the writer has checked 
   );
 });
 
+test("under the owner rule, SQL cannot write a version, but its change of an own app has one", () => {
+  const store = open("one", { hasOwnerRule: true });
+  protect(store, "shop");
+  write(store, `UPDATE apps SET settings = '{"ip_allow":[]}' WHERE id = 'shop'`);
+  expect(store.objects.access.reader.history("shop").survivors).toMatchObject([
+    { settings: '{"ip_allow":[]}' },
+  ]);
+  expect(() => write(store, `DELETE FROM apps WHERE id GLOB '${ACCESS_PREFIX}*'`)).toThrow(
+    /SQL cannot write versions/,
+  );
+});
+
+test("a mirror of a Corrosion agent adds no version to the rows that it copies", () => {
+  const store = open("mirror", { isMirror: true });
+  write(store, `INSERT INTO apps (id, settings) VALUES ('shop', '{"ip_allow":[]}')`);
+  expect(store.objects.access.reader.hasVersions("shop")).toBe(false);
+});
+
 test("a table snapshot has the survivors of an unsettled app and of a deleted one, and no row of a version", () => {
   const [store] = contested();
   run(store, "gone", protect, sql("DELETE FROM apps WHERE id = ?"));
@@ -273,6 +291,11 @@ test.each<[string, Step, string]>([
   ["a patch of another setting", patch(), "closed"],
   ["an edit by 0.8", unversioned({ via: true }, "api"), "closed"],
   ["an edit by Corrosion", unversioned({ via: true }), "open"],
+  [
+    "an edit by Corrosion and a take-over before any sweep",
+    (store, id) => unversioned({ via: true })(store, id) && takeOver(store, id),
+    "open",
+  ],
   ["a patch that resets the rule", patch("ip_allow"), "open"],
   ["a complete definition", PUBLIC, "open"],
 ])("an app that a rule record of 0.8 has closed is, after %s", (_name, step, state) => {

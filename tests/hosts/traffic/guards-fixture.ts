@@ -8,7 +8,7 @@ import { readSchemaFolder } from "#replica/database/schema-folder.ts";
 import { RowReader } from "#replica/store/change-stream/row-reader.ts";
 import { readCrrTables } from "#replica/store/crsqlite/crr-tables.ts";
 import { StoreFolder, TS } from "#replica/store/store-fixture.ts";
-import type { Store } from "#replica/store/store.ts";
+import type { Store, StoreOptions } from "#replica/store/store.ts";
 import type { LocalCommit, SqlValue } from "#replica/types.ts";
 import { RoutingTable } from "#routing/routing-table.ts";
 import { rowsEvent } from "#routing/rows-fixture.ts";
@@ -17,11 +17,11 @@ import type { RowChange } from "#routing/types.ts";
 const schemaFiles = readSchemaFolder(join(import.meta.dirname, "../../../replica/schema"));
 
 /** Returns a function that opens a new store for a host. The stores are deleted after the file's tests. */
-export function useStores(): (nodeId: string) => Store {
+export function useStores(): (nodeId: string, options?: Partial<StoreOptions>) => Store {
   const folder = new StoreFolder();
   afterAll(() => folder.remove());
   let count = 0;
-  return (nodeId) => folder.open(`store${++count}`, { nodeId, schemaFiles });
+  return (nodeId, options) => folder.open(`store${++count}`, { nodeId, schemaFiles, ...options });
 }
 
 export type Step = (store: Store, app: string) => LocalCommit | null;

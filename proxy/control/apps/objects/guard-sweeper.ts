@@ -4,7 +4,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { clearCondition, setCondition } from "#model/conditions/conditions.ts";
+import { clearCondition, listCondition, setCondition } from "#model/conditions/conditions.ts";
 import { accessNamesOf, accessSettingsOf } from "#model/settings/access-settings.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
@@ -88,8 +88,12 @@ export class GuardSweeper {
     for (const { app, code } of this.#reported)
       if (!findings.some((one) => one.app === app && one.code === code))
         clearCondition(log, code, app);
-    for (const { app, code, text } of findings)
-      setCondition(log, code, app === first?.app ? text + more : text, { app });
+    for (const { app, code, text } of findings) {
+      if (code === "access-rule-conflict")
+        setCondition(log, code, app === first?.app ? text + more : text, { app });
+      else if (listCondition(log, code, text, { app }))
+        log.warn?.("access-rule-overruled", text, { app });
+    }
     this.#reported = findings;
   }
 }

@@ -162,7 +162,7 @@ export class AccessSweep {
   }
 
   #ownerOf(appId: string): string {
-    return String(this.#rows.prepare(OWNER).pluck().get(appId) ?? "");
+    return (this.#rows.prepare(OWNER).pluck().get(appId) as string | undefined) ?? "";
   }
 
   #nextPage(prefix: string, size: number): GuardRow[] {

@@ -173,10 +173,8 @@ test("a table snapshot has the survivors of an unsettled app and of a deleted on
   const apps = [...batches]
     .flatMap(({ rows }) => rows)
     .filter(({ key }) => !String(key[0]).includes("@guard"));
-  expect(apps.map(({ key, unsettled }) => [key[0], unsettled?.isDeleted]).toSorted()).toEqual([
-    ["gone", true],
-    ["shop", false],
-  ]);
+  const found = apps.map(({ key, unsettled }) => `${String(key[0])} ${unsettled?.isDeleted}`);
+  expect(found.toSorted()).toEqual(["gone true", "shop false"]);
 });
 
 test("a backend that is published after the merge has dropped the rule is guarded too", () => {
@@ -414,7 +412,7 @@ test("in random interleavings, a rule that is removed on purpose never leaves it
 
 function forEachSeed(check: (stores: readonly Store[], app: string, prng: Prng) => void): void {
   for (let seed = 1; seed <= SEEDS; seed++) {
-    const stores = ["one", "two", "three"].map(open);
+    const stores = ["one", "two", "three"].map((name) => open(name));
     try {
       check(stores, "shop", createPrng(seed));
     } catch (cause) {

@@ -4,7 +4,6 @@
  */
 import { expect, test } from "vitest";
 import { apply, copyAll, serve, TS, write } from "#replica/store/store-fixture.ts";
-import type { Store } from "#replica/store/store.ts";
 import { DELETED_RETENTION_MS } from "#replica/store/access/access-sweep.ts";
 import { MACHINES_SAMPLED } from "#replica/store/write/guard-rows.ts";
 import type { LocalCommit } from "#replica/types.ts";

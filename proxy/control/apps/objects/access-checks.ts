@@ -117,7 +117,9 @@ export class SeenAccess {
     const text =
       `the app ${this.#context.appId} is closed because ${cause}, and this write would weaken its` +
       ` ${names.join(" and ")}; set or unset that too, or publish the complete app with an admin token`;
-    return storeError("STORE_CHANGED", text);
+    // An app token gets the same error as for any other write of a deleted app.
+    const details = this.#stored.hasRow ? {} : { condition: "deleted" };
+    return storeError("STORE_CHANGED", text, { details });
   }
 }
 

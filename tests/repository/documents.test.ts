@@ -21,6 +21,7 @@ import { GLOBAL_TABLES } from "#routing/regions/global-rows.ts";
 import { toAnchor } from "../../docs-website/manual.ts";
 import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { SERVICE_ERRORS, SERVICE_TABLES } from "#proxy/control/services.ts";
+import { CLUSTER_SECRET_PREFIX } from "#proxy/control/token-info.ts";
 import { APP_METRICS } from "#proxy/usage/usage-counters.ts";
 import {
   ALL_METRICS,
@@ -194,6 +195,7 @@ test("every metric that is written is declared", () => {
     ...[...ALL_METRICS, ...APP_METRICS, ...MACHINE_METRICS].map(({ name }) => name),
     ...Object.keys(GLOBAL_TABLES),
     ...SERVICE_TABLES.map(({ name }) => name),
+    CLUSTER_SECRET_PREFIX,
   ]);
   const found = product.flatMap(({ path, text }) =>
     [...text.matchAll(/"(patina_[a-z_]+)"/g)]

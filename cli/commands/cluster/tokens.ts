@@ -117,13 +117,12 @@ export async function list(options: ObjectOptions): Promise<void> {
   const { tokens, unreachable = [] } = result;
   if (options.json === true) return printJson(result);
   if (tokens.length === 0) return remark('this host has no tokens; see "patina tokens create"');
-  const head = ["token", "scope", "grants", "expires (UTC)", "valid on", "last used (UTC)"];
+  const head = ["token", "scope", "grants", "expires (UTC)", "last used (UTC)"];
   const rows = tokens.map((token) => [
     token.name,
-    token.app === undefined ? token.scope : `${token.scope} ${token.app}`,
+    [token.cluster === true && "cluster", token.scope, token.app].filter(Boolean).join(" "),
     grantsText(token),
     expiryText(token.expires_at),
-    token.cluster === true ? "cluster" : "this host",
     typeof token.last_used_at === "number" ? minuteText(token.last_used_at) : "-",
   ]);
   printFirst(rows, (shown) => print(fitColumns([head, ...shown])));

@@ -24,12 +24,7 @@ export async function history(app: string | undefined, options: HistoryOptions):
   const recorder = result.missing_edges ? "the edges have" : "this edge has";
   if (result.changes.length === 0 && result.next === null)
     return remark(`${recorder} recorded no matching changes`);
-  print(
-    formatListing([
-      ["time (UTC)", "writer", "token", "app", "change"],
-      ...result.changes.map(rowOf),
-    ]),
-  );
+  print(formatListing([["time (UTC)", "writer", "app", "change"], ...result.changes.map(rowOf)]));
   if (result.next !== null) remark("there are earlier changes; use --before or --limit");
 }
 
@@ -67,8 +62,9 @@ export function readTime(typed: string, nowMs: number): number | null {
 }
 
 function rowOf(entry: HistoryEntry): string[] {
-  const { time, writer, token = "-", app } = entry;
-  return [secondText(time), writer, token, app || "-", describeChange(entry)];
+  const { time, writer, token, app } = entry;
+  const origin = token === undefined ? writer : `${writer}, token ${token}`;
+  return [secondText(time), origin, app || "-", describeChange(entry)];
 }
 
 export function secondText(timeMs: number): string {

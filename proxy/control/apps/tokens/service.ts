@@ -12,6 +12,7 @@ import { ApiTokens } from "./api-tokens.ts";
 import { AppDeletions } from "./app-deletions.ts";
 import type { ClusterTokens, ClusterTokensOptions } from "./cluster/cluster-tokens.ts";
 import { traceRequest } from "./history/recording-backend.ts";
+import type { KeySource } from "./cluster/token-rows.ts";
 import { TokenHistory } from "./history/token-history.ts";
 import { followProtectedApps } from "./protected-apps.ts";
 import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
@@ -29,7 +30,8 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
       (await members?.list())?.filter(({ name }) => name !== node) ?? [];
     const path = `${config.db.path}.tokens`;
     const tokens = isApiOpen(config.api) ? null : await ApiTokens.open(path, log);
-    const cluster = await openClusterTokens(context, {
+    const keySource = Promise.withResolvers<KeySource>();
+    const cluster = await openClusterTokens(context, keySource.promise, {
       revocationsPath: `${path}-revoked`,
       listOthers,
     });
@@ -52,7 +54,13 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
       path: `${path}-history`,
     });
     const stop = () => history.stop();
-    return { ...acceptTokens(tokens, { cluster, history }), deletions, queryEdge, stop };
+    return {
+      ...acceptTokens(tokens, { cluster, history }),
+      deletions,
+      queryEdge,
+      setKeySource: keySource.resolve,
+      stop,
+    };
   },
 };
 
@@ -92,18 +100,15 @@ export function listAppTokens(state: TokenState | null): readonly AppGrant[] {
 /** Returns null unless this host is a member of a cluster whose CA can sign tokens. */
 async function openClusterTokens(
   { config, cluster, replica, synced, log }: ControlContext,
+  keySource: Promise<KeySource>,
   options: Pick<ClusterTokensOptions, "revocationsPath" | "listOthers">,
 ): Promise<ClusterTokens | null> {
   const { signer, uplink, gossip } = config;
   const caFile = gossip.standalone || gossip.plaintext ? undefined : gossip.tls?.ca_file;
   if (cluster === "global" || uplink !== undefined || caFile === undefined) return null;
   const { ClusterTokens } = await import("./cluster/cluster-tokens.ts");
-  const { node, region } = config.replica;
-  const readKeys = async (directory: string) => {
-    const { CaDirectory } = await import("../../hosts/enrollment/signer/ca-directory.ts");
-    return (await new CaDirectory(directory).ofRegion(region.toLowerCase()))?.trusted ?? [];
-  };
-  const loadKeys = signer === undefined ? null : () => readKeys(signer.ca_dir);
+  const { node } = config.replica;
+  const loadKeys = signer === undefined ? null : async () => await (await keySource)();
   const { completeness } = replica.status() as { completeness: { cause: string | null } };
   const isRestored = completeness.cause === "restored";
   return new ClusterTokens({

@@ -22,6 +22,7 @@ import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import { keyOf, type TokenInfo } from "../../token-info.ts";
 import type { AppDeletions } from "./app-deletions.ts";
 import type { ClusterTokens } from "./cluster/cluster-tokens.ts";
+import type { KeySource } from "./cluster/token-rows.ts";
 import type { TokenHistory } from "./history/token-history.ts";
 import { matches, pageOf, readFlag } from "../../list-pages.ts";
 
@@ -33,6 +34,8 @@ export interface TokenState {
   readonly history?: TokenHistory;
   readonly deletions?: Pick<AppDeletions, "listPast" | "revokeEnded">;
   readonly queryEdge?: QueryEdge;
+  /** Receives the CA keys on a signer, whose service starts later. */
+  readonly setKeySource?: (source: KeySource) => void;
 }
 
 const COLLECTION = { path: "/v1/tokens", needsRows: false, acceptsTrailingSlash: true } as const;

@@ -1,5 +1,6 @@
 /** Admits hosts and renews gossip certificates. The regional replica does so for both clusters. */
 import { clearCondition } from "#model/conditions/conditions.ts";
+import { TOKENS_SERVICE } from "../../apps/tokens/service.ts";
 import { ADDRESSES_SERVICE } from "../addresses/service.ts";
 import { COPIES_SERVICE } from "../copies/service.ts";
 import { GRANTS_SERVICE } from "../grants/service.ts";
@@ -17,6 +18,14 @@ export const ENROLLMENT_SERVICE: ControlService<Enrollment> = {
   async start(context) {
     const { config, cluster, stateFolder, replica, log, quicAddonPath, find } = context;
     if (cluster === "global" || (config.signer ?? config.renewal) === undefined) return null;
+    if (config.signer !== undefined) {
+      const { CaDirectory } = await import("./signer/ca-directory.ts");
+      const directory = new CaDirectory(config.signer.ca_dir);
+      const region = config.replica.region.toLowerCase();
+      find(TOKENS_SERVICE)?.setKeySource?.(
+        async () => (await directory.ofRegion(region))?.trusted ?? [],
+      );
+    }
     const { Enrollment } = await import("./enrollment.ts");
     const grants = find(GRANTS_SERVICE)?.grants;
     const enforcer = find(REMOVALS_SERVICE);

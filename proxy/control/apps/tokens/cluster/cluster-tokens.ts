@@ -26,6 +26,7 @@ import { RevocationFile } from "./revocation-file.ts";
 import { type AppState, RowRepair } from "./row-repair.ts";
 import { type Confirmations, type Poll, TokenPoll } from "./token-poll.ts";
 import {
+  type KeySource,
   RECORD_LENGTH_MAX,
   revokeRows,
   SIGNER_PREFIX,
@@ -51,7 +52,7 @@ export interface ClusterTokensOptions {
   readonly caFile: string;
   readonly revocationsPath: string;
   /** Returns the cluster's CAs on a signer. Null on other hosts. */
-  readonly loadKeys: (() => Promise<readonly SigningKey[]>) | null;
+  readonly loadKeys: KeySource | null;
   readonly log: Logger;
 }
 
@@ -190,7 +191,7 @@ export class ClusterTokens {
   }
 
   /** Throws `TOKEN_SIGNER` unless this host can create tokens. */
-  assertSigner(): NonNullable<ClusterTokensOptions["loadKeys"]> {
+  assertSigner(): KeySource {
     const { loadKeys, node } = this.#options;
     if (loadKeys !== null) return loadKeys;
     const where = this.listSigners().join(" or ") || "the host where you ran patina init";

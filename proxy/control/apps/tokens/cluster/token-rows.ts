@@ -26,6 +26,9 @@ export interface SigningKey {
   readonly keyPem: string;
 }
 
+/** Returns the CAs that a signer's cluster trusts. */
+export type KeySource = () => Promise<readonly SigningKey[]>;
+
 /** The signed value. `token` is absent in a signer's row. */
 export interface TokenRecord {
   readonly id: string;

@@ -60,6 +60,10 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
     "inbound connections and large packets are dropped recovers",
   "agent/uplink.ts: patina join-token": NOT_SHOWN,
   "certificates/expiry-check.ts: patina certs": NOT_SHOWN,
+  "cluster/cluster-tokens.ts: patina init": NOT_SHOWN,
+  "cluster/cluster-tokens.ts: patina sync": NOT_SHOWN,
+  "cluster/cluster-tokens.ts: patina tokens":
+    "patina tokens confirm ends the rejection of cluster tokens",
   "coordination/api-apps.ts: patina apply": "patina apply replaces an app from the API with a site",
   "coordination/shared-sites.ts: patina apply": "patina apply applies an outdated copy",
   "coordination/shared-sites.ts: patina apps":

@@ -47,7 +47,7 @@ export interface ClusterTokensOptions {
   /** Whether the database comes from a backup or a snapshot, and has not caught up since. */
   readonly isRestored: boolean;
   /** Returns the other members, including those that are down. */
-  readonly listOthers: () => Promise<readonly Member[]>;
+  readonly listOthers: () => Promise<readonly Pick<Member, "name" | "actorId" | "isUp">[]>;
   /** The file with the certificates of the CAs that this host trusts. */
   readonly caFile: string;
   readonly revocationsPath: string;

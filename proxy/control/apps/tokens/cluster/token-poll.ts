@@ -21,7 +21,7 @@ export type Poll = Omit<z.infer<typeof requestSchema>, "id">;
 
 interface TokenPollOptions {
   readonly direct: DirectMessages;
-  readonly listOthers: () => Promise<readonly Member[]>;
+  readonly listOthers: () => Promise<readonly Pick<Member, "name" | "actorId" | "isUp">[]>;
   readonly serve: (poll: Poll, sender: ActorId) => Promise<boolean>;
   readonly log: Logger;
 }

@@ -31,7 +31,7 @@ interface TokenHistoryOptions {
   readonly node: string;
   readonly direct: DirectMessages;
   /** Returns the other members, including those that are down. */
-  readonly listOthers: () => Promise<readonly Member[]>;
+  readonly listOthers: () => Promise<readonly Pick<Member, "name" | "actorId" | "isUp">[]>;
   readonly actorId: ActorId;
   readonly path: string;
   readonly log: Logger;
@@ -141,7 +141,7 @@ export class TokenHistory {
     const shared = new Set(tokens.filter(({ cluster }) => cluster).map(keyOf));
     const keys = [...shared].toSorted();
     const last = keys.at(-1);
-    const read = async ({ actorId }: Member): Promise<boolean> => {
+    const read = async ({ actorId }: Pick<Member, "actorId">): Promise<boolean> => {
       for (let after = nameOfKey(keys[0] ?? ""); ;) {
         const page = await this.#fetch(actorId, { kind: "uses", after, last: last ?? "" });
         if (page === undefined) return false;
@@ -174,7 +174,9 @@ export class TokenHistory {
   }
 
   /** Returns the names of the members that are down, or for which `read` returns false. */
-  async #readFromAll(read: (member: Member) => Promise<boolean>): Promise<string[]> {
+  async #readFromAll(
+    read: (member: Pick<Member, "name" | "actorId">) => Promise<boolean>,
+  ): Promise<string[]> {
     const members = await this.#options.listOthers();
     const results = await Promise.all(members.map(async (one) => one.isUp && (await read(one))));
     return members.filter((_, at) => !results[at]).map(({ name }) => name);

@@ -129,7 +129,7 @@ test.each([
     "the request is queued",
     () => edge.metrics.value("patina_http_queued_requests") === 1,
   );
-  edge.apply([settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [allowed] })))]);
+  edge.apply([settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [allowed] })!))]);
   release();
   expect((await Promise.all([held, queued])).map(answererOf)).toEqual(["m", answerer]);
 });

@@ -100,6 +100,8 @@ export async function planRemoval(removal: Removal): Promise<Plan> {
     approvals: await approvedHostsOf(removal),
     warnings: describeLeftovers(removal, parts),
   };
+  if (parts.length + tokens.length + summary.grants.length === 0)
+    summary.warnings.push(`this cluster has no app, hostname or machine for the ID ${app}`);
   return { summary, parts, called };
 }
 

@@ -17,6 +17,7 @@ import { readFlag } from "../list-pages.ts";
 import { MEMBERS_SERVICE } from "../members/service.ts";
 import type { ControlService, ServiceRequest } from "../service.ts";
 import type { Removal } from "./app-removal.ts";
+import { assertOnlyParameters } from "./exact-request.ts";
 import { confirmWrites, isSuspended, resume, suspend } from "./suspensions.ts";
 
 interface AppLifecycle extends Pick<
@@ -70,6 +71,7 @@ async function change(
   { replica, objects: { backend }, members }: AppLifecycle,
   suspends: boolean,
 ): Promise<void> {
+  await assertOnlyParameters(request, ["timeout"]);
   const app = appOf(request);
   const timeoutMs = readTimeout(request.url.searchParams.get("timeout") ?? "60s");
   // A host that has yet to sync may lack a suspension, or the deletion that its own row has to supersede.
@@ -90,6 +92,7 @@ async function change(
 
 async function remove(request: ServiceRequest, { objects, ...state }: AppLifecycle): Promise<void> {
   const { url, response, token } = request;
+  await assertOnlyParameters(request, ["dry_run", "take_over", "timeout"]);
   const app = appOf(request);
   const isDryRun = readFlag(url.searchParams, "dry_run") === true;
   const takesOver = readFlag(url.searchParams, "take_over") === true;

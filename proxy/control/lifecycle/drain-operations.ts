@@ -36,6 +36,7 @@ export const SCHEMAS = { DrainRequest, DrainedMachine, MachinesDrain, HostDrain,
 
 const timeout = timeoutParameter("60s");
 const hostFailure = ApiError.extend(HostDrain.partial().shape);
+const machinesFailure = ApiError.extend(MachinesDrain.partial().shape);
 
 export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   "POST /v1/hosts/{name}/drain": {
@@ -62,6 +63,6 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     query: { timeout },
     body: DrainRequest,
     response: MachinesDrain,
-    failures: { 504: ApiError.extend(MachinesDrain.partial().shape) },
+    failures: { 403: machinesFailure, 404: machinesFailure, 504: machinesFailure },
   },
 };

@@ -23,6 +23,7 @@ import type { Members } from "../member-api.ts";
 import { MEMBERS_SERVICE } from "../members/service.ts";
 import type { ControlService, ServiceRequest } from "../service.ts";
 import type { DrainedMachine } from "./drain-operations.ts";
+import { assertOnlyParameters } from "./exact-request.ts";
 import { listDependentApps, listHostMachines } from "./host-machines.ts";
 
 interface Drains {
@@ -31,6 +32,11 @@ interface Drains {
   readonly members: Members;
   /** Aborts the waits of this host's drains when the host resumes. */
   resumption: AbortController;
+}
+
+interface Failure {
+  readonly status: number;
+  readonly code: string;
 }
 
 const loadOperations = lazyImport(() => import("./drain-operations.ts"));
@@ -55,6 +61,7 @@ export const DRAINS_SERVICE: ControlService<Drains> = {
 async function drainHost(request: ServiceRequest, state: Drains): Promise<void> {
   const { url, response } = request;
   const { replica, members, objects } = state;
+  await assertOnlyParameters(request, ["confirm", "dry_run", "timeout"]);
   const host = await requireOwnName(request, members);
   const timeoutMs = readTimeout(url.searchParams.get("timeout") ?? "60s");
   const isConfirmed = readFlag(url.searchParams, "confirm") === true;
@@ -100,6 +107,7 @@ async function drainHost(request: ServiceRequest, state: Drains): Promise<void> 
 
 async function resumeHost(request: ServiceRequest, state: Drains): Promise<void> {
   const { replica, members, objects } = state;
+  await assertOnlyParameters(request, []);
   const host = await requireOwnName(request, members);
   const before = await listHostMachines(replica, host);
   state.resumption.abort();
@@ -121,23 +129,30 @@ async function drainMachines(request: ServiceRequest, { members }: Drains): Prom
   if (!body.ok)
     return sendJson(request.response, 422, { error: "the drain is invalid", places: body.error });
   const edges: { node: string; state: string }[] = [];
+  let rejection: Failure | undefined;
   const drain = async (id: string): Promise<DrainedMachine> => {
     const path = `/v1/machines/${encodeURIComponent(id)}/drain?timeout=${timeoutMs}ms`;
     const call = { method: "POST", path, timeoutMs: timeoutMs + RESPONSE_MS };
     try {
       const { status, body: reply } = await members.call(request, members.self, call);
-      const { error = `status ${status}`, edges: own = [] } = reply as {
+      const {
+        error = `status ${status}`,
+        code = "",
+        edges: own = [],
+      } = reply as {
         error?: string;
+        code?: string;
         edges?: typeof edges;
       };
       edges.push(...own);
+      if (status >= 400 && status < 500) rejection ??= { status, code };
       return status === 200 ? { id, drained: true } : { id, drained: false, error };
     } catch (error) {
       return { id, drained: false, error: errorText(error) };
     }
   };
   const machines = await Promise.all([...new Set(body.value.machines)].map(drain));
-  sendDrained(request, { machines, warnings: describeSkipped(edges) });
+  sendDrained(request, { machines, warnings: describeSkipped(edges) }, rejection);
 }
 
 async function setDrained(
@@ -156,11 +171,12 @@ function sendDrained(
     warnings: string[];
     apps_without_machines?: string[];
   },
+  { status, code }: Failure = { status: 504, code: "DRAIN_TIMEOUT" },
 ): void {
   const left = body.machines.flatMap(({ id, drained }) => (drained ? [] : id));
   if (left.length === 0) return sendJson(response, 200, body);
   const error = `these machines are not drained: ${listSome(left)}`;
-  sendJson(response, 504, { error, code: "DRAIN_TIMEOUT", ...body });
+  sendJson(response, status, { error, code, ...body });
 }
 
 function describeSkipped(edges: readonly { node: string; state: string }[]): string[] {

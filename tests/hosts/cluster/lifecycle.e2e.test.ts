@@ -82,6 +82,18 @@ test("apps rm deletes the parts on every host, keeps what other apps use, and fr
   await publish("shop", ["w2"]);
 });
 
+test.each([
+  ["apps/kept/remove?dryrun=true", undefined],
+  ["apps/kept/remove", { dry_run: true }],
+  ["apps/kept/suspend?dry_run=true", undefined],
+  ["hosts/w1/drain?confirm=true&dry-run=true", undefined],
+])("POST %s with the body %j is rejected, because it is not a dry run", async (path, body) => {
+  await publish("kept", ["w1"]);
+  expect((await call("first", `POST /v1/${path}`, body)).status).toBe(400);
+  expect((await visit("kept")).status).toBe(200);
+  expect((await call("first", "POST /v1/apps/kept/remove")).json.machines).toEqual(["kept-w1"]);
+});
+
 test("apps rm names the file that declares the app on another host, and changes nothing", async () => {
   const file = cluster.platform.path("first", "../sites/filed.yaml");
   writeFileSync(file, `sites: [{hostnames: filed.test, backends: "${address}", tls: "off"}]`);
@@ -143,7 +155,7 @@ test("a drain of several machines reports on each, although the first one fails"
   const machines = ["missing", "many-w1", "many-w2"];
   const { status, json } = await call("first", "POST /v1/drains", { machines });
   expect([status, json.machines]).toEqual([
-    504,
+    404,
     [
       { id: "missing", drained: false, error: expect.stringContaining("not found") },
       { id: "many-w1", drained: true },

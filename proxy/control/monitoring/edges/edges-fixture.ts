@@ -18,9 +18,9 @@ export async function readAll<Part, Body extends object>(
 ): Promise<Body> {
   const callAll = (_request: unknown, names: readonly string[], { path }: { path: string }) => {
     const result = { replies: new Map(), failures: [] as object[] };
-    for (const node of names) {
+    for (const [node, edge] of Object.entries(edges).filter(([name]) => names.includes(name))) {
       try {
-        const part = edges[node]!(new URL(path, "http://edge").searchParams);
+        const part = edge(new URL(path, "http://edge").searchParams);
         result.replies.set(node, { status: 200, body: { part, departures } });
       } catch (error) {
         result.failures.push({ node, code: "MEMBER_UNREACHABLE", error: String(error) });

@@ -126,7 +126,7 @@ export class AccessHost {
       isProtectedOwner: () => false,
       onCommit: (commit) => onCommit(this, commit),
       stamp: () => this.#stamp(),
-    } as Parameters<Release["createObjectBackend"]>[0]);
+    } as unknown as Parameters<Release["createObjectBackend"]>[0]);
     const database = this.store.databaseForTests;
     this.#access = new AccessReader(database, readCrrTables(database));
     this.#edge = this.#openEdge();

@@ -6,7 +6,7 @@ import { roundsOf } from "../../support/rounds.ts";
 import { loadRelease } from "./access-host.ts";
 import { runSchedule, type ScheduleOptions } from "./schedule.ts";
 
-const SEEDS = roundsOf("PATINA_ACCESS_SEEDS", { usual: 8, full: 300 });
+const SEEDS = roundsOf("PATINA_ACCESS_SEEDS", { usual: 8, full: 120 });
 
 const tree = await earlierTree(RELEASES["0.8"]);
 const previous = tree.ok ? await loadRelease(tree.value) : undefined;

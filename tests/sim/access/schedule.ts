@@ -5,8 +5,10 @@
 import { errorCode, errorText } from "#base/errors.ts";
 import { createPrng, type Prng } from "#base/prng.ts";
 import { GENERATIONS_KEPT } from "#model/rows/access-versions.ts";
+import { EMPTY_SETTINGS } from "#model/settings/settings-schema.ts";
 import { resolveAccess } from "#proxy/filters/access-resolution.ts";
 import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
+import { digestOf } from "#replica/store/access/access-history.ts";
 import { REPLACED_RETENTION_MS } from "#replica/store/access/version-plans.ts";
 import { run, startEpochs } from "#replica/store/collection/collection-fixture.ts";
 import { apply, pick, serve, StoreFolder } from "#replica/store/store-fixture.ts";
@@ -301,8 +303,10 @@ class Schedule {
   }
 
   #renew({ host }: Member): void {
-    // Republishing erases the timestamp that identifies an edit without a version, which is a documented limit.
-    if (host.history().isOverridden) return;
+    const { isOverridden, access, rows } = host.history();
+    const isEarlier = access === EMPTY_SETTINGS || JSON.stringify(rows).includes(digestOf(access));
+    // As documented, a new ID undoes an edit without a version that returns to earlier settings.
+    if (isOverridden && isEarlier) return;
     host.store.requestNewIdentity();
     host.restart();
   }

@@ -2,6 +2,7 @@
  * Rejects an edit of a site that would weaken an access rule only because the edited copy is outdated. Like an
  * invalid file, such an edit changes nothing, so later edits are compared with the last accepted copy.
  */
+import { missingRules } from "#model/rows/route-guards.ts";
 import { siteRecordId } from "#model/rows/site-records.ts";
 import { accessSettingsOf, withAccessSettings } from "#model/settings/access-settings.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
@@ -13,6 +14,7 @@ import type { Publisher } from "../../apps/objects/publisher.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
+import { conflictingRulesOf } from "./coordination/merged-rules.ts";
 import { definitionsIn, isSameFile, type SiteDefinition } from "./coordination/site-states.ts";
 
 export interface StaleEdits {
@@ -108,7 +110,11 @@ async function findProblem(
     return null;
   const edited = previous?.accessEntries ?? protectionDigestsOf(settings, publisher.appDefaults);
   const { weakened } = publisher.compareProtection(id, stored.settings, settings, edited);
-  const names = weakened.join(" and ");
+  // The write compares the file's values with each side of a conflict.
+  const conflicting = conflictingRulesOf(stored);
+  const names = weakened
+    .filter((name) => !conflicting.includes(name) || missingRules([name], settings).length > 0)
+    .join(" and ");
   if (names === "") return null;
   if (!isOwner) await publisher.forget("apps", appId);
   const command = isOwner ? "patina apply" : `"patina apps take-over ${appId}"`;

@@ -1,10 +1,17 @@
 /** Compares a site's definition with the access rules that apply after two hosts have edited it concurrently. */
 import { accessSettingsOf } from "#model/settings/access-settings.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import type { SiteDefinition } from "./site-states.ts";
+
+/** Returns the rules that a closed app names without values, because concurrent edits disagree about them. */
+export function conflictingRulesOf(app: Pick<AppDocument, "settings"> | null): readonly string[] {
+  const { stored, rules } = APP_SETTINGS.decodeColumn(app?.settings ?? "");
+  return rules.filter((name) => stored?.[name] === undefined);
+}
 
 /** Returns whether a definition has the rules that overrule its app's column, so that all of it should apply. */
 export async function hasWinningRules(

@@ -274,16 +274,24 @@ test.each([
   expect(["2 2", "2 3"]).toContain(await settle());
 });
 
-test("concurrent edits with different allow lists close the site until its next edit", async () => {
-  await publishOn(a, b, c);
-  b.write(2);
-  c.write(3);
-  await Promise.all([b.run(), c.run()]);
+const [DENY, ALLOW] = [{ ip_deny: ["192.0.2.9"] }, { ip_allow: ["10.9.0.0/16"] }];
+
+test.each([
+  [DENY, "owner", DENY],
+  [DENY, "other host", ALLOW],
+  [DENY, "other host", { ...DENY, ...ALLOW }],
+  [{ ip_allow: ["10.8.0.0/16"] }, "owner", { ip_allow: ["10.7.0.0/16"] }],
+])("a concurrent %j closes a site until its %s has %j", async (rival, editor, rules) => {
+  await publishOn(a, b);
+  a.write(1, { ip_allow: undefined, ...rival });
+  b.write(1, ALLOW);
+  await Promise.all([a.run(), b.run()]);
   await settle();
-  const stored = await a.fixture.base.backend.get("apps", app());
-  expect(APP_SETTINGS.readColumn(stored?.settings ?? "").brokenRules).toEqual(["ip_allow"]);
-  b.write(4);
-  expect(await settle()).toBe("4 4");
+  const read = async () => APP_SETTINGS.readColumn((await a.servingApp())?.settings ?? "");
+  expect([await owner(), (await read()).brokenRules.length > 0]).toEqual(["b", true]);
+  (editor === "owner" ? b : a).write(1, { ip_allow: undefined, ...rules });
+  await settle();
+  expect(await read()).toMatchObject({ settings: rules, brokenRules: [] });
 });
 
 test.each(

@@ -30,7 +30,7 @@ import { findSeenEntries } from "../stale-edits.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { DefaultServices } from "./default-services.ts";
 import { HeldRules } from "./held-rules.ts";
-import { hasUnseenRule, hasWinningRules } from "./merged-rules.ts";
+import { conflictingRulesOf, hasUnseenRule, hasWinningRules } from "./merged-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
@@ -275,7 +275,9 @@ export class SharedSites {
       !isAmbiguous && (await hasWinningRules(this.#publisher, site.contested, definition));
     if (isRepair && owner === this.#publisher.nodeId) await this.#claim(site, "apps", appId);
     const isChanged = isRepair || (!isAmbiguous && (await this.#isChanged(site, definition)));
-    const role = roleOf({ host: this.#publisher.nodeId, digest, isChanged, owner, records });
+    const { backend, nodeId: host } = this.#publisher;
+    const isClosed = isChanged && conflictingRulesOf(await backend.get("apps", appId)).length > 0;
+    const role = roleOf({ host, digest, isChanged, isClosed, owner, records });
     if (role.kind !== "inherit") this.#vacantSinceMs.delete(appId);
     switch (role.kind) {
       case "publish":

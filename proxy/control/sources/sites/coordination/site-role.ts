@@ -11,6 +11,8 @@ export interface SiteFacts {
   readonly digest: string;
   /** Whether that definition differs from the one that this host last saw. */
   readonly isChanged: boolean;
+  /** Whether concurrent edits have closed the app. A change to the published definition then has an effect too. */
+  readonly isClosed?: boolean;
   readonly owner: string | null;
   readonly records: readonly HostRecord[];
 }
@@ -29,7 +31,8 @@ export type SiteRole =
   /** The app is not a site on the host that owns it, so the rules for ordinary objects apply. */
   | { readonly kind: "foreign" };
 
-export function roleOf({ host, digest, isChanged, owner, records }: SiteFacts): SiteRole {
+export function roleOf(facts: SiteFacts): SiteRole {
+  const { host, digest, isChanged, isClosed = false, owner, records } = facts;
   if (owner === null) {
     // If the app was deleted by hand, the host with the latest definition restores it.
     const later = records.find(
@@ -48,7 +51,7 @@ export function roleOf({ host, digest, isChanged, owner, records }: SiteFacts): 
     return { kind: mayBeOutdated && from.former.includes(digest) ? "keep" : "publish" };
   }
   if (from === undefined) return { kind: "foreign" };
-  if (isChanged && digest !== from.published) return { kind: "replace", from };
+  if (isChanged && (isClosed || digest !== from.published)) return { kind: "replace", from };
   if (isDeclaring(from)) return { kind: "follow", from };
   // Hosts that have the published definition go first.
   const rank = (name: string, declared: string | null): string =>

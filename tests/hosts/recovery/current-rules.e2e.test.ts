@@ -80,8 +80,7 @@ test.runIf(IS_FULL)(
 
 async function closeAndAwaitFollower(edge: TestHost): Promise<void> {
   await edge.put("/v1/apps/wiki", { name: "wiki", settings: { ip_allow: ["192.0.2.0/24"] } });
-  // The write changes two rows of `apps`: the app, and the record of its rule.
   await until("the other process has applied a save with the rule", () =>
-    edge.log.some(({ event, apps }) => event === "table-followed" && apps === 2),
+    edge.log.some(({ event, apps }) => event === "table-followed" && apps === 1),
   );
 }

@@ -25,6 +25,10 @@ test("on an incomplete host, exactly the routes that read the cluster's rows wai
     new Set([
       ...["nodes", "apps", "hostnames", "machines"].map((kind) => `GET /v1/${kind}`),
       ...OBJECT_REQUESTS,
+      "GET /v1/apps/{id}/suspension",
+      ...["suspend", "resume", "remove"].map((action) => `POST /v1/apps/{id}/${action}`),
+      ...["drain", "resume"].map((action) => `POST /v1/hosts/{name}/${action}`),
+      "POST /v1/drains",
       "GET /v1/blocklist",
       "GET /v1/grants",
       "GET /v1/grants/approvals",

@@ -150,8 +150,9 @@ async function startRestartedEdge(settings = {}, proxy = {}) {
 }
 
 function recordInto(received: string[]): RequestListener {
-  return async (request, response) => {
-    received.push(`${request.method} ${request.url} ${await text(request)}`);
-    response.end();
-  };
+  return (request, response) =>
+    void text(request).then((body) => {
+      received.push(`${request.method} ${request.url} ${body}`);
+      response.end();
+    });
 }

@@ -25,7 +25,8 @@ test("LateEvents drops early broadcasts and aborts early sync streams", () => {
   const abort = vi.fn<() => void>();
   const openStreams = (): void => {
     late.handlers.uniFrames([], PEER);
-    late.handlers.biStream({ abort } as unknown as BiStream);
+    const onFrame: BiStream["onFrame"] = (receive) => void receive(Buffer.alloc(4));
+    late.handlers.biStream({ abort, onFrame } as unknown as BiStream);
   };
   openStreams();
   connect();

@@ -101,6 +101,8 @@ export const REVIEWED_READS = {
   },
   /** The time is written to a row or a manifest, which other hosts read. */
   rows: {
+    "proxy/control/lifecycle/app-removal.ts": 1,
+    "proxy/control/lifecycle/suspensions.ts": 1,
     "cli/commands/apps/consul.ts": 1,
     "cli/enrollment/announce-arrival.ts": 1,
     "proxy/certificates/certificate-store.ts": 1,
@@ -151,6 +153,8 @@ export const REVIEWED_READS = {
    * a time in the future, and an age that is far too high.
    */
   storedAges: {
+    "proxy/control/deploys/interrupted-deploys.ts": 1,
+    "proxy/control/monitoring/edges/service.ts": 2,
     "cli/commands/apps/routes.ts": 1,
     "cli/commands/apps/underlying-causes.ts": 3,
     "cli/commands/monitor/unapplied-config.ts": 3,

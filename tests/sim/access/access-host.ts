@@ -124,7 +124,7 @@ export class AccessHost {
       store: clientOf(this.store),
       settings: APP_SETTINGS,
       isProtectedOwner: () => false,
-      onCommit: (commit) => onCommit(this, commit),
+      onCommit: (commit: LocalCommit) => onCommit(this, commit),
       stamp: () => this.#stamp(),
     } as unknown as Parameters<Release["createObjectBackend"]>[0]);
     const database = this.store.databaseForTests;

@@ -24,6 +24,8 @@ interface TrackedApp extends ResponseCounts {
   /** The usage counters at the last update. */
   totals: ResponseCounts;
   hasSucceededSince: boolean;
+  /** Whether the app's rules have denied the request. Another condition then lasts for as long as the cause. */
+  isClosed: boolean;
 }
 
 export class FailingApps {
@@ -58,6 +60,7 @@ export class FailingApps {
       failedMs: nowMs,
       sampled: before.sampled + 1,
       hasSucceededSince: false,
+      isClosed: request.error === "ACCESS_RULE_INVALID",
     });
     evictOldest(this.#apps, APPS_MAX);
   }
@@ -71,7 +74,8 @@ export class FailingApps {
   update(nowMs: number): void {
     for (const [app, tracked] of this.#apps) {
       advance(tracked, this.#totalsOf(app), nowMs);
-      if (nowMs - tracked.failedMs >= (tracked.hasSucceededSince ? RECOVERED_MS : IDLE_MS))
+      const idleMs = tracked.isClosed ? CLOSED_IDLE_MS : IDLE_MS;
+      if (nowMs - tracked.failedMs >= (tracked.hasSucceededSince ? RECOVERED_MS : idleMs))
         this.#apps.delete(app);
     }
     const failing = [...this.#apps]
@@ -131,5 +135,6 @@ const DECAY = 0.97;
 const RECOVERED_MS = 5_000;
 /** Time for which an app without further requests stays listed. */
 const IDLE_MS = 5 * 60_000;
+const CLOSED_IDLE_MS = 20_000;
 const APPS_MAX = 5_000;
 const LOG_PERIOD_MS = 60_000;

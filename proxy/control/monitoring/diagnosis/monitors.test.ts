@@ -45,6 +45,15 @@ test("a failing app stays listed without traffic, and is cleared once it respond
   expect(host.codes()).toEqual([]);
 });
 
+test("an app that was closed by its rules leaves the list without another request", () => {
+  const { host, apps } = watchApps();
+  apps.add(failure("shop", { status: 403, error: "ACCESS_RULE_INVALID" }), 0);
+  apps.update(1_000);
+  expect(host.codes()).toEqual(["app-failing"]);
+  apps.update(30_000);
+  expect(host.codes()).toEqual([]);
+});
+
 test("neither a visitor's invalid requests nor a busy app's rare errors raise a condition", () => {
   const { host, totals, apps } = watchApps();
   apps.add(failure(null, { status: 404, error: "ROUTE_NO_APP" }), 0);

@@ -67,7 +67,10 @@ test("the pages of a token's history list each member's entries once, and name a
 test("the last uses of thousands of cluster tokens are read from another member", async () => {
   const [a, b] = await startPair("uses");
   const tokens = Array.from({ length: 3_000 }, () => tokenOf(crypto.randomUUID()));
-  const response = { req: { method: "GET", socket: {} }, once: () => undefined } as never;
+  const response = {
+    req: { method: "GET", socket: {}, headers: {} },
+    once: () => undefined,
+  } as never;
   for (const token of tokens) b.recordRequest(token, response);
   const { times } = await a.readUses([...tokens, tokenOf("unused")]);
   expect([...times].filter(([, time]) => time === undefined)).toEqual([

@@ -34,7 +34,7 @@ export type TokenInfo = Grant & {
   readonly expires_at: number | null;
   /** Set if every member of the cluster accepts the token. */
   readonly cluster?: true | undefined;
-  /** The cluster token that has created this one. */
+  /** The token that has created this one. Absent if that was a host's admin token. */
   readonly created_by?: string | undefined;
 };
 

@@ -202,6 +202,11 @@ export function totalOf(
   return sum;
 }
 
+/** Subtracts earlier values from an app's values. The gauge of requests in flight is unchanged. */
+export function countersSince(values: Float64Array, earlier: readonly number[] = []): Float64Array {
+  return values.map((value, at) => (at === APP.inFlight ? value : value - (earlier[at] ?? 0)));
+}
+
 /** Returns the number of requests in an app's values. */
 export function requestsOf(values: Float64Array): number {
   return totalOf(values, { offset: APP.statuses, length: STATUS_CLASSES.length });

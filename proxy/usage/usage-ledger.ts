@@ -66,9 +66,9 @@ export class UsageLedger {
 
   /**
    * Discards the totals of apps that were deleted long ago. An app that a running process has counted
-   * is kept until that process has exited, so that its totals never become partial.
+   * is kept until that process has exited, so that its totals never become partial. `onExpired` receives the apps.
    */
-  expire(deleted: DeletedApps): Promise<void> {
+  expire(deleted: DeletedApps, onExpired?: (apps: readonly string[]) => void): Promise<void> {
     return this.#enqueue(async () => {
       if (!deleted.isDue) return;
       await this.#traffic.remove(async (apps, running) => {
@@ -78,6 +78,7 @@ export class UsageLedger {
         // Remove the details first, because a retry after a crash finds apps only in the traffic totals.
         if (expired.length > 0)
           for (const saved of this.#details) await saved.remove(async () => expired);
+        onExpired?.(expired);
         return expired;
       });
     });

@@ -1,9 +1,11 @@
 /** Serves per-app metrics and usage totals to the API, on the replica thread. */
-import type { UsageBackend, UsagePage, UsageQuery } from "./usage-types.ts";
+import type { UsageBackend, UsageBaseline, UsagePage, UsageQuery } from "./usage-types.ts";
 import { renderAppMetrics } from "./app-metrics.ts";
 import { BusiestApps } from "./busiest-apps.ts";
 import { DeletedApps, type DeletedAppsOptions } from "./deleted-apps.ts";
-import { MachineSeries } from "./machine-series.ts";
+import { type MachineCounts, MachineSeries } from "./machine-series.ts";
+import { UsageBaselines } from "./usage-baselines.ts";
+import { countersSince, TOTALS } from "./usage-counters.ts";
 import type { UsagePlan } from "./usage-layout.ts";
 import { UsageLedger } from "./usage-ledger.ts";
 import { UsageReader } from "./usage-reader.ts";
@@ -17,6 +19,7 @@ export interface UsageServiceOptions {
 }
 
 export class UsageService implements UsageBackend {
+  readonly baselines: UsageBaselines;
   readonly #reader: UsageReader;
   readonly #ledger: UsageLedger;
   readonly #busiest: BusiestApps;
@@ -29,25 +32,67 @@ export class UsageService implements UsageBackend {
     this.#busiest = new BusiestApps(reader, appsMax, plan.other);
     this.#machines = new MachineSeries(reader);
     this.#deleted = deletedApps && new DeletedApps(plan.directory, deletedApps);
+    this.baselines = new UsageBaselines(plan, (apps) => this.#measure(apps));
   }
 
-  async metrics(apps: readonly string[] | null): Promise<Iterable<string>> {
+  async metrics(
+    apps: readonly string[] | null,
+    baseline?: UsageBaseline,
+  ): Promise<Iterable<string>> {
     await this.#reader.loadApps();
+    const read = (app: string) => countersSince(this.#reader.read(app), baseline?.counters);
     const sample =
       apps === null
         ? await this.#busiest.sample(performance.now())
-        : { countersByApp: new Map(apps.map((app) => [app, this.#reader.read(app)])) };
+        : { countersByApp: new Map(apps.map((app) => [app, read(app)])) };
     const machines = this.#machines.sample(sample.countersByApp.keys());
-    return renderAppMetrics({ ...sample, machines });
+    return renderAppMetrics({ ...sample, machines: machinesSince(machines, baseline) });
   }
 
-  list(query: UsageQuery): Promise<UsagePage> {
-    return this.#ledger.list(query);
+  async list(query: UsageQuery, { totals }: UsageBaseline = {}): Promise<UsagePage> {
+    const page = await this.#ledger.list(query);
+    if (totals === undefined) return page;
+    const usage = page.usage.map((current) => {
+      const own = { ...current };
+      // A crash can lose traffic that the baseline includes.
+      for (const { name } of TOTALS) own[name] = Math.max(current[name] - (totals[name] ?? 0), 0);
+      return own;
+    });
+    return { ...page, usage };
   }
 
   /** See `UsageLedger.compact` and `UsageLedger.expire`. */
   async compact(): Promise<void> {
     await this.#ledger.compact();
-    if (this.#deleted !== undefined) await this.#ledger.expire(this.#deleted);
+    if (this.#deleted === undefined) return;
+    let expired: readonly string[] = [];
+    await this.#ledger.expire(this.#deleted, (apps) => (expired = apps));
+    if (expired.length > 0) await this.baselines.clear(expired);
   }
+
+  async #measure(apps: readonly string[]): Promise<Map<string, UsageBaseline>> {
+    const { usage } = await this.#ledger.list({ apps, after: "", limit: apps.length });
+    const sample = this.#machines.sample(usage.map(({ app }) => app));
+    const machinesByApp = Map.groupBy(sample, ({ appId }) => appId);
+    return new Map(
+      usage.map(({ app, ...totals }) => {
+        const machines = machinesByApp.get(app)?.map((one) => [one.machineId, one.counts] as const);
+        return [app, { totals, counters: [...this.#reader.read(app)], machines }];
+      }),
+    );
+  }
+}
+
+/** Omits the machines that only the earlier app has used. */
+function machinesSince(
+  machines: readonly MachineCounts[],
+  baseline?: UsageBaseline,
+): MachineCounts[] {
+  const countsById = new Map(baseline?.machines);
+  return machines.flatMap((machine) => {
+    const earlier = countsById.get(machine.machineId);
+    if (earlier === undefined) return machine;
+    const counts = machine.counts.map((count, at) => Math.max(count - (earlier[at] ?? 0), 0));
+    return counts.some((count) => count > 0) ? { ...machine, counts } : [];
+  });
 }

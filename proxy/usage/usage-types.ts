@@ -5,7 +5,7 @@
 import { z } from "zod";
 import type { JsonOf } from "#replica/api/api-description.ts";
 import { missingEdges } from "#replica/api/missing-edges.ts";
-import { type TotalName, TOTALS } from "./usage-counters.ts";
+import { type TotalName, TOTALS, type Totals } from "./usage-counters.ts";
 
 export const UsageTotals = z.object(
   Object.fromEntries(TOTALS.map(({ name }) => [name, z.int()])) as Record<TotalName, z.ZodInt>,
@@ -46,8 +46,17 @@ export interface UsageQuery {
   readonly limit: number;
 }
 
+/** An app's usage at its last deletion, which the tokens of the next app with its ID must not see. */
+export interface UsageBaseline {
+  readonly totals?: Totals | undefined;
+  /** The counters of this process, at their offsets in `APP`. */
+  readonly counters?: readonly number[] | undefined;
+  readonly machines?: readonly (readonly [id: string, counts: readonly number[]])[] | undefined;
+}
+
+/** A `baseline` is subtracted from the result, and requires that only its app is selected. */
 export interface UsageBackend {
   /** Returns the parts of the metrics page for some apps or, given null, for the busiest ones. */
-  metrics(apps: readonly string[] | null): Promise<Iterable<string>>;
-  list(query: UsageQuery): Promise<UsagePage>;
+  metrics(apps: readonly string[] | null, baseline?: UsageBaseline): Promise<Iterable<string>>;
+  list(query: UsageQuery, baseline?: UsageBaseline): Promise<UsagePage>;
 }

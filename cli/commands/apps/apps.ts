@@ -35,6 +35,7 @@ interface App {
   readonly id: string;
   readonly name: string;
   readonly node: string;
+  readonly suspended?: boolean;
   readonly default_service?: string | null;
   readonly settings?: Readonly<Record<string, unknown>>;
   readonly unreadable_settings?: readonly string[];
@@ -48,13 +49,16 @@ export async function list(options: AppsOptions): Promise<void> {
       'no apps are defined; create one with "patina apps set --create" or "patina publish". Apps that have' +
         ' only machines are listed by "patina machines list"',
     );
-  const rows = apps.map(({ id, name, node, settings = {} }) => [
+  const hasState = apps.some(({ suspended }) => suspended);
+  const head = ["app", "name", "owner", ...(hasState ? ["state"] : []), "settings"];
+  const rows = apps.map(({ id, name, node, suspended, settings = {} }) => [
     id,
     name || "-",
     node || "-",
+    ...(hasState ? [suspended === true ? "suspended" : "-"] : []),
     Object.keys(settings).join(", ") || "-",
   ]);
-  printFirst(rows, (shown) => print(fitColumns([["app", "name", "owner", "settings"], ...shown])));
+  printFirst(rows, (shown) => print(fitColumns([head, ...shown])));
 }
 
 export async function show(id: string, options: AppsOptions): Promise<void> {

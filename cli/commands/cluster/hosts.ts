@@ -1,5 +1,5 @@
 /** `patina hosts`: lists the hosts that have joined, and removes hosts. */
-import { PatinaError } from "#base/errors.ts";
+import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isOutboundOnly } from "#model/rows/grants.ts";
 import { usageError } from "../../errors.ts";
@@ -19,12 +19,14 @@ import {
 } from "../../enrollment/signing-host.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
+import { listObjects } from "../client/objects-client.ts";
 import { apiTarget, type GlobalOptions } from "../client/targets.ts";
 import { printFirst } from "../../terminal/long-output.ts";
 
 export async function list(options: GlobalOptions & { readonly json?: boolean }): Promise<void> {
   const { hosts, removed } = await (await openSigningHost(options)).hosts.list();
   const removedIds = new Set(removed);
+  const drained = await listDrained(options);
   const views = hosts.map(({ id, name, role, region, pool, cluster, joinedAtMs }) => ({
     name,
     role,
@@ -32,6 +34,7 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
     pool,
     address: role === "restricted" ? splitHostPort(cluster.address).host : cluster.address,
     state: removedIds.has(id) ? "removed" : "joined",
+    ...(drained.has(name) && !removedIds.has(id) && { drained: true }),
     joinedAt: new Date(joinedAtMs).toISOString(),
   }));
   if (options.json === true) return printJson(views);
@@ -41,12 +44,31 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
     const active = namesakes.filter(({ state }) => state === "joined");
     return active.length > 0 ? active : namesakes.slice(-1);
   });
-  const rows = current.map(({ name, role, region, address, state, pool = "-" }) => {
+  const rows = current.map(({ name, role, region, address, state, pool = "-", ...view }) => {
     const shown = isOutboundOnly({ ip: address }) ? "outbound-only" : address;
-    return [name, role, region, shown, state, ...(hasPools ? [pool] : [])];
+    return [
+      name,
+      role,
+      region,
+      shown,
+      view.drained ? "drained" : state,
+      ...(hasPools ? [pool] : []),
+    ];
   });
   const head = ["NAME", "ROLE", "REGION", "ADDRESS", "STATE", ...(hasPools ? ["POOL"] : [])];
   printFirst(rows, (shown) => print(alignColumns([head, ...shown])));
+}
+
+/** The signer's records are files, so the list also works while this host is stopped. */
+async function listDrained({ config }: GlobalOptions): Promise<Set<string>> {
+  try {
+    const api = apiTarget(config === undefined ? {} : { config });
+    const nodes = await listObjects<{ id: string; drained?: boolean }>(api, "nodes");
+    return new Set(nodes.flatMap(({ id, drained }) => (drained === true ? id : [])));
+  } catch (error) {
+    remark(`warning: the list does not show which hosts are drained: ${errorText(error)}`);
+    return new Set();
+  }
 }
 
 /**

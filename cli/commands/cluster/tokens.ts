@@ -19,6 +19,7 @@ interface Token {
   readonly loopback_ports?: readonly string[];
   readonly hosts?: readonly string[];
   readonly cluster?: boolean;
+  readonly created_by?: string;
   readonly expires_at: number | null;
   readonly last_used_at?: number | null;
 }
@@ -28,6 +29,7 @@ interface Outcome {
   readonly unconfirmed?: readonly string[];
   readonly offline?: readonly string[];
   readonly warnings?: readonly string[];
+  readonly created_tokens?: readonly Pick<Token, "name" | "scope">[];
 }
 
 interface CreateOptions extends ObjectOptions {
@@ -117,13 +119,14 @@ export async function list(options: ObjectOptions): Promise<void> {
   const { tokens, unreachable = [] } = result;
   if (options.json === true) return printJson(result);
   if (tokens.length === 0) return remark('this host has no tokens; see "patina tokens create"');
-  const head = ["token", "scope", "grants", "expires (UTC)", "last used (UTC)"];
+  const head = ["token", "scope", "grants", "expires (UTC)", "last used (UTC)", "created by"];
   const rows = tokens.map((token) => [
     token.name,
     [token.cluster === true && "cluster", token.scope, token.app].filter(Boolean).join(" "),
     grantsText(token),
     expiryText(token.expires_at),
     typeof token.last_used_at === "number" ? minuteText(token.last_used_at) : "-",
+    token.created_by ?? "-",
   ]);
   printFirst(rows, (shown) => print(fitColumns([head, ...shown])));
   if (unreachable.length > 0)
@@ -141,6 +144,7 @@ export async function revoke(
     const response = await callJson<Outcome>(api, { method: "DELETE", path });
     const { unconfirmed = [], offline = [], warnings = [] } = response;
     remark(warnings.map((line) => `warning: ${line}`));
+    remark(describeCreated(name, response));
     if (offline.length > 0)
       remark(
         `warning: ${name} is revoked on these offline members only when they return: ${offline.join(", ")}`,
@@ -162,6 +166,18 @@ export async function confirm(options: ObjectOptions): Promise<void> {
   if (options.json === true) return printJson(result);
   if (result.confirmed === 0) return print("No cluster token is waiting for a confirmation.");
   print(`The members now accept the cluster tokens in patina tokens list (${result.confirmed}).`);
+}
+
+/** Names every admin token, and some of the others. */
+function describeCreated(name: string, { created_tokens: created = [] }: Outcome): string[] {
+  if (created.length === 0) return [];
+  const shown = created.filter(({ scope }, at) => scope === "admin" || at < CREATED_MAX);
+  const more = created.length - shown.length;
+  return [
+    `warning: these tokens were created through ${name} and are still valid; if it has leaked, revoke those that you do not know:`,
+    ...shown.map((one) => `  ${one.name} (${one.scope})`),
+    ...(more > 0 ? [`  and ${more} more, which --json lists`] : []),
+  ];
 }
 
 /** Converts a quota flag to its API field. Undefined selects the default, and null means no limit. */
@@ -190,3 +206,5 @@ function expiryText(expiresAt: number | null): string {
   if (expiresAt === null) return "never";
   return expiresAt <= Date.now() ? "expired" : minuteText(expiresAt);
 }
+
+const CREATED_MAX = 20;

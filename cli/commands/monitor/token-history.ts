@@ -22,6 +22,7 @@ interface TokenHistory {
   readonly unreachable: readonly string[];
   readonly truncated: readonly string[];
   readonly next: number | null;
+  readonly warnings?: readonly string[];
 }
 
 export async function history(name: string, options: HistoryOptions): Promise<void> {
@@ -36,7 +37,8 @@ export async function history(name: string, options: HistoryOptions): Promise<vo
         ? [secondText(one.time), one.host, one.client ?? "-", describeRequest(one)]
         : [secondText(one.time), one.writer, "-", describeChange(one)],
     );
-  if (rows.length === 0) remark(`no matching request of a token named ${name} is recorded`);
+  if (rows.length === 0)
+    remark(result.warnings ?? `no matching request of the token ${name} is recorded`);
   else print(formatListing([["time (UTC)", "host", "client", "request or change"], ...rows]));
   if (next !== null) remark("there are earlier entries; use --before or --limit");
   if (unreachable.length > 0)

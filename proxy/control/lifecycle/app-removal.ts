@@ -9,7 +9,7 @@
  * therefore sends it to each owner, first as a dry run.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { deletionRowId, newDeletionId } from "#model/rows/app-deletions.ts";
+import { deletionRowId, endOfDeletion, newDeletionId } from "#model/rows/app-deletions.ts";
 import { approvalKeyOf, approvalRowId } from "#model/rows/approvals.ts";
 import { parseGrant } from "#model/rows/grants.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
@@ -18,6 +18,7 @@ import { isClusterToken } from "#replica/api/server/api-request.ts";
 import { VERSION_HEADER } from "#replica/api/routes/wait-route.ts";
 import type { Replica } from "#replica/replica.ts";
 import { storeError } from "#replica/store/errors.ts";
+import type { Statement } from "#replica/types.ts";
 import type { TokenState } from "../apps/tokens/token-routes.ts";
 import { EdgeWatch } from "../deploys/edge-watch.ts";
 import { readGrantRows } from "../hosts/grants/grant-rows.ts";
@@ -109,8 +110,9 @@ export async function removeApp(removal: Removal): Promise<AppRemoval> {
   const { app, backend, replica, members, signal } = removal;
   const { summary, parts, called } = await planRemoval(removal);
   const wait = { signal, outcome: `the app ${app} is suspended for its removal` };
+  const deletionId = newDeletionId(Date.now());
   // Tokens and grants go first, so that nothing publishes further parts.
-  const warnings = [...summary.warnings, ...(await suspendAndRevoke(removal))];
+  const warnings = [...summary.warnings, ...(await suspendAndRevoke(removal, deletionId))];
   await confirmWrites(backend, wait);
   await removeGrants(removal);
   const writers = [backend.actorId];
@@ -128,7 +130,9 @@ export async function removeApp(removal: Removal): Promise<AppRemoval> {
   const outcome = `the app ${app} is deleted and still suspended`;
   for (const writer of writers) await confirmWrites(backend, { signal, outcome }, writer);
   await awaitLastRequests(removal, parts, outcome);
-  await resume(replica, app);
+  // The history and requests of the removal itself must not belong to the next app with this ID either.
+  const end = recordDeletion(app, endOfDeletion(deletionId, Date.now()));
+  recordWrite(removal, await resume(replica, app, end));
   warnings.push(
     ...(await confirmWrites(backend, { signal, outcome: `the app ${app} is deleted` })),
   );
@@ -199,10 +203,10 @@ async function assertNoSite(removal: Removal): Promise<void> {
 }
 
 /** Returns warnings about the hosts that may still accept a token. */
-async function suspendAndRevoke({ app, replica, members, tokens }: Removal): Promise<string[]> {
-  const nowMs = Date.now();
-  const params = [deletionRowId(app, newDeletionId(nowMs)), BigInt(nowMs)];
-  await suspend(replica, { app, node: members.self }, [{ sql: RECORD_DELETION, params }]);
+async function suspendAndRevoke(removal: Removal, deletionId: string): Promise<string[]> {
+  const { app, replica, members, tokens } = removal;
+  const start = recordDeletion(app, deletionId);
+  recordWrite(removal, await suspend(replica, { app, node: members.self }, start));
   await tokens?.deletions?.revokeEnded([app]);
   const revocation = await tokens?.cluster?.revokeWhere(
     (token) => token.scope === "app" && token.app === app,
@@ -210,6 +214,14 @@ async function suspendAndRevoke({ app, replica, members, tokens }: Removal): Pro
   return (revocation?.unconfirmed ?? []).map(
     (host) => `${host} has not confirmed the revocation of the app's tokens`,
   );
+}
+
+function recordDeletion(app: string, id: string): Statement[] {
+  return [{ sql: RECORD_DELETION, params: [deletionRowId(app, id), BigInt(Date.now())] }];
+}
+
+function recordWrite({ request: { token }, tokens }: Removal, version: number | null): void {
+  if (token !== null && version !== null) tokens?.history?.recordWrite(token, version);
 }
 
 /** A grant that names other apps keeps them. */

@@ -1,4 +1,5 @@
 /** Serves the routes that suspend, resume and remove an app. Any member can serve them. */
+import { API_ADDRESS } from "#model/rows/dashboard-address.ts";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import {
   readTimeout,
@@ -68,7 +69,7 @@ async function get(request: ServiceRequest, { replica }: AppLifecycle): Promise<
 
 async function change(
   request: ServiceRequest,
-  { replica, objects: { backend }, members }: AppLifecycle,
+  { replica, objects: { backend }, members, tokens }: AppLifecycle,
   suspends: boolean,
 ): Promise<void> {
   await assertOnlyParameters(request, ["timeout"]);
@@ -76,11 +77,17 @@ async function change(
   const timeoutMs = readTimeout(request.url.searchParams.get("timeout") ?? "60s");
   // A host that has yet to sync may lack a suspension, or the deletion that its own row has to supersede.
   await replica.completeness.awaitComplete();
+  if (suspends && (await replica.store.select(API_MACHINE, [app])).length > 0) {
+    const text = `the app ${app} publishes the API, which could then not resume it; remove its site instead`;
+    throw new HttpProblem(409, text);
+  }
   const changed = (await isSuspended(replica, app)) !== suspends;
   const isKnown = (await replica.store.select(ANY_PART, [app, app, app])).length > 0;
   const version = await (suspends
     ? suspend(replica, { app, node: members.self })
     : resume(replica, app));
+  if (request.token !== null && version !== null)
+    tokens?.history?.recordWrite(request.token, version);
   request.response.setHeader(VERSION_HEADER, versionHeader({ backend }, version));
   const outcome = `the app ${app} is ${suspends ? "suspended" : "resumed"}`;
   const warnings = await withTimeout(request, timeoutMs, (signal) =>
@@ -115,6 +122,8 @@ function appOf(request: ServiceRequest): string {
   throw new HttpProblem(400, "id: allowed: 1 to 128 letters, digits, . _ : -");
 }
 
+const API_MACHINE = `SELECT 1 FROM patina_machines m CROSS JOIN patina_services s ON s.machine_id = m.id
+  WHERE m.app_id = ? AND s.address GLOB '${API_ADDRESS}*' LIMIT 1`;
 const ANY_PART = `SELECT 1 FROM patina_apps WHERE id = ?
   UNION ALL SELECT 1 FROM patina_hostnames WHERE app_id = ?
   UNION ALL SELECT 1 FROM patina_machines WHERE app_id = ? LIMIT 1`;

@@ -1,6 +1,5 @@
 /** Reads the machines that the drain of a host covers, and the apps that depend on them. */
-import { CORDON_CHECK } from "#model/rows/cordon.ts";
-import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
+import { CORDON_CHECK, IS_DRAINABLE } from "#model/rows/cordon.ts";
 import type { Replica } from "#replica/replica.ts";
 
 type Reader = Pick<Replica, "query">;
@@ -24,7 +23,7 @@ export async function listDependentApps(
   return (await replica.query({ sql: DEPENDENT_APPS, params })).map(([app]) => String(app));
 }
 
-const OF_HOST = `m.node_id = ? AND m.id NOT GLOB '${KUBERNETES_PREFIX}*'`;
+const OF_HOST = `m.node_id = ? AND ${IS_DRAINABLE}`;
 const IS_CORDONED = `EXISTS (SELECT 1 FROM patina_checks
   WHERE machine_id = m.id AND service = '${CORDON_CHECK.service}' AND name = '${CORDON_CHECK.name}')`;
 const DEPENDENT_APPS = `SELECT DISTINCT +m.app_id FROM patina_machines m

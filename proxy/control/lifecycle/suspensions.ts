@@ -29,9 +29,16 @@ export function suspend(
   ]);
 }
 
-/** Ends the suspensions that this host has received. Returns the new version, or null if there were none. */
-export function resume(replica: SuspensionReplica, app: string): Promise<number | null> {
-  return write(replica, [{ sql: `DELETE ${OF_APP}`, params: rangeOf(app) }]);
+/**
+ * Ends the suspensions that this host has received, in one transaction with the statements in `more`. Returns the
+ * new version, or null if nothing has changed.
+ */
+export function resume(
+  replica: SuspensionReplica,
+  app: string,
+  more: readonly Statement[] = [],
+): Promise<number | null> {
+  return write(replica, [{ sql: `DELETE ${OF_APP}`, params: rangeOf(app) }, ...more]);
 }
 
 /**

@@ -27,6 +27,7 @@ import {
   type Field,
   type RowStates,
 } from "./change-fields.ts";
+import { DeletionMarks } from "./deletion-marks.ts";
 import { EntryLimiter } from "./entry-limiter.ts";
 import { HistoryLog, topicOf, type NewEntry } from "./history-log.ts";
 
@@ -62,6 +63,7 @@ interface Omitted {
 
 export class ChangeRecorder {
   readonly log = new HistoryLog();
+  readonly #deletions = new DeletionMarks(this.log);
   readonly #table: RoutingTable;
   readonly #options: ChangeRecorderOptions;
   /** Limits new rows across all writers, because a new edge receives every row as new. */
@@ -90,6 +92,7 @@ export class ChangeRecorder {
 
   rowChanged(change: RowChange, before: ImageRow | null): void {
     if (this.#pending === null || change.table === "nodes") return;
+    this.#deletions.rowChanged(change);
     const [, service = "", name = ""] = change.key.map(String);
     if (service !== CORDON_CHECK.service && isCordonCheck({ service, name })) return;
     if (before === null && isImported(change) && !this.#admitNewRow(change)) return;
@@ -101,6 +104,12 @@ export class ChangeRecorder {
   }
 
   batchApplied(): void {
+    this.#recordBatch();
+    // The marks include the batch's own entries, which describe what was deleted.
+    this.#deletions.batchApplied(this.#options.nowMs);
+  }
+
+  #recordBatch(): void {
     const pending = this.#pending;
     const added = this.#new;
     if (pending === null || (pending.length === 0 && added === null)) return;

@@ -5,7 +5,7 @@ import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { readStateFileSync } from "#base/state-file.ts";
-import type { HistoryLog, NewEntry } from "./history-log.ts";
+import type { HistoryLog, SavedEntry } from "./history-log.ts";
 
 export class HistoryFile {
   readonly #path: string;
@@ -51,11 +51,11 @@ export class HistoryFile {
   }
 }
 
-function asSavedEntries(content: unknown): [number, NewEntry][] | null {
+function asSavedEntries(content: unknown): SavedEntry[] | null {
   return Array.isArray(content) && content.every(isSavedEntry) ? content : null;
 }
 
-function isSavedEntry(value: unknown): value is [number, NewEntry] {
+function isSavedEntry(value: unknown): value is SavedEntry {
   const [id, entry] = Array.isArray(value) ? (value as unknown[]) : [];
   if (!Number.isSafeInteger(id) || !isObject(entry)) return false;
   const { time, fields } = entry;

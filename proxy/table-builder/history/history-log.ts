@@ -10,6 +10,9 @@ import { changeKeyOf, positionOf } from "./change-order.ts";
 
 export type NewEntry = Omit<HistoryEntry, "id">;
 
+/** An entry's ID, its content, and `true` if its app has been deleted since. */
+export type SavedEntry = readonly [id: number, entry: NewEntry, isOfDeleted?: boolean];
+
 interface Stored {
   readonly id: number;
   readonly time: number;
@@ -22,6 +25,8 @@ interface Stored {
   json: string;
   /** The result of `changeKeyOf`, once a query has needed it. */
   key?: string;
+  /** Set if the app has been deleted since. */
+  isOfDeleted: boolean;
 }
 
 export class HistoryLog {
@@ -40,11 +45,20 @@ export class HistoryLog {
   }
 
   /** Returns the new entry's ID. */
-  add(entry: NewEntry, id = this.#lastId + 1): number {
+  add(entry: NewEntry, id = this.#lastId + 1, isOfDeleted = false): number {
     const { time, app, kind, write } = entry;
     const group = groupOf(entry);
     const json = JSON.stringify(entry);
-    const stored: Stored = { id, time, app, write, isBulk: kind === "bulk", group, json };
+    const stored: Stored = {
+      id,
+      time,
+      app,
+      write,
+      isBulk: kind === "bulk",
+      group,
+      json,
+      isOfDeleted,
+    };
     const members = this.#groups.getOrInsertComputed(group, () => new Set()).add(stored);
     if (members.size > this.#shareOf(group)) this.#oversized.add(members);
     this.#entries.set((this.#lastId = id), stored);
@@ -63,23 +77,38 @@ export class HistoryLog {
     return true;
   }
 
+  /**
+   * Marks the entries of deleted apps, so that the next apps with these IDs cannot read them. It skips an app
+   * that has an entry between its deletion and `recentMs`, which shows that the next app already exists.
+   */
+  markDeleted(deletedAtMsByApp: ReadonlyMap<string, number>, recentMs: number): void {
+    const apps = new Set(deletedAtMsByApp.keys());
+    for (const { app, time } of this.#entries.values())
+      if (time > (deletedAtMsByApp.get(app) ?? Infinity) && time < recentMs) apps.delete(app);
+    for (const stored of this.#entries.values()) stored.isOfDeleted ||= apps.has(stored.app);
+    this.revision += 1;
+  }
+
   query(query: HistoryQuery): HistoryPart {
-    const { app, includesBulk, sinceMs, beforeMs, cursor, limit } = query;
+    const { app, includesBulk, beforeMs, cursor, limit } = query;
     const writes = query.writes && new Set(query.writes);
     const selected = [...this.#entries.values()].filter((one) => {
       if (one.time >= beforeMs || writes?.has(one.write) === false) return false;
       return app === null || one.app === app || (includesBulk && one.isBulk && one.app === "");
     });
     if (typeof cursor === "string") return partOf(selected, cursor, query);
-    const matches = selected.filter(({ id, time }) => id < cursor && time >= sinceMs);
+    const matches = selected.filter((one) => one.id < cursor && isListed(one, query));
     const page = matches.slice(-limit).toReversed();
     const next = matches.length > limit ? (page.at(-1)?.id ?? null) : null;
     return { changes: page.map(entryOf), next };
   }
 
-  /** Returns the entries as a JSON array of `[id, entry]` pairs, oldest first. */
+  /** Returns the entries as a JSON array of `SavedEntry`, oldest first. */
   serialize(): string {
-    const lines = Array.from(this.#entries.values(), ({ id, json }) => `[${id},${json}]`);
+    const lines = Array.from(
+      this.#entries.values(),
+      ({ id, json, isOfDeleted }) => `[${id},${json}${isOfDeleted ? ",true" : ""}]`,
+    );
     return `[\n${lines.join(",\n")}\n]\n`;
   }
 
@@ -87,15 +116,19 @@ export class HistoryLog {
    * Inserts saved entries before the current ones. A restarted edge applies the changes since its last
    * snapshot again, so a current entry is dropped if the saved ones already contain it.
    */
-  restore(saved: readonly (readonly [number, NewEntry])[]): void {
-    const current = Array.from(this.#entries.values(), ({ json }) => JSON.parse(json) as NewEntry);
+  restore(saved: readonly SavedEntry[]): void {
+    const current = [...this.#entries.values()];
     const known = new Set(saved.map(([, entry]) => identityOf(entry)));
     this.#entries.clear();
     this.#groups.clear();
     this.#oversized.clear();
     this.#lastId = 0;
-    for (const [id, entry] of saved) this.add(entry, Math.max(id, this.#lastId + 1));
-    for (const entry of current) if (!known.has(identityOf(entry))) this.add(entry);
+    for (const [id, entry, isOfDeleted] of saved)
+      this.add(entry, Math.max(id, this.#lastId + 1), isOfDeleted === true);
+    for (const { json, isOfDeleted } of current) {
+      const entry = JSON.parse(json) as NewEntry;
+      if (!known.has(identityOf(entry))) this.add(entry, this.#lastId + 1, isOfDeleted);
+    }
   }
 
   #evict(): void {
@@ -120,11 +153,8 @@ export function topicOf({ app, kind }: Pick<NewEntry, "app" | "kind">): string {
   return `${kind === "app" || kind === "hostname" ? "config" : "machines"} ${app}`;
 }
 
-function partOf(
-  selected: readonly Stored[],
-  cursor: string,
-  { sinceMs, limit }: HistoryQuery,
-): HistoryPart {
+function partOf(selected: readonly Stored[], cursor: string, query: HistoryQuery): HistoryPart {
+  const { limit } = query;
   const rest = selected
     .map((stored) => {
       const key = (stored.key ??= changeKeyOf(entryOf(stored)));
@@ -132,13 +162,17 @@ function partOf(
     })
     .filter(({ position }) => cursor === "" || position < cursor)
     .sort((one, other) => (one.position < other.position ? 1 : -1));
-  const matches = rest.filter(({ stored }) => stored.time >= sinceMs);
+  const matches = rest.filter(({ stored }) => isListed(stored, query));
   const page = matches.slice(0, limit);
   return {
     changes: page.map(({ stored }) => entryOf(stored)),
     next: matches.length > limit ? (page.at(-1)?.position ?? null) : null,
-    earlier: rest.slice(page.length).map(({ key }) => key),
+    earlier: [...new Set(rest).difference(new Set(page))].map(({ key }) => key),
   };
+}
+
+function isListed({ time, isOfDeleted }: Stored, { sinceMs, omitsDeleted }: HistoryQuery): boolean {
+  return time >= sinceMs && !(isOfDeleted && omitsDeleted === true);
 }
 
 function entryOf({ id, json }: Stored): HistoryEntry {

@@ -2,6 +2,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { deletionRowId } from "#model/rows/app-deletions.ts";
 import { BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { createLogger } from "#base/logger.ts";
@@ -11,6 +12,7 @@ import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routin
 import type { RowChange } from "#routing/types.ts";
 import { ChangeRecorder } from "./change-recorder.ts";
 import { HistoryFile } from "./history-file.ts";
+import type { SavedEntry } from "./history-log.ts";
 
 const ALL = { app: null, includesBulk: true, sinceMs: 0, beforeMs: Infinity, cursor: Infinity };
 
@@ -65,6 +67,23 @@ test("the loss of an access rule names the writer, also if a hostname moves to a
   edge.apply(rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" }));
   expect(edge.losses).toEqual(["worker-1 b ip_allow", "worker-1 a ip_allow"]);
   expect(edge.lines({ app: "a" })).toEqual(["a: hostname a.test removed ip_allow=set>null"]);
+});
+
+test("a deletion hides an app's entries from its tokens, also after a restart, but a resent record does not", () => {
+  const id = deletionRowId("a", "1-0a");
+  const record = (time: number) => rowOf("apps", [id], { id, node_id: "", updated_at: time });
+  const hostname = (name: string) => rowOf("hostnames", [name], { hostname: name, app_id: "a" });
+  const edge = new Edge();
+  edge.apply(record(1), hostname("former.test"));
+  edge.apply(record(2), hostname("next.test"));
+  const restarted = new Edge();
+  restarted.recorder.log.restore(JSON.parse(edge.recorder.log.serialize()) as SavedEntry[]);
+  restarted.nowMs += 3_600_000;
+  restarted.apply(record(3));
+  for (const one of [edge, restarted]) {
+    expect(one.lines({ app: "a", omitsDeleted: true })).toEqual(["a: hostname next.test added"]);
+    expect(one.lines({ app: "a" })).toHaveLength(2);
+  }
 });
 
 test("a wider network, a lost blocking rule and an overridden default are losses, but a rule for a backend is not", () => {

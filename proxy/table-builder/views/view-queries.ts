@@ -19,6 +19,8 @@ export interface HistoryQuery {
   readonly app: string | null;
   /** Whether a query for one app also returns the `bulk` entries that may stand for any app. */
   readonly includesBulk: boolean;
+  /** Whether to omit the entries of earlier apps with the same ID. */
+  readonly omitsDeleted?: boolean;
   /** If it is set, only the entries of these transactions are returned. */
   readonly writes?: readonly string[];
   /** Inclusive. */

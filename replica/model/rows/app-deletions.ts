@@ -14,6 +14,16 @@ export function newDeletionId(nowMs: number): string {
   return `${Math.trunc(nowMs)}-${crypto.getRandomValues(new Uint8Array(6)).toHex()}`;
 }
 
+/** Returns the ID of a second record, which marks the end of a deletion that has several steps. */
+export function endOfDeletion(deletionId: string, nowMs: number): string {
+  return `${Math.trunc(nowMs)}+${deletionId}`;
+}
+
+/** Returns the ID of the deletion that a record starts or ends. */
+export function deletionOfRecord(recordId: string): string {
+  return recordId.slice(recordId.indexOf("+") + 1);
+}
+
 /** Returns the time of a deletion by the clock of the host that performed it. */
 export function deletionTimeOf(deletionId: string): number {
   return Number.parseInt(deletionId, 10);

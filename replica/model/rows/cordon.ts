@@ -10,6 +10,8 @@
  * from other hosts.
  */
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
+import { API_ADDRESS, DASHBOARD_ADDRESS } from "./dashboard-address.ts";
+import { KUBERNETES_PREFIX } from "./kubernetes-ids.ts";
 
 export const CORDON_CHECK = { service: "", name: "patina/cordon" } as const;
 
@@ -31,5 +33,13 @@ export function isCordonCheck(check: { readonly service: string; readonly name: 
 export function hostDrainRowId(host: string): string {
   return `${LONG_ROW_PREFIX}@drain/${host}`;
 }
+
+/**
+ * An SQL condition for whether a host's drain covers the machine `m`. The machines of Kubernetes do not run on the
+ * host that publishes them. The dashboard and the API must stay reachable, because they end the drain.
+ */
+export const IS_DRAINABLE = `m.id NOT GLOB '${KUBERNETES_PREFIX}*' AND NOT EXISTS (
+  SELECT 1 FROM patina_services WHERE machine_id = m.id
+    AND (address GLOB '${API_ADDRESS}*' OR address GLOB '${DASHBOARD_ADDRESS}*'))`;
 
 const ROWS = [CORDON_CHECK, TOKEN_CORDON_CHECK, DRAIN_CORDON_CHECK];

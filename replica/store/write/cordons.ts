@@ -9,9 +9,9 @@ import {
   CORDON_CHECK,
   DRAIN_CORDON_CHECK,
   hostDrainRowId,
+  IS_DRAINABLE,
   TOKEN_CORDON_CHECK,
 } from "#model/rows/cordon.ts";
-import { KUBERNETES_PREFIX } from "#model/rows/kubernetes-ids.ts";
 import { customerError } from "./customer-writes.ts";
 import type { ObjectRows, ObjectWriter } from "./object-rows.ts";
 
@@ -56,10 +56,9 @@ export class Cordons {
     return ids.length === PAGE_ROWS;
   }
 
-  /** The machines of Kubernetes are exempt, because they do not run on the host that publishes them. */
   #isDrained(machineId: string, { nodeId }: ObjectWriter): boolean {
-    if (machineId.startsWith(KUBERNETES_PREFIX)) return false;
-    return this.#rows.read("apps", [hostDrainRowId(nodeId)]) !== null;
+    if (this.#rows.read("apps", [hostDrainRowId(nodeId)]) === null) return false;
+    return this.#rows.prepare(DRAINABLE).get(machineId) !== undefined;
   }
 
   #holderOf(id: string): Holder | null {
@@ -85,8 +84,9 @@ export class Cordons {
 
 /** Number of machines per transaction, which then takes the store a few milliseconds. */
 const PAGE_ROWS = 100;
-const MACHINES = `SELECT id FROM patina_machines m WHERE node_id = ? AND id NOT GLOB '${KUBERNETES_PREFIX}*'`;
+const DRAINABLE = `SELECT 1 FROM patina_machines m WHERE id = ? AND ${IS_DRAINABLE}`;
+const MACHINES = "SELECT id FROM patina_machines m WHERE node_id = ?";
 const HAS_CHECK =
   "EXISTS (SELECT 1 FROM patina_checks WHERE machine_id = m.id AND service = ? AND name = ?)";
 const WITH_CHECK = `${MACHINES} AND ${HAS_CHECK} LIMIT ${PAGE_ROWS}`;
-const WITHOUT_CHECK = `${MACHINES} AND NOT ${HAS_CHECK} LIMIT ${PAGE_ROWS}`;
+const WITHOUT_CHECK = `${MACHINES} AND ${IS_DRAINABLE} AND NOT ${HAS_CHECK} LIMIT ${PAGE_ROWS}`;

@@ -1,6 +1,6 @@
 /** Removes apps and drains hosts with a cluster admin token, on one edge and two worker hosts with the default config. */
 import { once } from "node:events";
-import { writeFileSync, rmSync } from "node:fs";
+import { globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
@@ -83,6 +83,157 @@ test("apps rm deletes the parts on every host, keeps what other apps use, and fr
 });
 
 test.each([
+  ["removed", "POST /v1/apps/removed/remove"],
+  ["deleted", "DELETE /v1/apps/deleted"],
+])(
+  "the tokens of the next app with the ID %s see nothing from before %s",
+  async (app, deletion) => {
+    await putOn("first", `apps/${app}`, { settings: { ip_deny: ["192.0.2.77"] } });
+    await putOn("first", "hostnames/former.test", { app, tls: "off" });
+    await until(
+      "the app has no machine",
+      async () => (await visit("former", "/former")).status === 503,
+    );
+    await putMachine("w1", "former-machine", app);
+    await until("the app serves", async () => (await visit("former")).status === 200);
+    if (app === "deleted") {
+      await call("first", "DELETE /v1/hostnames/former.test");
+      await call("first", "DELETE /v1/machines/former-machine");
+    }
+    expect((await call("first", deletion)).status).toBe(200);
+    const body = { name: `${app}-local`, scope: "app", app };
+    const local = (await cluster.call("first", "POST /v1/tokens", { body })).json.token as string;
+    const tokens = [local, await cluster.createToken({ name: app, scope: "app", app })];
+    const read = (token: string, path: string) =>
+      cluster.call("first", `GET /v1/${path}`, { token });
+    const totalFor = async (token: string) =>
+      (await read(token, `usage?app=${app}`)).json.usage[0].requests as number;
+    for (const token of tokens) expect(await totalFor(token)).toBe(0);
+    const billed = await totalFor(cluster.admin);
+    expect(billed).toBeGreaterThanOrEqual(2);
+
+    await publish(app, ["w1"]);
+    await putOn("w1", `apps/${app}`, { settings: { ip_deny: ["192.0.2.88"] } });
+    await until("the history has the change", async () =>
+      (await read(local, "history")).text.includes("192.0.2.88"),
+    );
+    const own = (await totalFor(cluster.admin)) - billed;
+    expect(own).toBeGreaterThan(0);
+    for (const path of ["history", "requests", "metrics/apps"]) {
+      expect((await read(cluster.admin, `${path}?app=${app}`)).text, path).toContain("former");
+      for (const token of tokens) {
+        const { status, text } = await read(token, path);
+        expect([status, text], path).toEqual([
+          200,
+          expect.not.stringMatching(/former|192\.0\.2\.77/),
+        ]);
+      }
+    }
+    for (const token of tokens) {
+      expect((await read(token, "history")).text).toContain(`${app}.test`);
+      expect((await read(token, `apps/${app}/traffic`)).json.requests).toBe(own);
+      expect(await totalFor(token)).toBe(own);
+    }
+    await call("first", `POST /v1/apps/${app}/remove`);
+  },
+);
+
+test.each([true, false])(
+  "revoking a token names the tokens that it created (cluster: %s)",
+  async (isOfCluster) => {
+    const nameOf = (name: string) => `${name}-${isOfCluster}`;
+    const create = async (token: string | undefined, name: string, scope: string) => {
+      const body = { name: nameOf(name), scope, cluster: isOfCluster };
+      return (await cluster.call("first", "POST /v1/tokens", { token, body })).json.token as string;
+    };
+    const leak = await create(undefined, "leak", "admin");
+    const child = await create(leak, "child", "admin");
+    await create(child, "grandchild", "read");
+    await create(undefined, "unrelated", "admin");
+    const { stderr } = await cluster.platform.run("first", "tokens", "revoke", nameOf("leak"));
+    expect(stderr).toMatch(/still valid.*\n +child-\w+ \(admin\)\n +grandchild-\w+ \(read\)\n$/);
+    await cluster.untilStatus("first", child, 200);
+    expect(await cluster.platform.succeed("first", "tokens", "list")).toMatch(
+      new RegExp(`^${nameOf("child")} .* ${nameOf("leak")}$`, "m"),
+    );
+    // Version 0.8 rejects all tokens if one of these files has an unknown field.
+    const files = globSync(cluster.platform.path("first", "../**/*.{tokens,tokens-fields}"));
+    if (!isOfCluster) expect(files).not.toEqual([]);
+    for (const file of files) expect(readFileSync(file, "utf8")).not.toContain("created_by");
+  },
+);
+
+test("the token routes name an unknown host, token, field and scope", async () => {
+  const create = async (body: object) =>
+    (await call("first", "POST /v1/tokens", { name: "typo", ...body })).json;
+  expect((await create({ scope: "read", expires: "1d" })).places).toEqual([
+    expect.stringContaining('found the unknown field "expires"'),
+  ]);
+  expect((await create({ scope: "raed" })).places).toEqual([
+    expect.stringContaining('found "raed"'),
+  ]);
+  const history = async () => (await call("first", "GET /v1/tokens/typo/history")).json.warnings;
+  expect(await history()).toEqual([expect.stringContaining("no token named typo")]);
+  expect(
+    (await create({ scope: "app", app: "typo", hosts: ["w1", "first", "frist"] })).warnings,
+  ).toEqual([expect.stringContaining("no member is named frist")]);
+  expect(await history()).toBeUndefined();
+});
+
+test("a suspended app is marked in its document and the list, and the history names the token", async () => {
+  await publish("late", ["w1"]);
+  await publish("late-2", ["w1"]);
+  await call("w1", "POST /v1/apps/late/suspend");
+  const { json } = await call("first", "GET /v1/apps/late");
+  expect(json.suspended).toBe(true);
+  const { stdout } = await patina("first", "apps", "list");
+  expect(stdout.match(/^\S+(?= .* suspended)/gm)).toEqual(["late"]);
+  expect((await call("first", "GET /v1/history?app=late&limit=1")).json.changes).toMatchObject([
+    { token: "platform", fields: [{ name: "suspended" }] },
+  ]);
+  expect(
+    (await call("first", "PUT /v1/apps/late", { ...json, suspended: false })).json.warnings,
+  ).toEqual([expect.stringContaining("suspended: ignored")]);
+  await call("w1", "POST /v1/apps/late/resume");
+  expect((await call("first", "GET /v1/apps/late")).json).not.toHaveProperty("suspended");
+});
+
+test("a site's new first hostname does not move a suspended app's hostname until the app is resumed", async () => {
+  const file = cluster.platform.path("first", "../sites/renamed.yaml");
+  const write = (names: string) =>
+    writeFileSync(file, `sites: [{hostnames: [${names}], backends: "${address}", tls: "off"}]`);
+  write("owing.test");
+  onTestFinished(() => rmSync(file));
+  await until("the site serves", async () => (await visit("owing")).status === 200);
+  await call("first", "POST /v1/apps/owing.test/suspend");
+  write("renamed.test, owing.test");
+  await until("the move is rejected", () =>
+    cluster.process("first").output.stderr.includes("owing.test cannot move"),
+  );
+  expect((await visit("owing")).status).toBe(403);
+  await call("first", "POST /v1/apps/owing.test/resume");
+  await until("the site serves again", async () => (await visit("owing")).status === 200);
+});
+
+test("the API's site can be neither drained nor suspended, because it has to undo both", async () => {
+  const file = cluster.platform.path("first", "../sites/api.yaml");
+  const site = (name: string) => `{hostnames: ${name}.internal, backends: ${name}, tls: internal}`;
+  const machinesOf = async (app: string) =>
+    (await call("first", `GET /v1/machines?app=${app}.internal`)).json.machines as object[];
+  writeFileSync(file, `sites: [${site("api")}]`);
+  onTestFinished(() => rmSync(file));
+  await until("the API is published", async () => (await machinesOf("api")).length > 0);
+  expect((await call("first", "POST /v1/apps/api.internal/suspend")).status).toBe(409);
+  const drain = await call("first", "POST /v1/hosts/first/drain?confirm=true");
+  expect([drain.status, drain.text]).toEqual([200, expect.not.stringContaining("api.internal")]);
+  writeFileSync(file, `sites: [${site("api")}, ${site("dashboard")}]`);
+  await until("the dashboard is published", async () => (await machinesOf("dashboard")).length > 0);
+  for (const app of ["api", "dashboard"])
+    expect((await machinesOf(app))[0]).not.toHaveProperty("cordoned_at");
+  await call("first", "POST /v1/hosts/first/resume");
+});
+
+test.each([
   ["apps/kept/remove?dryrun=true", undefined],
   ["apps/kept/remove", { dry_run: true }],
   ["apps/kept/suspend?dry_run=true", undefined],
@@ -141,6 +292,9 @@ test("hosts drain needs a confirmation for an app's last machine, waits for requ
   const drained = await patina("first", "hosts", "drain", "w1");
   expect(drained).toMatchObject({ code: 0, stdout: expect.stringContaining("new: drained") });
   expect([(await visit("pair")).status, (await visit("solo")).status]).toEqual([200, 503]);
+  expect((await call("first", "GET /v1/nodes/w1")).json.drained).toBe(true);
+  const hosts = await cluster.platform.succeed("first", "hosts", "list");
+  expect(hosts.match(/^\S+(?= .* drained$)/gm)).toEqual(["w1"]);
 
   const { json } = await call("first", "POST /v1/hosts/w1/resume");
   expect(json).toEqual({

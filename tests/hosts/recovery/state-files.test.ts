@@ -58,6 +58,7 @@ const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
   ["tokens-protected", listProtectedTokens, TOKENS_FAIL],
   ["tokens-metrics", listTokens, TOKENS_FAIL],
   ["tokens-deletions", listProtectedTokens, TOKENS_FAIL],
+  ["tokens-creators", listProtectedTokens, TOKENS_FAIL],
   ["secure.json", (at) => new CaDirectory(at).secureDefaults(), SIGNER_FAILS],
   ["defaults.json", (at) => new CaDirectory(at).inheritedKeys(), SIGNER_FAILS],
   [`hosts/${HOST}.json`, (at) => new HostRegistry(at).find(HOST), SIGNER_FAILS],

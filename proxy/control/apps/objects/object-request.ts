@@ -10,6 +10,10 @@ export interface ObjectRequest extends Omit<ServiceRequest, "backend"> {
   readonly backend: ObjectBackend;
   /** See `Publisher.hasDefaultAuth`. */
   readonly hasDefaultAuth: () => Promise<boolean>;
+  /** See `listClosed` in `closed-objects.ts`. */
+  readonly listClosed?:
+    | ((kind: "apps" | "nodes", ids: readonly string[]) => Promise<ReadonlySet<string>>)
+    | undefined;
 }
 
 export interface ObjectRoute extends Omit<ServiceRoute<never>, "handle"> {

@@ -29,6 +29,7 @@ import { ReadPacer } from "../tokens/read-pacer.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { cacheEnabledByOption } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
+import { CLOSED_FIELDS } from "./closed-objects.ts";
 import { checkAppDeletion } from "./offline-apps.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
@@ -231,8 +232,31 @@ async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   await paceRead(request, async () => {
     const stored = await request.backend.get(kind, id);
     if (stored === null) return notFound(request, kind, id);
-    sendJsonText(request.response, 200, await printJson(request.backend, kind, stored));
+    sendJsonText(request.response, 200, await printAll(request, kind, [stored]));
   });
+}
+
+/** Returns the objects as JSON, separated by commas. */
+async function printAll(
+  { backend, listClosed }: ObjectRequest,
+  kind: ObjectKind,
+  found: readonly StoredObject[],
+): Promise<string> {
+  const isClosable = kind === "apps" || kind === "nodes";
+  const closed = isClosable
+    ? await listClosed?.(
+        kind,
+        found.map(({ id }) => id),
+      )
+    : undefined;
+  const texts: string[] = [];
+  for (const stored of found) {
+    const text = await printJson(backend, kind, stored);
+    const isClosed = isClosable && closed?.has(stored.id) === true;
+    // Long settings are serialized on another thread, so the field is appended to the text.
+    texts.push(isClosed ? `${text.slice(0, -1)},"${CLOSED_FIELDS[kind]}":true}` : text);
+  }
+  return texts.join(",");
 }
 
 async function printJson(
@@ -264,7 +288,7 @@ async function remove(request: ObjectRequest, kind: ObjectKind, id: string): Pro
  * 10,000 machines in one step would block writes to the store and other API requests.
  */
 async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
-  const { backend, response, url } = request;
+  const { response, url } = request;
   let left = limitOf(url.searchParams, LIST_DEFAULT, LIST_MAX);
   const appId = url.searchParams.get("app");
   if (appId !== null && kind !== "machines" && kind !== "hostnames") {
@@ -280,7 +304,7 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
   while (left > 0 && next !== null && !response.destroyed) {
     const limit = Math.min(left, sliceMax);
     const slice: ListRequest = { after: next, limit, ...filter };
-    const { found, text } = await paceRead(request, () => readSlice(backend, kind, slice));
+    const { found, text } = await paceRead(request, () => readSlice(request, kind, slice));
     if (response.headersSent) {
       if (text !== "") await writeText(request, `,${text}`);
     } else {
@@ -295,11 +319,9 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
   response.end(`],"next":${JSON.stringify(next)}}`);
 }
 
-async function readSlice(backend: ObjectRequest["backend"], kind: ObjectKind, slice: ListRequest) {
-  const found: readonly StoredObject[] = await backend.list(kind, slice);
-  const texts: string[] = [];
-  for (const stored of found) texts.push(await printJson(backend, kind, stored));
-  return { found, text: texts.join(",") };
+async function readSlice(request: ObjectRequest, kind: ObjectKind, slice: ListRequest) {
+  const found: readonly StoredObject[] = await request.backend.list(kind, slice);
+  return { found, text: await printAll(request, kind, found) };
 }
 
 function notFound(request: ObjectRequest, kind: ObjectKind, id: string): void {

@@ -52,10 +52,14 @@ const Service = withDefaultsApplied(ServiceDocument, {
     .optional()
     .describe("The IP address and port, if `address` is a DNS name."),
 });
-const Node = withDefaultsApplied(DOCUMENTS.nodes, stored);
+const Node = withDefaultsApplied(DOCUMENTS.nodes, {
+  ...stored,
+  drained: z.boolean().optional().describe("Present while the host is drained."),
+});
 const App = withDefaultsApplied(AppDocument, {
   ...owned,
   settings: AppSettings,
+  suspended: z.boolean().optional().describe("Present while the app is suspended."),
   empty_rules: z
     .array(z.string())
     .optional()

@@ -21,6 +21,7 @@ import {
 } from "../../../filters/protection-changes.ts";
 import { DIGEST_UNCONFIRMED } from "./claim-digests.ts";
 import { permissionOf } from "./source-permission.ts";
+import { listClosed } from "./closed-objects.ts";
 import { CordonRecords } from "./cordon-records.ts";
 import { InheritedObjects } from "./inherited-objects.ts";
 import { MachineAddresses, type MachineAddressesOptions, namesIn } from "./machine-addresses.ts";
@@ -31,7 +32,7 @@ import { OriginRecords } from "./origin-records.ts";
 import { type ExpiredHosts, withSuccession } from "./succession.ts";
 
 interface PublisherOptions extends Omit<MachineAddressesOptions, "origins"> {
-  readonly store: Pick<StoreClient, "readOrigins" | "saveOrigin">;
+  readonly store: Pick<StoreClient, "readOrigins" | "saveOrigin" | "select">;
   readonly expiredHosts: ExpiredHosts;
   /** The value of `proxy.app_defaults`. */
   readonly appDefaults?: AppSettings;
@@ -127,6 +128,8 @@ export class Publisher {
     );
     const before = kind === "apps" ? await backend.get("apps", document.id) : null;
     const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
+    if (route !== null && "appId" in document && route.appId !== document.appId)
+      await this.#assertNotSuspended(route.appId, document.id);
     const column = "settings" in document ? document.settings : null;
     const isApp = kind === "apps" && !document.id.includes("/");
     // A version that cannot list the cluster's versions would conflict with them.
@@ -167,6 +170,13 @@ export class Publisher {
   /** Deletes the record of an object's origin, but not the object. */
   forget(kind: ObjectKind, id: string): Promise<void> {
     return this.records.forget(kind, id);
+  }
+
+  /** A site's app is named after its first hostname, so an edit could otherwise end a suspension. */
+  async #assertNotSuspended(app: string, hostname: string): Promise<void> {
+    if ((await listClosed(this.#options.store, "apps", [app])).size === 0) return;
+    const text = `${hostname} cannot move to another app while the app ${app} is suspended; see "patina apps resume"`;
+    throw storeError("STORE_OWNER", text);
   }
 
   #createApiBackend(): ObjectBackend {

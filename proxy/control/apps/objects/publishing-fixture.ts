@@ -170,6 +170,7 @@ export class PublishingFixture implements AsyncDisposable {
       backend: this.#isRestrictedHost ? restrictToMachines(backend, {} as Uplink) : backend,
       store: {
         readOrigins: () => store.readOrigins(),
+        select: (...query) => store.select(...query),
         saveOrigin: (origin) => {
           this.#originWrites += 1;
           return store.saveOrigin(origin);

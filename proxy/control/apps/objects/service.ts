@@ -23,12 +23,13 @@ import { awaitMember, restrictToMachines } from "./restricted-backend.ts";
 import { ABSENT_HOSTS_ROLE, MACHINE_UPLINK_ROLE } from "./host-roles.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
+import { listClosed } from "./closed-objects.ts";
 import { EdgeReports } from "./drain/edge-reports.ts";
 import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
 import { GuardSweeper } from "./guard-sweeper.ts";
 import { createLookup, NameResolver } from "./name-resolver.ts";
 import { createObjectBackend, type ObjectBackend } from "./object-backend.ts";
-import type { ObjectRoute } from "./object-request.ts";
+import type { ObjectRequest, ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
 import type { MachineListener } from "./own-services.ts";
 import { LoopbackNames } from "./loopback-names.ts";
@@ -43,6 +44,7 @@ export interface Objects {
   readonly publisher: Publisher;
   /** The backend of the API's routes. */
   readonly backend: ObjectBackend;
+  readonly listClosed: ObjectRequest["listClosed"];
   readonly regions: OtherRegions;
   readonly machineListeners: Set<MachineListener>;
   readonly addresses: AddressLimits;
@@ -131,6 +133,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     return {
       publisher,
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
+      listClosed: (kind, ids) => listClosed(store, kind, ids),
       regions,
       machineListeners,
       addresses,
@@ -198,6 +201,7 @@ function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
       route.handle({
         ...request,
         backend: backendFor(request.token, objects),
+        listClosed: objects.listClosed,
         hasDefaultAuth: () => objects.publisher.hasDefaultAuth(),
       }),
   };

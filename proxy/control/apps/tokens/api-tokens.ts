@@ -36,6 +36,8 @@ export class ApiTokens {
   #areKeysSaved = true;
   /** The deletions of its app that preceded each app token, by the token's hash. */
   #pastDeletions = new Map<string, readonly string[]>();
+  /** The name of the token that has created each token, by the hash of the latter. */
+  #creators = new Map<string, string>();
   readonly #validByHash = new Map<string, StoredToken>();
   readonly #requests = new OpenRequests();
   /**
@@ -71,6 +73,8 @@ export class ApiTokens {
       tokens.#protectedKeys = new Set(await readStateFile(current, asKeys, { onDamage: "throw" }));
       current = path + DELETIONS_SUFFIX;
       tokens.#pastDeletions = new Map(await readStateFile(current, asLists, { onDamage: "throw" }));
+      current = path + CREATORS_SUFFIX;
+      tokens.#creators = new Map(await readStateFile(current, asNames, { onDamage: "throw" }));
       tokens.#setStored([...read.value, ...ofMetrics.value]);
       for (const token of tokens.#stored) tokens.#accept(token);
     } catch (error) {
@@ -97,7 +101,10 @@ export class ApiTokens {
   list(): TokenInfo[] {
     this.#assertReadable();
     return this.#stored
-      .map(({ sha256: _sha256, ...info }) => info)
+      .map(({ sha256, ...info }) => {
+        const creator = this.#creators.get(sha256);
+        return creator === undefined ? info : { ...info, created_by: creator };
+      })
       .toSorted((one, other) => (one.name < other.name ? -1 : 1));
   }
 
@@ -146,7 +153,9 @@ export class ApiTokens {
         throw new PatinaError("TOKEN_CONFLICT", `this host has ${TOKENS_MAX} tokens; revoke some`);
       }
       const secret = `patina_${randomBytes(32).toString("base64url")}`;
-      const token = { ...info, sha256: hash("sha256", secret) };
+      const { created_by: creator, ...fields } = info;
+      const token = { ...fields, sha256: hash("sha256", secret) };
+      if (creator !== undefined) await this.#saveCreator(token.sha256, creator);
       if (scope === "app") await this.#savePastDeletions([[token.sha256, pastDeletions]]);
       await this.#save([...this.#stored, token]);
       this.#accept(token);
@@ -228,6 +237,14 @@ export class ApiTokens {
     await this.#write(DELETIONS_SUFFIX, Object.fromEntries(this.#pastDeletions));
   }
 
+  /** Adds an entry to the file, and drops those of revoked tokens. */
+  async #saveCreator(added: string, creator: string): Promise<void> {
+    const hashes = new Set(this.#stored.map(({ sha256 }) => sha256));
+    const kept = this.#creators.entries().filter(([sha256]) => hashes.has(sha256));
+    this.#creators = new Map([...kept, [added, creator]]);
+    await this.#write(CREATORS_SUFFIX, Object.fromEntries(this.#creators));
+  }
+
   async #write(suffix: string, content: unknown): Promise<void> {
     const path = this.#path + suffix;
     const options = { durable: true, mode: 0o600 };
@@ -266,6 +283,11 @@ function asLists(content: unknown): [string, string[]][] | null {
   return entries.every(([, list]) => asKeys(list) !== null) ? entries : null;
 }
 
+function asNames(content: unknown): [string, string][] | null {
+  if (typeof content !== "object" || content === null || Array.isArray(content)) return null;
+  return asKeys(Object.values(content)) && Object.entries(content);
+}
+
 function asKeys(content: unknown): string[] | null {
   return Array.isArray(content) && content.every((key) => typeof key === "string") ? content : null;
 }
@@ -273,5 +295,6 @@ function asKeys(content: unknown): string[] | null {
 const FIELDS_SUFFIX = "-fields";
 const METRICS_SUFFIX = "-metrics";
 const DELETIONS_SUFFIX = "-deletions";
+const CREATORS_SUFFIX = "-creators";
 const PROTECTED_SUFFIX = "-protected";
 const TOKENS_MAX = 10_000;

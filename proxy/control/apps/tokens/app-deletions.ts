@@ -8,7 +8,12 @@ import { randomUUID } from "node:crypto";
 import { z } from "zod";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { DELETION_PREFIX, deletionKeyOf } from "#model/rows/app-deletions.ts";
+import {
+  DELETION_PREFIX,
+  deletionKeyOf,
+  deletionOfRecord,
+  deletionTimeOf,
+} from "#model/rows/app-deletions.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import { PAGE_ROWS, TableFollower } from "#replica/store/thread/table-follower.ts";
 import type { DirectMessages } from "#replica/types.ts";
@@ -50,13 +55,7 @@ export class AppDeletions {
           ...(options.tokens?.apps ?? []),
           ...(options.cluster?.apps.keys() ?? []),
         ]),
-      readKeys: (keys) =>
-        this.revokeEnded(
-          (JSON.parse(keys) as unknown[][])
-            .map(([id]) => String(id))
-            .filter((id) => id.startsWith(DELETION_PREFIX))
-            .map((id) => deletionKeyOf(id).appId),
-        ),
+      readKeys: (keys) => this.revokeEnded(deletedAppsIn(JSON.parse(keys) as unknown[][])),
       onError(error, times) {
         const text = `cannot revoke the tokens of deleted apps; retrying: ${errorText(error)}`;
         if (times > 0) log.warn?.("deleted-app-tokens-not-revoked", text, { times });
@@ -101,23 +100,46 @@ export class AppDeletions {
     if (withTokens.some((app) => tokens?.apps.has(app))) await tokens?.applyDeletions(deletions);
   }
 
+  /** Returns the Unix milliseconds before which an app's records belong to an earlier app with its ID. */
+  async startOf(app: string): Promise<number> {
+    const deletions = (await readDeletions(this.#options.store, [app])).get(app) ?? [];
+    return Math.max(0, ...deletions.map((id) => deletionTimeOf(id) || 0));
+  }
+
   stop(): void {
     this.#follower.stop();
     this.#channel.close();
   }
 
-  /** Returns the IDs of each app's deletions. */
+  /** Returns the IDs of each app's deletions. A token that knows a deletion's start survives its end. */
   async #read(apps: readonly string[]): Promise<Map<string, string[]>> {
-    const byApp = new Map(apps.map((app) => [app, [] as string[]]));
-    for (let at = 0; at < apps.length; at += PAGE_ROWS) {
-      const page = JSON.stringify(apps.slice(at, at + PAGE_ROWS));
-      for (const [id] of await this.#options.store.select(RECORDS, [page])) {
-        const { appId, deletionId } = deletionKeyOf(String(id));
-        byApp.get(appId)?.push(deletionId);
-      }
-    }
-    return byApp;
+    const records = await readDeletions(this.#options.store, apps);
+    return new Map(
+      Array.from(records, ([app, ids]) => [app, [...new Set(ids.map(deletionOfRecord))]]),
+    );
   }
+}
+
+/** Returns the IDs of each app's deletion records. */
+export async function readDeletions(
+  store: Pick<StoreClient, "select">,
+  apps: readonly string[],
+): Promise<Map<string, string[]>> {
+  const byApp = new Map(apps.map((app) => [app, [] as string[]]));
+  for (let at = 0; at < apps.length; at += PAGE_ROWS) {
+    const page = JSON.stringify(apps.slice(at, at + PAGE_ROWS));
+    for (const [id] of await store.select(RECORDS, [page])) {
+      const { appId, deletionId } = deletionKeyOf(String(id));
+      byApp.get(appId)?.push(deletionId);
+    }
+  }
+  return byApp;
+}
+
+/** Returns the apps whose deletions are among these keys of `apps`. */
+export function deletedAppsIn(keys: readonly (readonly unknown[])[]): string[] {
+  const ids = keys.map(([id]) => String(id)).filter((id) => id.startsWith(DELETION_PREFIX));
+  return [...new Set(ids.map((id) => deletionKeyOf(id).appId))];
 }
 
 const RECORDS = `SELECT r.id FROM json_each(?) a CROSS JOIN patina_apps r

@@ -9,7 +9,10 @@ const names = (description: string) => z.array(z.string()).describe(description)
 const shapes = TOKENS.element.options.map(({ shape: { sha256: _sha256, ...fields } }) => ({
   ...fields,
   cluster: z.boolean().optional().describe("True if every member accepts the token."),
-  created_by: z.string().optional().describe("The cluster token that has created this one."),
+  created_by: z
+    .string()
+    .optional()
+    .describe("The token that has created this one, unless that was a host's admin token."),
   ...("app" in fields && {
     hosts: names("The hosts on which a cluster token's networks apply.").optional(),
   }),
@@ -43,6 +46,7 @@ const TokenHistory = z.object({
   unreachable,
   truncated: names("The members that have dropped earlier writes of the token."),
   next: z.number().nullable().describe("The value of `before` for the next page, or null."),
+  warnings: names("Set if the name is unknown.").optional(),
 });
 const time = z.number().optional().describe("A time in Unix milliseconds.");
 
@@ -71,7 +75,15 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     query: {
       cluster: z.boolean().optional().describe("Ignores a host token of the same name."),
     },
-    response: z.object(outcome),
+    response: z.object({
+      ...outcome,
+      created_tokens: z
+        .array(z.object({ name: z.string(), scope: z.string(), created_by: z.string() }))
+        .optional()
+        .describe(
+          "The valid tokens that it has created, also indirectly. Admin tokens come first.",
+        ),
+    }),
   },
   "GET /v1/tokens/{name}/history": {
     id: "getTokenHistory",

@@ -57,6 +57,7 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
     return {
       ...acceptTokens(tokens, { cluster, history }),
       deletions,
+      listHosts: async () => [node, ...(await listOthers()).map(({ name }) => name)],
       queryEdge,
       setKeySource: keySource.resolve,
       stop,

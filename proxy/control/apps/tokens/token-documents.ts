@@ -27,7 +27,8 @@ export function readTokenRequest(
   const common = {
     created_at: nowMs,
     expires_at: lifetimeMs === null ? null : nowMs + lifetimeMs,
-    ...(cluster === true && { cluster, created_by: creator?.name }),
+    ...(cluster === true && { cluster }),
+    ...(creator !== null && { created_by: creator.name }),
   };
   if (fields.scope !== "app") return success({ ...fields, ...common });
   const { hosts, ...grant } = fields;

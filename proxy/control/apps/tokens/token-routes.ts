@@ -6,11 +6,12 @@
  * |---|---|
  * | `POST /v1/tokens` | 200 with the token's fields and its secret in `token`; or 403, 409, 422, 503 |
  * | `GET /v1/tokens` | 200 `{"tokens": [...]}`, without secrets |
- * | `DELETE /v1/tokens/{name}` | 200, with the members that have not confirmed it; or 404 |
+ * | `DELETE /v1/tokens/{name}` | 200, with the members that have not confirmed it and the tokens that it created; or 404 |
  * | `GET /v1/tokens/{name}/history` | 200 with the token's requests and changes |
  * | `POST /v1/tokens/-/confirm` | 200 with the number of cluster tokens that have become valid; or 503 |
  */
 import { PatinaError } from "#base/errors.ts";
+import { didYouMean } from "#base/text/did-you-mean.ts";
 import { type ApiTokens, loadTokenDocuments } from "./api-tokens.ts";
 import { pathParameter, sendJson } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
@@ -23,6 +24,7 @@ import { keyOf, type TokenInfo } from "../../token-info.ts";
 import type { AppDeletions } from "./app-deletions.ts";
 import type { ClusterTokens } from "./cluster/cluster-tokens.ts";
 import type { KeySource } from "./cluster/token-rows.ts";
+import { listCreatedBy } from "./created-tokens.ts";
 import type { TokenHistory } from "./history/token-history.ts";
 import { matches, pageOf, readFlag } from "../../list-pages.ts";
 
@@ -32,7 +34,9 @@ export interface TokenState {
   /** Null unless this host is a member of a cluster with mutual TLS. */
   readonly cluster?: ClusterTokens | null;
   readonly history?: TokenHistory;
-  readonly deletions?: Pick<AppDeletions, "listPast" | "revokeEnded">;
+  readonly deletions?: Pick<AppDeletions, "listPast" | "revokeEnded" | "startOf">;
+  /** Returns the names of the members, including those that are down. */
+  readonly listHosts?: () => Promise<readonly string[]>;
   readonly queryEdge?: QueryEdge;
   /** Receives the CA keys on a signer, whose service starts later. */
   readonly setKeySource?: (source: KeySource) => void;
@@ -48,10 +52,15 @@ export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
     method: "GET",
     path: "/v1/tokens/{name}/history",
     needsRows: false,
-    async handle(request, { history, queryEdge }) {
+    async handle(request, state) {
+      const { history, queryEdge, cluster } = state;
       if (history === undefined) throw new HttpProblem(404, "");
       const { sendTokenHistory } = await import("./history/history-route.ts");
-      await sendTokenHistory(request, history, queryEdge);
+      const listTokens = () => [
+        ...(cluster?.list() ?? []),
+        ...(state.tokens ? listOwn(request, state) : []),
+      ];
+      await sendTokenHistory(request, { history, queryEdge, listTokens });
     },
   },
   { method: "POST", path: "/v1/tokens/-/confirm", needsRows: false, handle: confirm },
@@ -103,13 +112,24 @@ async function revoke(request: ServiceRequest, state: TokenState): Promise<void>
   const { response, url, token } = request;
   const name = pathParameter(request, "name", "the name");
   const isOfCluster = token?.cluster ?? readFlag(url.searchParams, "cluster") ?? false;
+  const createdAmong = (tokens: readonly TokenInfo[]) => {
+    const created = listCreatedBy(name, tokens, Date.now());
+    return created.length > 0 && { created_tokens: created };
+  };
   if (!isOfCluster && (await tokensOf(state).revoke(name))) {
     const hasNamesake = state.cluster?.list().some((one) => one.name === name) === true;
     const warning = `the cluster token ${name} is still valid; repeat the request to revoke it too`;
-    return sendJson(response, 200, hasNamesake ? { warnings: [warning] } : {});
+    return sendJson(response, 200, {
+      ...(hasNamesake && { warnings: [warning] }),
+      ...createdAmong(listOwn(request, state)),
+    });
   }
   const { revoked = [], ...confirmations } = (await state.cluster?.revoke(name)) ?? {};
-  if (revoked.length > 0) return sendJson(response, 200, confirmations);
+  if (revoked.length > 0)
+    return sendJson(response, 200, {
+      ...confirmations,
+      ...createdAmong(state.cluster?.list() ?? []),
+    });
   sendJson(response, 404, { error: `${name} was not found in tokens` });
 }
 
@@ -147,8 +167,18 @@ async function create(request: ServiceRequest, state: TokenState): Promise<void>
   const warnings = syntaxWarnings({ hostnames: hostname }, info).map(
     ({ keys, warning }) => `${keys.join(".")}: ${warning}`,
   );
+  warnings.push(...(await describeUnknownHosts(info, state)));
   const body = { ...info, token, ...confirmations, ...(warnings.length > 0 && { warnings }) };
   sendJson(response, 200, body);
+}
+
+/** An unknown host is not an error, because it may join later. */
+async function describeUnknownHosts(info: TokenInfo, { listHosts }: TokenState): Promise<string[]> {
+  if (info.scope !== "app" || !info.hosts?.length || listHosts === undefined) return [];
+  const known = await listHosts();
+  return info.hosts
+    .filter((host) => !known.includes(host))
+    .map((host) => `hosts: no member is named ${host}${didYouMean(host, known)}`);
 }
 
 /** A host token is confined to its host, so it must not obtain a token for the others. */

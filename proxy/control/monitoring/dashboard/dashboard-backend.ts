@@ -1,5 +1,6 @@
 /** The interface between the dashboard's API routes and the edge, which supplies their data. */
 import type { AppMachines, History } from "../../../table-builder/views/view-schemas.ts";
+import type { UsageBaseline } from "../../../usage/usage-types.ts";
 import type {
   AppDetail,
   AppSearch,
@@ -29,7 +30,7 @@ export interface DashboardBackend {
   detail(app: string): Promise<AppDetail | null>;
   machines(query: MachinesQuery): Promise<AppMachines>;
   /** Returns null if the edge does not count usage. */
-  traffic(app: string): AppTraffic | null;
+  traffic(app: string, baseline?: UsageBaseline): AppTraffic | null;
   explain(url: string, request: TypedRequest): Promise<RouteExplanation>;
   fleet(): Promise<Fleet>;
   history(query: HistoryQuery): Promise<History>;

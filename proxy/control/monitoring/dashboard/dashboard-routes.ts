@@ -16,6 +16,8 @@ import { limitOf, matches, pageOf, readFlag } from "../../list-pages.ts";
 import { isPosition } from "../../../table-builder/history/change-order.ts";
 import type { HistoryPart, HistoryQuery } from "../../../table-builder/views/view-queries.ts";
 import type { TokenHistory } from "../../apps/tokens/history/token-history.ts";
+import type { TokenState } from "../../apps/tokens/token-routes.ts";
+import type { UsageState } from "../usage/usage-routes.ts";
 import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
 import { combineHistory, PAGE_MAX } from "../edges/cluster-history.ts";
 
@@ -25,6 +27,8 @@ export interface DashboardState {
   readonly hasAuth: boolean;
   readonly edges?: ClusterEdges | null;
   readonly tokenHistory?: Pick<TokenHistory, "nameTokens"> | undefined;
+  readonly deletions?: TokenState["deletions"];
+  readonly baselineOf?: UsageState["baselineOf"];
 }
 
 /** A request for dashboard data on an edge. */
@@ -33,6 +37,7 @@ interface DataRequest {
   readonly parameters: URLSearchParams;
   /** The app of an app token, or null for any other caller. */
   readonly ownApp: string | null;
+  readonly baselineOf: UsageState["baselineOf"];
 }
 
 type DashboardRoute = ServiceRoute<DashboardState>;
@@ -110,11 +115,11 @@ function sendWhoami({ response, token }: ServiceRequest, { data, hasAuth }: Dash
 function fromEdge(
   read: (backend: DashboardBackend, query: DataRequest) => Promise<object>,
 ): DashboardRoute["handle"] {
-  return async (request, { data }) => {
+  return async (request, { data, baselineOf }) => {
     const { response, url, token } = request;
     response.setHeader("cache-control", "no-store");
     const ownApp = token?.scope === "app" ? token.app : null;
-    const query = { request, parameters: url.searchParams, ownApp };
+    const query = { request, parameters: url.searchParams, ownApp, baselineOf };
     sendJson(response, 200, await withBackend(data, (backend) => read(backend, query)));
   };
 }
@@ -182,8 +187,12 @@ async function readDetail(
   return { ...detail, settings: detail.settings.filter(({ from }) => from === "app") };
 }
 
-function readTraffic(backend: DashboardBackend, app: string): object {
-  const traffic = backend.traffic(app);
+async function readTraffic(
+  backend: DashboardBackend,
+  app: string,
+  { ownApp, baselineOf }: DataRequest,
+): Promise<object> {
+  const traffic = backend.traffic(app, ownApp === null ? undefined : await baselineOf?.(app));
   if (traffic !== null) return traffic;
   throw new HttpProblem(404, "this edge does not count traffic per app; see usage.enabled");
 }
@@ -239,8 +248,11 @@ async function sendHistory(request: ServiceRequest, state: DashboardState): Prom
   request.response.setHeader("cache-control", "no-store");
   const query = historyQueryOf(request);
   const own = async (): Promise<HistoryPart> => {
-    const page = await withBackend(state.data, (backend) => backend.history(query));
     const ownApp = request.token?.scope === "app" ? request.token.app : null;
+    const startMs = ownApp === null ? 0 : ((await state.deletions?.startOf(ownApp)) ?? 0);
+    const sinceMs = Math.max(query.sinceMs, startMs);
+    const confined = { ...query, sinceMs, omitsDeleted: ownApp !== null };
+    const page = await withBackend(state.data, (backend) => backend.history(confined));
     const changes = await state.tokenHistory?.nameTokens(page.changes, ownApp);
     return changes === undefined ? page : { ...page, changes };
   };

@@ -10,6 +10,7 @@ import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
 import { DashboardSite } from "./dashboard-site.ts";
 import { FleetMember, relayForGlobalCluster } from "./fleet/fleet-member.ts";
 import { EDGES_SERVICE } from "../edges/service.ts";
+import { USAGE_SERVICE } from "../usage/service.ts";
 import { DIAGNOSIS_SERVICE } from "../diagnosis/service.ts";
 
 const loadPageRoute = lazyImport(() => import("./page-route.ts"));
@@ -68,6 +69,8 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       site,
       sessions,
       tokenHistory: find(TOKENS_SERVICE)?.history,
+      deletions: find(TOKENS_SERVICE)?.deletions,
+      baselineOf: find(USAGE_SERVICE)?.baselineOf,
       data: { host: { node, region, kind: "edge" }, backend: () => member.backend() },
     };
   },

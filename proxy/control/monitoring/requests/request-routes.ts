@@ -5,6 +5,7 @@ import { REQUESTS_MAX, type RequestStore } from "./request-store.ts";
 import type { RecentRequests, RecordedRequest } from "../../../data-plane/request-types.ts";
 import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
+import type { TokenState } from "../../apps/tokens/token-routes.ts";
 import { pageOf } from "../../list-pages.ts";
 import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
 import { combineLists, combineMatches, NEWEST_FIRST, notFound } from "./cluster-requests.ts";
@@ -14,6 +15,7 @@ export interface RequestState {
   readonly store: RequestStore | null;
   readonly node?: string;
   readonly edges?: ClusterEdges | null;
+  readonly deletions?: TokenState["deletions"];
 }
 
 /** `confineToApp` limits what an app token sees. */
@@ -38,9 +40,9 @@ export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
 async function sendList(request: ServiceRequest, state: RequestState): Promise<void> {
   const query = request.url.searchParams;
   const { limit, isSelected } = readSelection(query);
-  const list = (label: Pick<RecordedRequest, "node">): RecentRequests => {
+  const list = async (label: Pick<RecordedRequest, "node">): Promise<RecentRequests> => {
     const { node, slowMs } = storeOf(state);
-    const selected = visibleTo(request, state).filter(isSelected);
+    const selected = (await visibleTo(request, state)).filter(isSelected);
     const labelled = selected.map((one) => ({ ...one, ...label }));
     const { items, ...rest } = pageOf(labelled, query, NEWEST_FIRST, DEFAULT_LIMIT);
     return { node, slowMs, requests: items, ...rest };
@@ -54,10 +56,10 @@ async function sendList(request: ServiceRequest, state: RequestState): Promise<v
 
 async function sendOne(request: ServiceRequest, state: RequestState): Promise<void> {
   const id = pathParameter(request, "id", "the request ID");
-  const find = () => visibleTo(request, state).find((one) => one.id === id) ?? null;
+  const find = async () => (await visibleTo(request, state)).find((one) => one.id === id) ?? null;
   await serveRead(request, state.edges, {
-    own() {
-      const found = find();
+    async own() {
+      const found = await find();
       if (found !== null) return found;
       throw notFound(`the edge ${storeOf(state).node} has no record of this request`);
     },
@@ -71,9 +73,14 @@ function storeOf({ store }: RequestState): RequestStore {
   throw new HttpProblem(404, "this replica handles no requests; use the API address of an edge");
 }
 
-function visibleTo({ token }: ServiceRequest, state: RequestState): RecordedRequest[] {
+async function visibleTo(
+  { token }: ServiceRequest,
+  state: RequestState,
+): Promise<RecordedRequest[]> {
   const all = storeOf(state).list();
-  return token?.scope === "app" ? confineToApp(all, token.app) : all;
+  if (token?.scope !== "app") return all;
+  const startMs = (await state.deletions?.startOf(token.app)) ?? 0;
+  return confineToApp(all, token.app).filter(({ time }) => Date.parse(time) > startMs);
 }
 
 function readSelection(query: URLSearchParams): {

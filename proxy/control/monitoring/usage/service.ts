@@ -2,6 +2,9 @@
 import { existsSync } from "node:fs";
 import { every } from "#base/periodic-task.ts";
 import { DAY_MS } from "#base/text/duration.ts";
+import { DELETION_PREFIX } from "#model/rows/app-deletions.ts";
+import { TableFollower } from "#replica/store/thread/table-follower.ts";
+import { deletedAppsIn, readDeletions } from "../../apps/tokens/app-deletions.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { EDGES_SERVICE } from "../edges/service.ts";
 import { USAGE_ROUTES, type UsageState } from "./usage-routes.ts";
@@ -14,16 +17,48 @@ export const USAGE_SERVICE: ControlService<UsageState> = {
   name: "usage",
   routes: USAGE_ROUTES,
   describe: () => import("./operations.ts"),
-  start(context) {
+  async start(context) {
     const { config, cluster, log } = context;
     const plan = context.shared.usage;
     const edges = context.find(EDGES_SERVICE);
     if (cluster === "global" || plan === undefined) return { loadBackend: null, edges };
     const appsMax = config.usage.metrics_apps_max;
     const deletedApps = deletedAppsOf(context);
-    return { loadBackend: openUsage({ plan, appsMax, deletedApps }, log), edges };
+    const loadBackend = openUsage({ plan, appsMax, deletedApps }, log);
+    return { loadBackend, edges, baselineOf: await followDeletions(context, loadBackend) };
   },
 };
+
+/** Records an app's usage as soon as its deletion arrives. Returns a function that reads that baseline. */
+async function followDeletions(
+  { replica: { store }, resources, log }: ControlContext,
+  load: () => Promise<UsageService>,
+): Promise<UsageState["baselineOf"]> {
+  const update = async (apps: readonly string[]): Promise<void> => {
+    if (apps.length > 0) await (await load()).baselines.update(await readDeletions(store, apps));
+  };
+  const follower = new TableFollower({
+    store,
+    table: "apps",
+    readAll: async () => await update(deletedAppsIn(await store.select(ALL_DELETIONS, []))),
+    readKeys: (keys) => update(deletedAppsIn(JSON.parse(keys) as unknown[][])),
+    onError(error, times) {
+      const text = `cannot record the usage of deleted apps; retrying: ${errorText(error)}`;
+      if (times > 0) log.error("usage-not-merged", text, { times });
+    },
+  });
+  resources.defer(() => follower.stop());
+  await follower.start();
+  void follower.restart();
+  return async (app) => {
+    const deletions = await readDeletions(store, [app]);
+    if (deletions.get(app)?.length === 0) return {};
+    const { baselines } = await load();
+    // The follower may not have reached the deletion yet.
+    await baselines.update(deletions);
+    return baselines.get(app);
+  };
+}
 
 /** The routing table knows the apps of all regions, but not those whose row has only a name. */
 function deletedAppsOf(context: ControlContext): DeletedAppsOptions | undefined {
@@ -64,6 +99,7 @@ function openUsage(options: UsageServiceOptions, log: Logger): () => Promise<Usa
   return load;
 }
 
+const ALL_DELETIONS = `SELECT id FROM patina_apps WHERE id GLOB '${DELETION_PREFIX}*'`;
 const WITHOUT_ROW =
   "SELECT value FROM json_each(?) WHERE value NOT IN (SELECT id FROM patina_apps)";
 const COMPACT_EVERY_MS = 600_000;

@@ -9,7 +9,7 @@
  */
 import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
-import type { UsageBackend } from "../../../usage/usage-types.ts";
+import type { UsageBackend, UsageBaseline } from "../../../usage/usage-types.ts";
 import type { TokenInfo } from "../../token-info.ts";
 import { writeText } from "#replica/api/server/api-request.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
@@ -22,6 +22,8 @@ import { combineUsage } from "./cluster-usage.ts";
 export interface UsageState {
   /** Null if the host does not count usage. */
   readonly loadBackend: (() => Promise<UsageBackend>) | null;
+  /** Returns the usage of the deleted apps that had this ID. */
+  readonly baselineOf?: ((app: string) => Promise<UsageBaseline>) | undefined;
   readonly edges?: ClusterEdges | null;
 }
 
@@ -49,7 +51,8 @@ async function sendTotals(request: ServiceRequest, state: UsageState): Promise<v
   const apps = selectedApps(url, token);
   const after = url.searchParams.get("after") ?? "";
   const limit = limitOf(url.searchParams, LIMIT_DEFAULT, LIMIT_MAX);
-  const own = async () => await (await backendOf(state)).list({ apps, after, limit });
+  const own = async () =>
+    await (await backendOf(state)).list({ apps, after, limit }, await baselineFor(token, state));
   await serveRead(request, state.edges, {
     own,
     part: own,
@@ -60,13 +63,21 @@ async function sendTotals(request: ServiceRequest, state: UsageState): Promise<v
 async function sendMetrics(request: ServiceRequest, state: UsageState): Promise<void> {
   const { response, url, token } = request;
   const backend = await backendOf(state);
-  const parts = await backend.metrics(selectedApps(url, token));
+  const parts = await backend.metrics(selectedApps(url, token), await baselineFor(token, state));
   response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" });
   for (const part of parts) {
     await writeText(request, part);
     await nextIteration();
   }
   response.end();
+}
+
+/** Other tokens see the sum of all apps that have had an ID, which the last bill needs. */
+async function baselineFor(
+  token: TokenInfo | null,
+  { baselineOf }: UsageState,
+): Promise<UsageBaseline | undefined> {
+  return token?.scope === "app" ? await baselineOf?.(token.app) : undefined;
 }
 
 function backendOf({ loadBackend }: UsageState): Promise<UsageBackend> {

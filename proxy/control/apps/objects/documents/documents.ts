@@ -98,6 +98,8 @@ export function readDocument<Kind extends ObjectKind>(
     ...unknown.map(({ path, hint }) => `${path}: unknown field, ignored${hint}`),
     ...documentWarnings(kind, document),
   ];
+  if (kind === "apps" && Object.hasOwn(body as object, "suspended"))
+    warnings.push('suspended: ignored; only "patina apps suspend" and "resume" change it');
   if ("checks" in parsed.data && parsed.data.checks.length > 0) {
     const { checks } = body as { readonly checks: unknown };
     const ambiguous = findAmbiguousUnits({ checks }, (key) => CHECK_DURATIONS.has(key));

@@ -44,6 +44,8 @@ const REPLICA_FIELDS: ReadonlySet<string> = new Set([
   "id",
   "node",
   "cordoned_at",
+  "suspended",
+  "drained",
   "updated_at",
   "unreadable_settings",
 ]);

@@ -124,6 +124,8 @@ const PRINTED_FIELDS: ReadonlySet<string> = new Set([
   "id",
   "node",
   "cordoned_at",
+  "suspended",
+  "drained",
   "updated_at",
   "resolved_address",
   // Hosts of 0.8 return this field.

@@ -2,6 +2,7 @@
 import { printShort } from "#base/text/print-short.ts";
 import type { z } from "zod";
 import { quotableValue } from "#base/text/secrets.ts";
+import { isObject } from "#model/settings/setting-values.ts";
 import { failure, success, type Result } from "#base/result.ts";
 
 export function parse<Output>(
@@ -14,8 +15,7 @@ export function parse<Output>(
 
 export function describeIssue(issue: z.core.$ZodIssue): string {
   const place = issue.path.join(".") || "the body";
-  const found =
-    issue.input === undefined ? "nothing" : printShort(quotableValue(issue.input, issue.path));
+  const found = describeInput(issue);
   const allowed =
     issue.code === "invalid_type"
       ? `a value of type ${issue.expected}`
@@ -23,4 +23,15 @@ export function describeIssue(issue: z.core.$ZodIssue): string {
         ? issue.values.map((value) => JSON.stringify(value)).join(", ")
         : issue.message;
   return `${place}: found ${found}; allowed: ${allowed}`;
+}
+
+/** Names only the offending field if the input is a complete object, all of whose strings would be redacted. */
+function describeInput(issue: z.core.$ZodIssue): string {
+  if (issue.code === "unrecognized_keys") {
+    const [first, ...more] = issue.keys;
+    return `the unknown field ${printShort(first)}${more.length > 0 ? ` and ${more.length} more` : ""}`;
+  }
+  const field = issue.code === "invalid_union" ? issue.discriminator : undefined;
+  const value = field !== undefined && isObject(issue.input) ? issue.input[field] : issue.input;
+  return value === undefined ? "nothing" : printShort(quotableValue(value, issue.path));
 }

@@ -6,10 +6,16 @@ import type { QueryEdge } from "#proxy/table-builder/edge-query.ts";
 import { limitOf } from "../../../list-pages.ts";
 import type { TokenHistory } from "./token-history.ts";
 
+interface HistorySources {
+  readonly history: TokenHistory;
+  readonly queryEdge: QueryEdge | undefined;
+  /** Returns the current tokens that the caller may see. */
+  readonly listTokens: () => readonly { readonly name: string }[];
+}
+
 export async function sendTokenHistory(
   request: ApiRequest,
-  history: TokenHistory,
-  queryEdge: QueryEdge | undefined,
+  { history, queryEdge, listTokens }: HistorySources,
 ): Promise<void> {
   const { searchParams } = request.url;
   const name = pathParameter(request, "name", "the name");
@@ -27,10 +33,23 @@ export async function sendTokenHistory(
   });
   const writes = entries.flatMap(({ write }) => write ?? []);
   const page = writes.length === 0 ? null : await queryEdge?.({ ...ALL_CHANGES, writes });
-  const changes = page?.changes.map((change) => ({ ...change, token: name })) ?? [];
+  // An edge that was down has applied a change long after the token wrote it.
+  const timeByWrite = new Map(entries.map(({ write, time }) => [write, Math.floor(time)]));
+  const changes = (page?.changes ?? [])
+    .map((one) => ({ ...one, time: timeByWrite.get(one.write) ?? one.time, token: name }))
+    .toSorted((one, other) => other.time - one.time);
+  const isUnknown = entries.length === 0 && !listTokens().some((one) => one.name === name);
+  const warning = `no token named ${name} is listed here, and no matching request of one is recorded`;
   const truncated = [...new Set(entries.filter((one) => one.isAfterGap).map(({ host }) => host))];
   request.response.setHeader("cache-control", "no-store");
-  sendJson(request.response, 200, { requests, changes, unreachable, truncated, next });
+  sendJson(request.response, 200, {
+    requests,
+    changes,
+    unreachable,
+    truncated,
+    next,
+    ...(isUnknown && { warnings: [warning] }),
+  });
 }
 
 function timeOf(parameters: URLSearchParams, name: string): number | null {

@@ -11,9 +11,11 @@ import type * as Api from "../api-schemas.ts";
 import type { EdgeQuery, ResultOf } from "#proxy/table-builder/edge-query.ts";
 import { readRequest } from "#proxy/table-builder/views/typed-request.ts";
 import { UsageReader } from "#proxy/usage/usage-reader.ts";
+import type { UsageBaseline } from "#proxy/usage/usage-types.ts";
 import type { Problem } from "../../../problem.ts";
 import {
   APP,
+  countersSince,
   DURATION_BOUNDS_MS,
   requestsOf,
   STATUS_CLASSES,
@@ -97,8 +99,11 @@ export class EdgeBackend implements DashboardBackend {
     return this.#view({ kind: "appMachines", ...query });
   }
 
-  traffic(app: string): Api.AppTraffic | null {
-    return this.#usage && readTraffic(this.#usage, app, Date.now());
+  traffic(app: string, baseline?: UsageBaseline): Api.AppTraffic | null {
+    return (
+      this.#usage &&
+      readTraffic(countersSince(this.#usage.readOne(app), baseline?.counters), Date.now())
+    );
   }
 
   async explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
@@ -182,8 +187,7 @@ export class EdgeBackend implements DashboardBackend {
 }
 
 /** Reads an app's running totals from the usage counters, for the dashboard's charts. */
-function readTraffic(usage: UsageReader, app: string, nowMs: number): Api.AppTraffic {
-  const counters = usage.readOne(app);
+function readTraffic(counters: Float64Array, nowMs: number): Api.AppTraffic {
   const countOf = (status: "4xx" | "5xx") =>
     counters[APP.statuses + STATUS_CLASSES.indexOf(status)] ?? 0;
   const buckets = counters.subarray(APP.buckets, APP.buckets + DURATION_BOUNDS_MS.length + 1);

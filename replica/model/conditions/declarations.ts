@@ -264,7 +264,7 @@ const DECLARATIONS = {
     kind: "edge-fault",
     meaning: "The signer has recorded another address for this host, so this copy is not current",
     remedy:
-      "Stop this copy. To use it instead, stop the other one, and repeat `patina join` here, or `patina init --ca` on a signer",
+      "Stop this copy. To use it instead, stop the other one, and repeat `patina join` here, or `patina init --ca` on a signer. Then check `patina tokens list`, because this copy lacks later revocations",
   },
   "removal-unreadable": {
     severity: "problem",

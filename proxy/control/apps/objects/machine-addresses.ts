@@ -22,7 +22,7 @@ import type {
 import type { NamedService, Origin } from "#replica/store/write/origins.ts";
 import type { Statement } from "#replica/types.ts";
 import { chooseAddress } from "./address-choice.ts";
-import type { LocalServices, ServiceRecords } from "./local-services.ts";
+import { type LocalServices, recordOf, type ServiceRecords } from "./local-services.ts";
 import type { LoopbackNames } from "./loopback-names.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
 import type { ObjectBackend } from "./object-backend.ts";
@@ -106,6 +106,9 @@ export class MachineAddresses {
     const isOwn = ({ via = nodeId }: ServiceDocument) => via.split("@")[0] === nodeId;
     const { ready, records } = this.#mark(stored, (service) => adopts && isOwn(service));
     await this.#writeAddresses(stored, ready);
+    // Another writer has changed these services, and a repair may be about to restore them.
+    const present = new Set(stored.services.map((service) => recordOf(stored, service)));
+    const local = [...(records.local ?? []), ...new Set(origin?.local).difference(present)];
     if (origins.isCurrent(id, origin))
       await origins.save({
         kind: "machines",
@@ -115,6 +118,7 @@ export class MachineAddresses {
         ...origin,
         ...NO_RECORDS,
         ...records,
+        ...(local.length > 0 && { local }),
       });
   }
 

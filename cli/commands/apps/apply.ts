@@ -29,6 +29,7 @@ import type { DeployLimits } from "./deploy.ts";
 import { loadFiles, requireObjects } from "./object-files.ts";
 import { hostOfSites } from "./site-host.ts";
 import { assertRulesWork } from "./rule-checks.ts";
+import { assertNoSuspendedMove } from "./suspended-moves.ts";
 
 interface ApplyOptions extends DeployLimits {
   readonly dryRun?: boolean;
@@ -284,6 +285,7 @@ async function loadObjects(
 ): Promise<AppliedSites> {
   const objects = requireObjects([path]);
   await assertRulesWork(path, objects, api);
+  await assertNoSuspendedMove(api, objects);
   if (objects.every(({ site }) => site === undefined)) return { objects, handovers: [] };
   // A site's machines must get the same IDs as from the host's watched directory.
   const node = await hostOfSites(api, objects);

@@ -5,6 +5,7 @@ import type { Replica } from "#replica/replica.ts";
 import type { WriteConditions } from "#replica/store/write/write-conditions.ts";
 import type { CertificateService } from "../../certificates/certificate-service.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
+import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 
 export interface AppPart {
@@ -36,13 +37,15 @@ export function isHosted({ kind, id }: AppPart): boolean {
   return kind === "machines" && restrictedHostOf(id) !== null;
 }
 
-/** Throws `APP_DECLARED` if a source on this host has published one of `parts`. */
+/** Throws `APP_DECLARED` if a source on this host declares one of `parts`. */
 export function assertUndeclared(
   { app, publisher }: PartsContext,
   parts: readonly AppPart[],
 ): void {
   const units = parts.flatMap(({ kind, id }) => {
-    const { source, unit } = publisher.records.get(kind, id)?.claim ?? {};
+    const { source = "", unit } = publisher.records.get(kind, id)?.claim ?? {};
+    // A source keeps its claim on a suspended app's hostname, which it cannot delete.
+    if (publisher.undeclared.get(source)?.has(objectKey(kind, id))) return [];
     return unit === undefined ? [] : `${unit} (${source}) on ${publisher.nodeId}`;
   });
   if (units.length > 0) throw declaredError(app, units);

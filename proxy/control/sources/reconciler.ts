@@ -48,6 +48,7 @@ import {
   type UnreadUnit,
   type Wanted,
 } from "./source-update.ts";
+import { reviewSuspensions } from "./suspended-apps.ts";
 
 interface ReconcilerOptions {
   readonly source: SourceName;
@@ -217,13 +218,17 @@ export class Reconciler {
     const unread = this.#unread && (await this.#appliedFiles.select(this.#unread, declared));
     const state = this.#describeSource(declared);
     const admission = await this.#policy.admit?.(state);
-    const declarations = admission?.admitted ?? declared;
+    const suspensions = await reviewSuspensions(this.#options, admission?.admitted ?? declared);
+    const { declarations } = suspensions;
     const { publisher } = this.#options;
     const isPublished = (one: Wanted): boolean => this.#has(one);
     const parts = { publisher, policy: this.#policy };
     const { wanted, conflicts, ignoredApps } = mergeUnits(declarations, parts, isPublished);
     const findObsolete = (): Origin[] =>
-      this.#obsolete(wanted, declarations, units).filter(({ id }) => !admission?.retained?.has(id));
+      this.#obsolete(wanted, declarations, units).filter(
+        ({ kind, id }) =>
+          !admission?.retained?.has(id) && !suspensions.kept.has(objectKey(kind, id)),
+      );
     const weakened = this.lastPass?.weakened;
     const review: Review = this.#steps
       ? await this.#steps.review({
@@ -235,7 +240,9 @@ export class Reconciler {
           findObsolete,
         })
       : { objects: wanted.size, machines: machinesOf(wanted), obsolete: findObsolete() };
-    const { obsolete, heldApps = [], frozen, waits = new Map(), warnings } = review;
+    const { obsolete, frozen, waits = new Map(), warnings } = review;
+    const heldApps = [...(review.heldApps ?? []), ...suspensions.heldApps];
+    conflicts.push(...suspensions.conflicts);
     this.#delays = [...(admission?.problems ?? []), ...(review.problems ?? [])];
     this.#hasHeldObjects = admission?.isWaiting ?? false;
     this.#forgetOthers(wanted, obsolete);
@@ -278,6 +285,7 @@ export class Reconciler {
   /** Drops the state of the objects on which this pass does not work. */
   #forgetOthers(wanted: ReadonlyMap<string, Wanted>, obsolete: readonly Origin[]): void {
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
+    this.#options.publisher.undeclared.set(this.#options.source, obsoleteKeys);
     for (const key of this.#deferred.keys())
       if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
     for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
@@ -487,6 +495,10 @@ export class Reconciler {
         await publisher.backend.remove(kind, id);
         this.#counts.removed += 1;
       } catch (error) {
+        if (errorCode(error) === "HOSTNAME_SUSPENDED") {
+          this.#delays.push(`${key} is not removed: ${errorText(error)}`);
+          return "waiting";
+        }
         if (errorCode(error) !== "STORE_OWNER") throw error;
         // Another host has taken the object over.
         await publisher.forget(kind, id);

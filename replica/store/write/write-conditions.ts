@@ -12,6 +12,8 @@ export interface WriteConditions {
   readonly takeOverFrom?: string;
   /** True if that node has offered the object in its record of a site, so the owner rule need not protect it. */
   readonly isReleased?: boolean;
+  /** Marks a request with an admin token, as opposed to a write of a source or a customer. */
+  readonly isByAdmin?: boolean;
   /** Absent for an admin's write of a complete app, which may weaken anything. */
   readonly access?: AccessCondition | undefined;
   /**

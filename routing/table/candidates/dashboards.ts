@@ -5,7 +5,7 @@
  */
 import { isBuiltInPath } from "#model/rows/dashboard-address.ts";
 import { portAt, readPlace } from "../memory/addresses.ts";
-import { SERVICE } from "../memory/layout.ts";
+import { MACHINE, SERVICE } from "../memory/layout.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
 import type { Rows } from "../records/rows.ts";
 
@@ -15,7 +15,10 @@ interface Parts {
   readonly ownNodeId: string;
 }
 
-/** Returns "own" if an app has this edge's dashboard, "others" if it has only other dashboards, or null. */
+/**
+ * Returns "own" if an app has this edge's dashboard and it is in service, "others" if it has any other
+ * dashboard, or null. An edge whose own is cordoned or stopped therefore uses another edge's.
+ */
 export function dashboardsOf(parts: Parts, app: number): "own" | "others" | null {
   const { machines, services } = parts.rows;
   let found: "others" | null = null;
@@ -23,7 +26,7 @@ export function dashboardsOf(parts: Parts, app: number): "own" | "others" | null
   for (let machine = machines.first(app); machine !== 0; machine = machines.next(machine)) {
     for (let one = services.first(machine); one !== 0; one = services.next(one)) {
       const host = dashboardHostOf(parts, one);
-      if (host === parts.ownNodeId) return "own";
+      if (host === parts.ownNodeId && isInService(parts, machine)) return "own";
       if (host !== undefined) found = "others";
     }
     count += 1;
@@ -40,6 +43,11 @@ export function dashboardHostOf(
   if (portAt(memory, service + SERVICE.address) !== 0) return undefined;
   const place = readPlace(memory, service + SERVICE.address);
   return place && isBuiltInPath(place.host) ? place.via?.name : undefined;
+}
+
+function isInService({ memory, rows }: Parts, machine: number): boolean {
+  const isStarted = memory.words[machine + MACHINE.state] === rows.started;
+  return isStarted && rows.failingServices(machine).size === 0;
 }
 
 /** Keeps changes to large apps cheap. A dashboard's app has other machines only for its site's `paths`. */

@@ -221,6 +221,26 @@ test("one site publishes the API on every edge, for cluster tokens and without S
   expect((await call("first", "PUT /v1/machines/thief-1", body)).text).toContain("only a site");
 });
 
+test("the API's site survives its edge's drain and its machine's cordon, and cannot close itself", async () => {
+  expect((await visitApi("first", "POST /v1/hosts/first/drain?confirm=true")).status).toBe(200);
+  expect((await visitApi("first", "POST /v1/hosts/first/resume")).status).toBe(200);
+  for (const verb of ["suspend", "remove"]) {
+    expect((await visitApi("first", `POST /v1/apps/localhost/${verb}`)).status).toBe(409);
+  }
+  writeFileSync(
+    cluster.platform.path("edge-2", "../sites/api.yaml"),
+    "sites:\n  - hostnames: localhost\n    backends: api\n",
+  );
+  let machines: { id: string; node: string }[] = [];
+  await until("both edges have published the API", async () => {
+    ({ machines } = (await call("first", "GET /v1/machines?app=localhost")).json);
+    return machines.length === 2;
+  });
+  const { id } = machines.find(({ node }) => node === "first")!;
+  expect((await call("first", `POST /v1/machines/${id}/drain`)).status).toBe(200);
+  expect((await visitApi("first", `POST /v1/machines/${id}/uncordon`)).status).toBe(200);
+});
+
 test("the commands apply and replace a site's backend through the API's site", async () => {
   const file = cluster.platform.path("first", "../blog.yaml");
   const url = `https://localhost:${httpsPort("edge-2")}`;

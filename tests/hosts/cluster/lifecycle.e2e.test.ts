@@ -208,9 +208,10 @@ test("a site's new first hostname does not move a suspended app's hostname until
   await call("first", "POST /v1/apps/owing.test/suspend");
   write("renamed.test, owing.test");
   await until("the move is rejected", () =>
-    cluster.process("first").output.stderr.includes("owing.test cannot move"),
+    cluster.process("first").output.stderr.includes("would replace the suspended app owing.test"),
   );
   expect((await visit("owing")).status).toBe(403);
+  expect((await call("first", "GET /v1/hostnames/renamed.test")).status).toBe(404);
   await call("first", "POST /v1/apps/owing.test/resume");
   await until("the site serves again", async () => (await visit("owing")).status === 200);
 });

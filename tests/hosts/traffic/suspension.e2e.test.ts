@@ -160,6 +160,32 @@ test("a file that declares a suspended app neither ends the suspension nor lets 
   expect(removal.stderr).toMatch(/declared by .*filed\.json \(files\) on worker.*APP_DECLARED/);
 });
 
+test("a suspended app's hostname moves only after an admin has deleted it", async () => {
+  await publish("held");
+  await worker.api("POST", "/v1/apps/held/suspend");
+  const file = join(worker.folder, "moved.yaml");
+  writeFileSync(file, `sites: [{hostnames: [www.held.test, held.test], backends: "${address}"}]`);
+  expect((await patina(worker, "apply", file)).stderr).toContain("with the suspended app held");
+  expect((await worker.api("GET", "/v1/hostnames/www.held.test")).status).toBe(404);
+  const move = () => worker.api("PUT", "/v1/hostnames/held.test", { app: "heir" });
+  expect((await move()).status).toBe(409);
+  await worker.api("DELETE", "/v1/hostnames/held.test");
+  expect((await move()).status).toBe(200);
+});
+
+test("apps rm deletes the hostname that a suspended site has kept after its file dropped it", async () => {
+  const file = join(worker.folder, "sites", "dropped.json");
+  const site = { hostnames: "dropped.test", backends: address, tls: "off", ip_allow: "127.0.0.1" };
+  writeFileSync(file, JSON.stringify({ sites: [site] }));
+  await edge.routes("dropped.test", "page");
+  await worker.api("POST", "/v1/apps/dropped.test/suspend");
+  writeFileSync(file, JSON.stringify({ sites: [] }));
+  await until("the app can be removed", async () => {
+    const { status, text } = await worker.api("POST", "/v1/apps/dropped.test/remove");
+    return status === 200 && text.includes('"hostnames":["dropped.test"]');
+  });
+});
+
 test.each(["maintenance", "pause"])(
   "deleting an app with %s fails while it has a hostname or machine",
   async (name) => {

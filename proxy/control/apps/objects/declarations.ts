@@ -1,4 +1,4 @@
-/** Declares the errors of deleting an app and of draining a machine. */
+/** Declares the errors of deleting an app, of moving a hostname and of draining a machine. */
 import type { ServiceDeclarations } from "../../service-declarations.ts";
 
 export const OBJECTS_DECLARATIONS: ServiceDeclarations = {
@@ -9,6 +9,13 @@ export const OBJECTS_DECLARATIONS: ServiceDeclarations = {
       effect: "none",
       retryable: false,
       httpStatus: 409,
+    },
+    HOSTNAME_SUSPENDED: {
+      meaning: "the write would take a hostname away from a suspended app",
+      effect: "none",
+      retryable: false,
+      httpStatus: 409,
+      exit: "refused",
     },
     DRAIN_TIMEOUT: {
       meaning:

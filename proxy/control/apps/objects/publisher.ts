@@ -21,7 +21,6 @@ import {
 } from "../../../filters/protection-changes.ts";
 import { DIGEST_UNCONFIRMED } from "./claim-digests.ts";
 import { permissionOf } from "./source-permission.ts";
-import { listClosed } from "./closed-objects.ts";
 import { CordonRecords } from "./cordon-records.ts";
 import { InheritedObjects } from "./inherited-objects.ts";
 import { MachineAddresses, type MachineAddressesOptions, namesIn } from "./machine-addresses.ts";
@@ -30,6 +29,7 @@ import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
 import { objectKey } from "./object-key.ts";
 import { OriginRecords } from "./origin-records.ts";
 import { type ExpiredHosts, withSuccession } from "./succession.ts";
+import { keepingSuspendedHostnames, listSuspendedApps } from "./suspended-hostnames.ts";
 
 interface PublisherOptions extends Omit<MachineAddressesOptions, "origins"> {
   readonly store: Pick<StoreClient, "readOrigins" | "saveOrigin" | "select">;
@@ -59,6 +59,8 @@ export class Publisher {
   readonly removedMachines = new Map<string, MachineDocument>();
   /** The services of each machine that respond to a probe with a server error, as their previous version did. */
   readonly excusedServices = new Map<string, Set<string>>();
+  /** The keys of the objects that each source has published and no longer declares, as of its last pass. */
+  readonly undeclared = new Map<string, ReadonlySet<string>>();
   readonly #options: PublisherOptions;
   #edited = new Set<string>();
 
@@ -76,7 +78,12 @@ export class Publisher {
   }
 
   static async open(options: PublisherOptions): Promise<Publisher> {
-    return new Publisher(options, await options.store.readOrigins());
+    const backend = keepingSuspendedHostnames(options.backend, options.store);
+    return new Publisher({ ...options, backend }, await options.store.readOrigins());
+  }
+
+  listSuspendedApps(): Promise<Set<string>> {
+    return listSuspendedApps(this.#options.store);
   }
 
   /** The recorded origins, by `objectKey`. */
@@ -128,8 +135,6 @@ export class Publisher {
     );
     const before = kind === "apps" ? await backend.get("apps", document.id) : null;
     const route = kind === "hostnames" ? await backend.get(kind, document.id) : null;
-    if (route !== null && "appId" in document && route.appId !== document.appId)
-      await this.#assertNotSuspended(route.appId, document.id);
     const column = "settings" in document ? document.settings : null;
     const isApp = kind === "apps" && !document.id.includes("/");
     // A version that cannot list the cluster's versions would conflict with them.
@@ -170,13 +175,6 @@ export class Publisher {
   /** Deletes the record of an object's origin, but not the object. */
   forget(kind: ObjectKind, id: string): Promise<void> {
     return this.records.forget(kind, id);
-  }
-
-  /** A site's app is named after its first hostname, so an edit could otherwise end a suspension. */
-  async #assertNotSuspended(app: string, hostname: string): Promise<void> {
-    if ((await listClosed(this.#options.store, "apps", [app])).size === 0) return;
-    const text = `${hostname} cannot move to another app while the app ${app} is suspended; see "patina apps resume"`;
-    throw storeError("STORE_OWNER", text);
   }
 
   #createApiBackend(): ObjectBackend {

@@ -36,6 +36,7 @@ import { LoopbackNames } from "./loopback-names.ts";
 import { Publisher } from "./publisher.ts";
 import { closeSettingsThreads } from "./settings-runner.ts";
 import { withSuccession } from "./succession.ts";
+import { asAdmin } from "./suspended-hostnames.ts";
 import { forwardingOf } from "./write-hosts.ts";
 import { LocalServices } from "./local-services.ts";
 import { LocalTargets } from "../../../relay/host/local-targets.ts";
@@ -213,7 +214,7 @@ export function backendFor(token: ServiceRequest["token"], objects: Objects): Ob
   const state = findTokens();
   const backend = recordingWrites(objects.backend, token, state?.history);
   if (token?.scope !== "app")
-    return withRevocation(withSuccession(backend, publisher.expiredHosts), state);
+    return withRevocation(withSuccession(asAdmin(backend), publisher.expiredHosts), state);
   const reserved = { domains: reservedDomains, listTokens: () => listAppTokens(state) };
   const charged = chargeForSettings(whileValid(backend, token, state), token);
   return confineToApp(charged, token, regions, addresses, reserved);

@@ -82,24 +82,20 @@ describe("in two regions", () => {
       await edge.routes("debtor.test", "debtor");
   });
 
-  test("a rule that SQL removes on an edge of the previous release opens its app, and this version reports it", async () => {
+  test("a rule that SQL removes on an edge of the previous release opens its app, and this version logs it", async () => {
     const [earlier, neighbour] = [cluster.host("earlier"), cluster.host("neighbour")];
     const machine = await cluster.startMachine("office");
     await neighbour.publish("office.test", machine);
     await earlier.routes("office.test", "office");
     await neighbour.put("/v1/apps/office", { settings: { ip_allow: ["192.0.2.0/24"] } });
     for (const edge of [earlier, neighbour]) await edge.refuses("office.test", 403);
+    const from = neighbour.log.length;
     await earlier.api("POST", "/v1/transactions", [
       "UPDATE apps SET settings = NULL WHERE id = 'office'",
     ]);
     for (const edge of [earlier, neighbour]) await edge.routes("office.test", "office");
-    const isReported = async () =>
-      (await callPatina(["status", "--config", neighbour.configFile])).stdout.includes(
-        "apps unset office",
-      );
-    await until("the status names the app", isReported);
-    await callPatina(["apps", "unset", "office", "ip_allow", "--config", neighbour.configFile]);
-    await until("the removal is confirmed", async () => !(await isReported()));
+    const removal = await neighbour.logged("access-rule-removed", { from });
+    expect(removal).toMatchObject({ app: "office", node: "earlier" });
   });
 
   test("an edge of the previous release routes and protects the paths of a site from this version", async () => {

@@ -119,14 +119,16 @@ export async function list(options: ObjectOptions): Promise<void> {
   const { tokens, unreachable = [] } = result;
   if (options.json === true) return printJson(result);
   if (tokens.length === 0) return remark('this host has no tokens; see "patina tokens create"');
-  const head = ["token", "scope", "grants", "expires (UTC)", "last used (UTC)", "created by"];
+  const head = ["token", "scope", "grants", "expires (UTC)", "last used (UTC)"];
+  const hasCreators = tokens.some((token) => token.created_by !== undefined);
+  if (hasCreators) head.push("created by");
   const rows = tokens.map((token) => [
     token.name,
     [token.cluster === true && "cluster", token.scope, token.app].filter(Boolean).join(" "),
     grantsText(token),
     expiryText(token.expires_at),
     typeof token.last_used_at === "number" ? minuteText(token.last_used_at) : "-",
-    token.created_by ?? "-",
+    ...(hasCreators ? [token.created_by ?? "-"] : []),
   ]);
   printFirst(rows, (shown) => print(fitColumns([head, ...shown])));
   if (unreachable.length > 0)

@@ -71,6 +71,7 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "docker/label-apps.ts: patina apps": "an access rule outlives its label until it is unset",
   "docker/settings-labels.ts: patina apps": NEEDS_EDIT,
   "files/document-file.ts: patina deploy": NEEDS_EDIT,
+  "files/file-steps.ts: patina apply": "stops reporting an outdated file that the API has applied",
   "files/file-source.ts: patina check": ONLY_LISTS,
   "monitor/build-status.ts: patina upgrade":
     "patina status reports each process with an older Node",

@@ -6,6 +6,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { AppHolds } from "./app-holds.ts";
 import type { AppHandover, HandoverReader } from "../deploys/handover-route.ts";
 import type { MemberFiles } from "./files/file-steps.ts";
+import { EditDates } from "./files/edit-dates.ts";
 import { UnappliedRules } from "./files/unapplied-rules.ts";
 import { describeHandover } from "./handover-state.ts";
 import type { MachineProbes } from "../deploys/machine-health.ts";
@@ -224,6 +225,12 @@ function createMemberFiles(options: SourcesOptions, holds: AppHolds): MemberFile
   const path = join(stateFolder, "accepted-rules.json");
   return {
     sites: new SharedSites({ publisher, store: replica.store, isCurrent, nowMs, log }),
+    dates: new EditDates({
+      publisher,
+      store: replica.store,
+      path: join(stateFolder, "edit-dates.json"),
+      isCurrent,
+    }),
     unapplied: new UnappliedRules({
       publisher,
       store: replica.store,

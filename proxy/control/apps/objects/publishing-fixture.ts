@@ -7,6 +7,7 @@ import { LoopbackNames } from "./loopback-names.ts";
 import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../../sources/app-holds.ts";
+import { EditDates } from "../../sources/files/edit-dates.ts";
 import { UnappliedRules } from "../../sources/files/unapplied-rules.ts";
 import { Reconciler } from "../../sources/reconciler.ts";
 import { MemberApps, type MemberAppsOptions } from "../../sources/restricted/member-apps.ts";
@@ -120,11 +121,17 @@ export class PublishingFixture implements AsyncDisposable {
             nowMs: () => this.nowMs,
           })
         : undefined;
+    const dates = new EditDates({
+      publisher: this.publisher,
+      store: this.base.store,
+      path: `${this.base.databasePath}.edit-dates.json`,
+      isCurrent: () => this.isCurrent,
+    });
     const reconciler: Reconciler = new Reconciler({
       source,
       policies: apps
         ? createRestrictedPolicies(this.publisher, apps)
-        : createSourcePolicies(this.publisher, this.#holds, { sites, unapplied }),
+        : createSourcePolicies(this.publisher, this.#holds, { sites, dates, unapplied }),
       publisher: this.publisher,
       holds: this.#holds,
       isRestrictedHost: this.#isRestrictedHost,

@@ -9,12 +9,14 @@ import { SiteMachines } from "../sites/site-machines.ts";
 import { keepAccessOfUnedited, rejectStaleEdits } from "../sites/stale-edits.ts";
 import type { PassDraft, PassSteps, Review, SourceContext } from "../source-policy.ts";
 import { copiesIn, machinesOf, type Wanted } from "../source-update.ts";
+import type { EditDates } from "./edit-dates.ts";
 import type { FilesPass, UnappliedRules } from "./unapplied-rules.ts";
 import { UnusedRuleLog } from "./unused-rule-log.ts";
 
 /** The parts that a restricted host lacks, because it publishes only the machines of its files. */
 export interface MemberFiles {
   readonly sites?: SharedSites | undefined;
+  readonly dates?: EditDates | undefined;
   readonly unapplied?: UnappliedRules | undefined;
 }
 
@@ -25,14 +27,16 @@ export class FileSteps implements PassSteps {
   readonly #siteMachines: SiteMachines;
   readonly #waits: SiteWaits;
   readonly #unusedRules: UnusedRuleLog;
+  readonly #dates: EditDates | undefined;
   readonly #unapplied: UnappliedRules | undefined;
   /** The result of the current pass's review. Null until the directory has been read. */
   #reviewed: FilesPass | null = null;
 
-  constructor(context: SourceContext, { sites, unapplied }: MemberFiles) {
+  constructor(context: SourceContext, { sites, dates, unapplied }: MemberFiles) {
     const { publisher, warn } = context;
     this.#publisher = publisher;
     this.#sites = sites;
+    this.#dates = dates;
     this.#unapplied = unapplied;
     this.#siteMachines = new SiteMachines(publisher);
     this.#waits = new SiteWaits(context);
@@ -46,11 +50,17 @@ export class FileSteps implements PassSteps {
     const publisher = this.#publisher;
     const conflicts = await this.#siteMachines.assign(wanted);
     const objects = wanted.size;
-    if (this.#sites === undefined)
+    if (this.#sites === undefined || this.#dates === undefined)
       return { objects, machines: machinesOf(wanted), obsolete: draft.findObsolete(), conflicts };
     const declared = [...wanted.values(), ...draft.ignoredApps];
     const copies = copiesIn(declared, (app) => ({ isPublished: draft.isPublished(app) }));
-    const { frozen, problems: stale } = await rejectStaleEdits(publisher, wanted, draft.weakened);
+    const edits = await this.#dates.review(draft);
+    const { frozen, problems: stale } = await rejectStaleEdits(
+      publisher,
+      wanted,
+      edits.outdated,
+      draft.weakened,
+    );
     const machines = machinesOf(wanted);
     const findObsolete = () =>
       draft.findObsolete().filter(({ kind, id }) => !frozen.has(objectKey(kind, id)));
@@ -61,16 +71,30 @@ export class FileSteps implements PassSteps {
       ambiguous: draft.ignoredApps,
       isRead: unread?.every(({ apps }) => apps !== null) === true,
       waits: this.#waits,
+      edits,
     });
+    problems.push(...(await this.#dates.save()));
+    const waits = new Map(this.#waits.reasons);
+    for (const id of edits.outdated.union(edits.unchecked)) {
+      const key = objectKey("apps", id);
+      const app = wanted.get(key);
+      if (edits.outdated.has(id)) outdated.add(id);
+      // The review of sites has skipped and reported the others.
+      if (app === undefined || skipped.has(key)) continue;
+      skipped.add(key);
+      if (edits.unchecked.has(id)) waits.set(id, () => "this host is catching up with its cluster");
+      else conflicts.push({ text: outdatedText(app), apps: [id] });
+    }
     this.#reviewed = unread && { copies, unread, outdated };
     // The review has claimed the objects that it took over.
     const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
     // The owner of a site publishes the machines of a staged change before the app.
     const isBinding = ({ id, nodeId }: StoredObject<"apps">): boolean =>
-      nodeId !== publisher.nodeId && !outdated.has(id);
+      (nodeId !== publisher.nodeId || edits.unchecked.has(id)) && !outdated.has(id);
     const heldApps = [...skipped]
       .flatMap((key) => wanted.get(key) ?? [])
       .filter((one) => one.kind === "apps" && !draft.isPublished(one))
+      .filter(({ document }) => !edits.outdated.has(document.id))
       .flatMap((one) => unpublishedApp(publisher, one, isBinding));
     for (const key of skipped) wanted.delete(key);
     await keepAccessOfUnedited(publisher, wanted);
@@ -82,7 +106,7 @@ export class FileSteps implements PassSteps {
       problems,
       heldApps,
       frozen,
-      waits: this.#waits.reasons,
+      waits,
       warnings,
     };
   }
@@ -98,4 +122,11 @@ export class FileSteps implements PassSteps {
   stop(): void {
     this.#waits.stop();
   }
+}
+
+function outdatedText({ unit, document }: Wanted): string {
+  return (
+    `${unit}: the app ${document.id} is not applied, because its access rules have been replaced since this` +
+    " file was edited; update this file, or apply it with patina apply"
+  );
 }

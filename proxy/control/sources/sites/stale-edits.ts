@@ -25,11 +25,13 @@ export interface StaleEdits {
 
 /**
  * Removes the objects of the rejected sites from `wanted`. `weakening` has the apps whose accepted edit still
- * waits for an old backend to leave. Rejects if the store fails.
+ * waits for an old backend to leave. `outdated` has those that the pass does not write anyway, and whose machines
+ * may change. Rejects if the store fails.
  */
 export async function rejectStaleEdits(
   publisher: Publisher,
   wanted: Map<string, Wanted>,
+  outdated: ReadonlySet<string>,
   weakening: ReadonlySet<string> = new Set(),
 ): Promise<StaleEdits> {
   const sites = new Set<string>();
@@ -38,6 +40,7 @@ export async function rejectStaleEdits(
     if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) continue;
     if (publisher.origins.get(objectKey("apps", id))?.claim?.digest.endsWith(HELD)) continue;
     for (const appId of await findReplacedApps(publisher, definition)) {
+      if (appId === id && outdated.has(id)) continue;
       const problem = await findProblem(publisher, appId, definition);
       if (problem === null) continue;
       problems.push({ text: problem, apps: [id, appId] });

@@ -216,6 +216,65 @@ test("a change that is made while the host is stopped applies once the host has 
   expect(await settle()).toBe("2 2");
 });
 
+const EDITS = [
+  { edit: "an old value", between: { ip_allow: "10.2.0.0/16" }, last: {}, versions: "3 3" },
+  { edit: "a removed rule", between: { ip_allow: undefined }, last: {}, versions: "3 3" },
+  { edit: "a rule that is gone", between: {}, last: { ip_allow: undefined }, versions: "3" },
+];
+
+test.each(EDITS.flatMap((one) => ["follower", "owner"].map((role) => ({ ...one, role }))))(
+  "a returning $role whose file was edited to $edit changes nothing, and keeps its machine",
+  async ({ between, last, versions, role }) => {
+    await (role === "owner" ? publishOn(b, a) : publishOn(a, b));
+    for (const host of [a, b]) host.write(2, between);
+    await settle([a]);
+    a.write(3, last);
+    await settle([a]);
+    for (const more of [{}, {}, { compression: true }]) {
+      b.write(2, { ...between, ...more });
+      await b.restart();
+      await settle();
+      b.fixture.nowMs += 5_000;
+      expect([await settle(), await owner()]).toEqual([versions, "a"]);
+      expect(await a.machineHosts()).toEqual(["a", "b"]);
+      expect(b.fixture.currentProblems).toEqual([expect.stringMatching(/^site.json: .* update/)]);
+    }
+    a.delete();
+    expect([await settle(), await owner()]).toEqual([versions, "b"]);
+    b.write(3, last);
+    expect([await settle(), b.fixture.currentProblems]).toEqual([versions, []]);
+  },
+);
+
+test("a take-over by hand applies the outdated edit of a returning host", async () => {
+  await publishOn(a, b);
+  for (const version of [2, 3]) {
+    a.write(version);
+    await settle([a]);
+  }
+  b.write(2);
+  await b.restart();
+  expect(await settle()).toBe("3 3");
+  const action = { kind: "takeOver", objectKind: "apps", id: app() } as const;
+  await b.fixture.publisher.backend.act(action, { takeOverFrom: "a" });
+  expect(await settle()).toBe("2 2");
+});
+
+test.each(EDITS.slice(0, 2))(
+  "an edit to $edit on a host that is cut off does not replace the later rule",
+  async ({ between }) => {
+    await publishOn(a, b);
+    for (const host of [b, a]) {
+      host.write(2, between);
+      await host.run();
+    }
+    a.write(3);
+    await a.run();
+    expect([await settle(), await a.machineHosts()]).toEqual(["3 3", ["a", "b"]]);
+    expect(b.fixture.currentProblems).toEqual([expect.stringMatching(/^site.json: /)]);
+  },
+);
+
 test("a change to a host's backends does not apply its outdated settings", async () => {
   await publishOn(a, b);
   a.write(2);

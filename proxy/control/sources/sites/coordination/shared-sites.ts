@@ -24,6 +24,7 @@ import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
 import { isRestricted, lackedRules } from "../../app-holds.ts";
+import type { DatedEdits } from "../../files/edit-dates.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { findSeenEntries } from "../stale-edits.ts";
@@ -70,6 +71,7 @@ export interface SitesPass {
   /** Whether each file has been read, successfully or not. */
   readonly isRead: boolean;
   readonly waits: SiteWaits;
+  readonly edits: DatedEdits;
 }
 
 /** One site during one pass. */
@@ -182,7 +184,7 @@ export class SharedSites {
   }
 
   async #assignOwners(
-    { wanted, findObsolete, ambiguous, isRead }: SitesPass,
+    { wanted, findObsolete, ambiguous, isRead, edits }: SitesPass,
     definitions: ReadonlyMap<string, SiteDefinition>,
     review: SitesReview,
   ): Promise<void> {
@@ -234,10 +236,11 @@ export class SharedSites {
         for (const [key, one] of conflict ? wanted : [])
           if (one.site === appId) review.skipped.add(key);
         if (conflict) skip(appId, conflict);
-        else if (!isCurrent) skip(appId, this.#waitingText(site, definition));
+        else if (!isCurrent || edits.unchecked.has(appId))
+          skip(appId, this.#waitingText(site, definition));
         else if (awaited.has(appId)) skip(appId, null);
         else if (definition === undefined) await this.#leave(site, wanted);
-        else await this.#declare(site, definition, { isAmbiguous });
+        else await this.#declare(site, definition, { isAmbiguous, edits });
       } catch (error) {
         skip(appId, `the site ${appId} could not be updated: ${errorText(error)}`);
       }
@@ -266,7 +269,7 @@ export class SharedSites {
   async #declare(
     state: Site,
     definition: SiteDefinition,
-    { isAmbiguous }: { readonly isAmbiguous: boolean },
+    { isAmbiguous, edits }: { readonly isAmbiguous: boolean; readonly edits: DatedEdits },
   ): Promise<void> {
     const site = { ...state, seenEntries: await findSeenEntries(this.#publisher, definition) };
     const { appId, owner, records } = site;
@@ -274,14 +277,19 @@ export class SharedSites {
     const isRepair =
       !isAmbiguous && (await hasWinningRules(this.#publisher, site.contested, definition));
     if (isRepair && owner === this.#publisher.nodeId) await this.#claim(site, "apps", appId);
-    const isChanged = isRepair || (!isAmbiguous && (await this.#isChanged(site, definition)));
     const { backend, nodeId: host } = this.#publisher;
+    // The operator has taken the app over by hand.
+    if (owner === host && site.own?.published === null) edits.accept(appId);
+    const isOutdated = edits.outdated.has(appId);
+    const isChanged =
+      !isOutdated && (isRepair || (!isAmbiguous && (await this.#isChanged(site, definition))));
     const isClosed = isChanged && conflictingRulesOf(await backend.get("apps", appId)).length > 0;
     const role = roleOf({ host, digest, isChanged, isClosed, owner, records });
     if (role.kind !== "inherit") this.#vacantSinceMs.delete(appId);
     switch (role.kind) {
       case "publish":
-        return await this.#publish(site, definition);
+        if (!isOutdated) return await this.#publish(site, definition);
+        return await this.#keep(site, definition, site.own ?? { published: "", former: [] });
       case "keep":
         if (await this.#isRestored(site, definition)) return await this.#publish(site, definition);
         return await this.#keep(site, definition, site.own as HostRecord);
@@ -291,7 +299,7 @@ export class SharedSites {
         return await this.#follow(site, definition, role.from);
       case "inherit":
         if (this.#waitedMs(appId) >= role.turn * TURN_MS)
-          return await this.#inherit(site, definition, role.from);
+          return await this.#inherit(site, definition, role.from, isOutdated);
         return await this.#follow(site, definition, role.from);
       case "follow":
         return await this.#follow(site, definition, role.from);
@@ -325,7 +333,7 @@ export class SharedSites {
     const rival = isNew ? undefined : await this.#findRival(site, definition);
     if (rival !== undefined && (await hasUnseenRule(this.#publisher, definition))) {
       const former = formerOf(rival.declared, records);
-      return await this.#keep(site, definition, { ...rival, published: rival.declared, former });
+      return await this.#keep(site, definition, { published: rival.declared, former });
     }
     // A claim from before another host's definition was in use says nothing about the stored object.
     if (others.length > 0 && (isNew || rival !== undefined))
@@ -339,7 +347,11 @@ export class SharedSites {
   }
 
   /** Keeps another host's definition published, and reports that this host's file is outdated. */
-  async #keep(site: Site, definition: SiteDefinition, from: SiteRecord): Promise<void> {
+  async #keep(
+    site: Site,
+    definition: SiteDefinition,
+    from: Pick<SiteRecord, "published" | "former">,
+  ): Promise<void> {
     const { appId, unit, review } = site;
     await this.#collect(site, null);
     const hostnames = await this.#hostnamesOf(appId);
@@ -368,20 +380,26 @@ export class SharedSites {
     }
   }
 
-  async #inherit(site: Site, definition: SiteDefinition, from: HostRecord): Promise<void> {
+  async #inherit(
+    site: Site,
+    definition: SiteDefinition,
+    from: HostRecord,
+    isOutdatedEdit: boolean,
+  ): Promise<void> {
     const stored = await this.#publisher.backend.get("apps", site.appId);
     const { digest } = definition;
     // Deleting a file must neither remove an access rule nor leave a site public that this file protects.
     const isProtecting = isRestricted(definition.app.document) && !isRestricted(stored);
     const isOutdated =
-      digest !== from.published &&
-      !isProtecting &&
-      (this.#isWeaker(definition, stored) || from.former.includes(digest));
+      isOutdatedEdit ||
+      (digest !== from.published &&
+        !isProtecting &&
+        (this.#isWeaker(definition, stored) || from.former.includes(digest)));
     await this.#takeApp(site, from);
     if (!isOutdated) return await this.#publish(site, definition);
     const published = from.published ?? "";
     const former = formerOf(published, [{ published: digest, former: from.former }]);
-    await this.#keep(site, definition, { ...from, published, former });
+    await this.#keep(site, definition, { published, former });
   }
 
   async #follow(site: Site, definition: SiteDefinition, from: HostRecord): Promise<void> {

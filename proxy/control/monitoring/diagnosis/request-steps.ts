@@ -150,7 +150,8 @@ function accessSteps(route: ExplainedRoute): Step[] {
       describeBrokenRule(rule),
       rule === SUSPENDED_RULE
         ? `Run \`patina apps resume ${destination}\``
-        : `Publish the settings of ${destination} again, or upgrade this edge`,
+        : `Run \`patina status\` for the cause. If hosts disagree about the rule, choose it on the app's owner with` +
+            ` \`patina apps set ${destination} ${rule}=...\`. If a later release has written it, upgrade this edge`,
     ),
   );
   // Each filter words its effect, which starts with a fixed verb.

@@ -5,7 +5,8 @@ import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
-import type { SiteDefinition } from "./site-states.ts";
+import { lackedRules } from "../../app-holds.ts";
+import { type HostRecord, settingsDigestOf, type SiteDefinition } from "./site-states.ts";
 
 /** Returns the rules that a closed app names without values, because concurrent edits disagree about them. */
 export function conflictingRulesOf(app: Pick<AppDocument, "settings"> | null): readonly string[] {
@@ -35,4 +36,26 @@ export async function hasUnseenRule(
   if (publisher.origins.get(objectKey("apps", id))?.claim?.digest !== app.digest) return false;
   const stored = await publisher.backend.get("apps", id);
   return publisher.compareProtection(id, stored?.settings, settings).weakened.length > 0;
+}
+
+/** Returns whether a definition lacks a part of the stored app's protection. */
+export function isWeaker(publisher: Publisher, { app }: SiteDefinition, stored: AppDocument | null): boolean {
+  if (stored === null) return false;
+  const { id, settings } = app.document as AppDocument;
+  return lackedRules(publisher, id, stored.settings, settings).length > 0;
+}
+
+/** Returns the host whose settings are in the app's row, if concurrent edits have made this host its owner. */
+export async function findRival(
+  { backend }: Publisher,
+  { own, others }: { readonly own: HostRecord | undefined; readonly others: readonly HostRecord[] },
+  { app, digest }: SiteDefinition,
+): Promise<HostRecord | undefined> {
+  const rivals = others.filter(
+    ({ declared }) => declared !== null && declared !== digest && !own?.former.includes(declared),
+  );
+  const stored = rivals.length > 0 ? await backend.get("apps", app.document.id) : null;
+  if (stored === null || settingsDigestOf(stored) === settingsDigestOf(app.document))
+    return undefined;
+  return rivals.find(({ settings }) => settings === settingsDigestOf(stored));
 }

@@ -23,7 +23,7 @@ import { DIGEST_INTERIM, DIGEST_PENDING } from "../../../apps/objects/claim-dige
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
-import { isRestricted, lackedRules } from "../../app-holds.ts";
+import { isRestricted } from "../../app-holds.ts";
 import type { DatedEdits } from "../../files/edit-dates.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
@@ -31,7 +31,7 @@ import { findSeenEntries } from "../stale-edits.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { DefaultServices } from "./default-services.ts";
 import { HeldRules } from "./held-rules.ts";
-import { conflictingRulesOf, hasUnseenRule, hasWinningRules } from "./merged-rules.ts";
+import { conflictingRulesOf, findRival, hasUnseenRule, hasWinningRules, isWeaker } from "./merged-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
@@ -316,21 +316,14 @@ export class SharedSites {
     if (seen !== "") return !isSameFile(definition, seen);
     if (!this.#added.has(appId) || records.some(({ former }) => former.includes(digest)))
       return false;
-    return !this.#isWeaker(definition, await this.#publisher.backend.get("apps", appId));
-  }
-
-  /** Returns whether a definition lacks a part of the stored app's protection. */
-  #isWeaker({ app }: SiteDefinition, stored: AppDocument | null): boolean {
-    if (stored === null) return false;
-    const { id, settings } = app.document as AppDocument;
-    return lackedRules(this.#publisher, id, stored.settings, settings).length > 0;
+    return !isWeaker(this.#publisher, definition, await this.#publisher.backend.get("apps", appId));
   }
 
   async #publish(site: Site, definition: SiteDefinition): Promise<void> {
     const { own, others, owner, records } = site;
     const { digest } = definition;
     const isNew = own?.published !== digest || owner !== this.#publisher.nodeId;
-    const rival = isNew ? undefined : await this.#findRival(site, definition);
+    const rival = isNew ? undefined : await findRival(this.#publisher, site, definition);
     if (rival !== undefined && (await hasUnseenRule(this.#publisher, definition))) {
       const former = formerOf(rival.declared, records);
       return await this.#keep(site, definition, { published: rival.declared, former });
@@ -394,7 +387,7 @@ export class SharedSites {
       isOutdatedEdit ||
       (digest !== from.published &&
         !isProtecting &&
-        (this.#isWeaker(definition, stored) || from.former.includes(digest)));
+        (isWeaker(this.#publisher, definition, stored) || from.former.includes(digest)));
     await this.#takeApp(site, from);
     if (!isOutdated) return await this.#publish(site, definition);
     const published = from.published ?? "";
@@ -501,17 +494,6 @@ export class SharedSites {
     await this.#publisher.backend.act({ kind: "takeOver", objectKind: "apps", id }, conditions);
     const text = `this host has taken over the site ${id} from ${from.host}`;
     this.#options.log.info?.("site-taken-over", text, { app: id, node: from.host });
-  }
-
-  /** Returns the host whose settings are in the app's row, if concurrent edits have made this host its owner. */
-  async #findRival({ appId, own, others }: Site, { app, digest }: SiteDefinition) {
-    const rivals = others.filter(
-      ({ declared }) => declared !== null && declared !== digest && !own?.former.includes(declared),
-    );
-    const stored = rivals.length > 0 ? await this.#publisher.backend.get("apps", appId) : null;
-    if (stored === null || settingsDigestOf(stored) === settingsDigestOf(app.document))
-      return undefined;
-    return rivals.find(({ settings }) => settings === settingsDigestOf(stored));
   }
 
   /** Detects that the operator has published this host's outdated definition through the API. */

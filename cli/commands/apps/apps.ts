@@ -49,16 +49,26 @@ export async function list(options: AppsOptions): Promise<void> {
       'no apps are defined; create one with "patina apps set --create" or "patina publish". Apps that have' +
         ' only machines are listed by "patina machines list"',
     );
-  const hasState = apps.some(({ suspended }) => suspended);
+  const hasState = apps.some((app) => stateOf(app) !== "-");
   const head = ["app", "name", "owner", ...(hasState ? ["state"] : []), "settings"];
-  const rows = apps.map(({ id, name, node, suspended, settings = {} }) => [
-    id,
-    name || "-",
-    node || "-",
-    ...(hasState ? [suspended === true ? "suspended" : "-"] : []),
-    Object.keys(settings).join(", ") || "-",
+  const rows = apps.map((app) => [
+    app.id,
+    app.name || "-",
+    app.node || "-",
+    ...(hasState ? [stateOf(app)] : []),
+    [...Object.keys(app.settings ?? {}), ...unusableRulesOf(app)].join(", ") || "-",
   ]);
   printFirst(rows, (shown) => print(fitColumns([head, ...shown])));
+}
+
+function stateOf(app: App): string {
+  if (app.suspended === true) return "suspended";
+  return unusableRulesOf(app).length > 0 ? "closed" : "-";
+}
+
+/** Returns the access rules that have no valid value, as after concurrent edits. Each one closes the app. */
+function unusableRulesOf({ unreadable_settings: names = [] }: App): string[] {
+  return names.filter((name) => APP_SETTINGS.isAccessRule(name));
 }
 
 export async function show(id: string, options: AppsOptions): Promise<void> {
@@ -67,6 +77,12 @@ export async function show(id: string, options: AppsOptions): Promise<void> {
   const state = await getIfExists<{ suspended: boolean }>(api, `${path}/suspension`);
   if (state?.suspended === true) remark(`${id} is suspended; "patina apps resume ${id}" ends that`);
   const app = await callJson<App>(api, { method: "GET", path });
+  const rules = unusableRulesOf(app);
+  if (rules.length > 0)
+    remark(
+      `${id} is closed, because it has no usable value for ${rules.join(" and ")}; "patina status" shows why,` +
+        ` and "patina apps set ${id} ${rules.map((rule) => `${rule}=...`).join(" ")}" on its owner sets one`,
+    );
   if (options.json === true) return printJson(app);
   const settings = Object.entries(app.settings ?? {}).map(([name, value]) => [
     name,
@@ -79,6 +95,7 @@ export async function show(id: string, options: AppsOptions): Promise<void> {
       ["owner", app.node || "-"],
       ["default_service", app.default_service ?? "-"],
       ...settings,
+      ...(app.unreadable_settings ?? []).map((name) => [name, "(no usable value)"]),
     ]),
   );
 }

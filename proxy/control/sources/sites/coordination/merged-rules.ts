@@ -39,7 +39,11 @@ export async function hasUnseenRule(
 }
 
 /** Returns whether a definition lacks a part of the stored app's protection. */
-export function isWeaker(publisher: Publisher, { app }: SiteDefinition, stored: AppDocument | null): boolean {
+export function isWeaker(
+  publisher: Publisher,
+  { app }: SiteDefinition,
+  stored: AppDocument | null,
+): boolean {
   if (stored === null) return false;
   const { id, settings } = app.document as AppDocument;
   return lackedRules(publisher, id, stored.settings, settings).length > 0;

@@ -31,11 +31,17 @@ import { findSeenEntries } from "../stale-edits.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { DefaultServices } from "./default-services.ts";
 import { HeldRules } from "./held-rules.ts";
-import { conflictingRulesOf, findRival, hasUnseenRule, hasWinningRules, isWeaker } from "./merged-rules.ts";
+import {
+  conflictingRulesOf,
+  findRival,
+  hasUnseenRule,
+  hasWinningRules,
+  isWeaker,
+} from "./merged-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
-import { formerOf, isDeclaring, roleOf } from "./site-role.ts";
+import { formerOf, type History, isDeclaring, roleOf, unpublished } from "./site-role.ts";
 import {
   definitionsIn,
   type HostRecord,
@@ -304,7 +310,7 @@ export class SharedSites {
       case "follow":
         return await this.#follow(site, definition, role.from);
       case "foreign":
-        return await this.#record(site, definition, unpublished(site));
+        return await this.#record(site, definition, unpublished(site.own));
     }
   }
 
@@ -340,11 +346,7 @@ export class SharedSites {
   }
 
   /** Keeps another host's definition published, and reports that this host's file is outdated. */
-  async #keep(
-    site: Site,
-    definition: SiteDefinition,
-    from: Pick<SiteRecord, "published" | "former">,
-  ): Promise<void> {
+  async #keep(site: Site, definition: SiteDefinition, from: History): Promise<void> {
     const { appId, unit, review } = site;
     await this.#collect(site, null);
     const hostnames = await this.#hostnamesOf(appId);
@@ -400,7 +402,7 @@ export class SharedSites {
     const { digest } = definition;
     const { stored, owned } = await this.#yield(site);
     const hostnames = [...definition.hostnames.map(({ document }) => document.id), ...owned];
-    await this.#record(site, definition, { ...unpublished(site), hostnames });
+    await this.#record(site, definition, { ...unpublished(site.own), hostnames });
     const agrees = digest === (from.published ?? from.declared);
     review.skipped.add(objectKey("apps", appId));
     for (const { id } of definition.hostnames.map(({ document }) => document)) {
@@ -431,7 +433,7 @@ export class SharedSites {
     if (isShared && !wanted.has(objectKey("apps", appId))) {
       const { owned: hostnames } = await this.#yield(site);
       if (isOwner || hostnames.length > 0) {
-        const history = isOwner ? { published: null, former: [], ...own } : unpublished(site);
+        const history = isOwner ? { published: null, former: [], ...own } : unpublished(site.own);
         await this.#record(site, null, { ...history, hostnames });
         review.skipped.add(objectKey("apps", appId));
         if (heirs.length === 0 || this.#waitedMs(appId) < REPORT_MS) return;
@@ -516,7 +518,7 @@ export class SharedSites {
   async #record(
     { appId, unit, own }: Site,
     definition: SiteDefinition | null,
-    fields: Pick<SiteRecord, "published" | "former"> & Partial<Pick<SiteRecord, "hostnames">>,
+    fields: History & Partial<Pick<SiteRecord, "hostnames">>,
   ): Promise<void> {
     const { hostnames = definition?.hostnames.map(({ document }) => document.id) ?? [] } = fields;
     const name = encodeSiteRecord({
@@ -570,11 +572,6 @@ export class SharedSites {
     const nowMs = this.#options.nowMs();
     return nowMs - this.#vacantSinceMs.getOrInsert(appId, nowMs);
   }
-}
-
-/** Returns the history in the record of a host that does not own the site. */
-function unpublished({ own }: Site): Pick<SiteRecord, "published" | "former"> {
-  return { published: null, former: formerOf(null, own ? [own] : []) };
 }
 
 const SOURCE = "files";

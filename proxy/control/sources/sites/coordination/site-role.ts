@@ -17,6 +17,9 @@ export interface SiteFacts {
   readonly records: readonly HostRecord[];
 }
 
+/** The definition that a record names as published, and the earlier ones. */
+export type History = Pick<HostRecord, "published" | "former">;
+
 export type SiteRole =
   /** This host publishes its definition. */
   | { readonly kind: "publish" }
@@ -69,15 +72,17 @@ export function isDeclaring({ declared, isMember }: HostRecord): boolean {
 }
 
 /** Returns the definitions that are outdated once `published` is in use, the latest first. */
-export function formerOf(
-  published: string | null,
-  records: readonly Pick<HostRecord, "published" | "former">[],
-): string[] {
+export function formerOf(published: string | null, records: readonly History[]): string[] {
   const all = [
     ...records.flatMap((record) => record.published ?? []),
     ...records.flatMap((record) => record.former),
   ];
   return [...new Set(all)].filter((digest) => digest !== published).slice(0, FORMER_MAX);
+}
+
+/** Returns the history in the record of a host that does not own the site. */
+export function unpublished(own: HostRecord | undefined): History {
+  return { published: null, former: formerOf(null, own ? [own] : []) };
 }
 
 /** Limits a record to about a kilobyte. */

@@ -94,7 +94,7 @@ describe.each([
 });
 
 /** Writes versions that the file source does not see until its next pass. */
-async function publish(...all: object[]): Promise<void> {
+async function publish(...all: Record<string, unknown>[]): Promise<void> {
   for (const settings of all)
     await host.base.backend.put("apps", {
       id: "shop",

@@ -224,11 +224,9 @@ export class Reconciler {
     const isPublished = (one: Wanted): boolean => this.#has(one);
     const parts = { publisher, policy: this.#policy };
     const { wanted, conflicts, ignoredApps } = mergeUnits(declarations, parts, isPublished);
-    const findObsolete = (): Origin[] =>
-      this.#obsolete(wanted, declarations, units).filter(
-        ({ kind, id }) =>
-          !admission?.retained?.has(id) && !suspensions.kept.has(objectKey(kind, id)),
-      );
+    const isUnneeded = ({ kind, id }: Origin): boolean =>
+      !admission?.retained?.has(id) && !suspensions.kept.has(objectKey(kind, id));
+    const findObsolete = () => this.#obsolete(wanted, declarations, units).filter(isUnneeded);
     const weakened = this.lastPass?.weakened;
     const review: Review = this.#steps
       ? await this.#steps.review({

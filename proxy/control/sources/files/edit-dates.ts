@@ -11,7 +11,6 @@ import { versionRowId } from "#model/rows/access-versions.ts";
 import { accessSettingsOf } from "#model/settings/access-settings.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import { AccessHistory, digestOf } from "#replica/store/access/access-history.ts";
-import { rangeOf } from "#replica/store/access/access-reader.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
@@ -149,9 +148,7 @@ export class EditDates {
   async #readGenerations(appIds: readonly string[]): Promise<Map<string, number>> {
     const generations = new Map<string, number>();
     for (let at = 0; at < appIds.length; at += PAGE_APPS) {
-      const page = appIds
-        .slice(at, at + PAGE_APPS)
-        .map((id) => [id, ...rangeOf(versionRowId(id, ""))]);
+      const page = appIds.slice(at, at + PAGE_APPS).map((id) => [id, versionRowId(id, "")]);
       const rows = await this.#options.store.select(GENERATIONS, [JSON.stringify(page)]);
       for (const [id, generation] of rows) generations.set(String(id), Number(generation ?? 0));
     }
@@ -170,11 +167,11 @@ function readEntries(content: unknown): [string, Entry][] | null {
   return isValid ? (content as [string, Entry][]) : null;
 }
 
-/** A version's ID starts with its generation, and the cast ignores the rest. */
+/** A version's ID starts with its generation, and the cast ignores the rest. A colon sorts after all digits. */
 const GENERATIONS = `
   SELECT a.value ->> 0, (
     SELECT max(CAST(substr(r.id, length(a.value ->> 1) + 1) AS INTEGER)) FROM patina_apps r
-    WHERE r.id > a.value ->> 1 AND r.id < a.value ->> 2)
+    WHERE r.id > a.value ->> 1 AND r.id < (a.value ->> 1) || ':')
   FROM json_each(?) a`;
 /** The store thread reads the versions of this many apps in a few milliseconds. */
 const PAGE_APPS = 200;

@@ -133,9 +133,10 @@ function fingerprintOf(roots: object): number {
 /**
  * A table without the optional indexes is interchangeable with that of a build that lacks them. Such a
  * build must not load a table that has one, because it would change the table without updating the index.
+ * `suspensionSerial` only notifies readers, so a build that lacks it can load the table.
  */
 function layoutOf(hasDirectory: boolean, hasRouteIndex: boolean): number {
-  const { addresses, revisions, routes, ...required } = ROOT;
+  const { addresses, revisions, routes, suspensionSerial: _notice, ...required } = ROOT;
   return fingerprintOf({
     ...required,
     ...(hasDirectory && { addresses, revisions }),

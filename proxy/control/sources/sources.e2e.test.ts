@@ -8,8 +8,9 @@ import { startSources, type SourcesOptions } from "./sources.ts";
 
 test("an object that the first sync deletes is published again at the next retry", async () => {
   await using host = await PublishingFixture.start();
-  const path = fs.mkdtempSync(join(tmpdir(), "patina-sources-"));
-  onTestFinished(() => fs.rmSync(path, { recursive: true }));
+  const stateFolder = fs.mkdtempSync(join(tmpdir(), "patina-sources-"));
+  onTestFinished(() => fs.rmSync(stateFolder, { recursive: true }));
+  const path = fs.mkdtempSync(join(stateFolder, "files-"));
   fs.writeFileSync(join(path, "a.json"), '{"id":"m","app":"shop","state":"started"}');
   const synced = Promise.withResolvers<void>();
   const intervals = vi.spyOn(globalThis, "setInterval");
@@ -25,6 +26,7 @@ test("an object that the first sync deletes is published again at the next retry
       store: host.base.store,
       completeness: { isComplete: true },
     },
+    stateFolder,
     synced: synced.promise,
     publisher: host.publisher,
     board: { setSource: () => undefined },

@@ -201,7 +201,7 @@ test.each<[string, object?]>([
   ["*", { tls: "auto" }],
 ])("the API rejects the hostname %s (%j)", async (...[name, fields]) => {
   const result = await call(ROOT, `PUT /v1/hostnames/${name}`, { app: "shop", ...fields });
-  expect(result).toBe("API_INVALID_BODY");
+  expect(result).toBe(422);
 });
 
 test("an app token must leave the rules with upstream_host as they are", async () => {
@@ -346,9 +346,7 @@ test.each([
     let finished = 0;
     const burst = Array.from({ length: 8 }, async (_, at) => {
       const routes = [{ match: { path_regex: `a.{30}(bc)+${app}${at}` } }];
-      expect(await call(token, `${method} /v1/apps/${app}`, { [field]: { routes } })).toBe(
-        "API_INVALID_BODY",
-      );
+      expect(await call(token, `${method} /v1/apps/${app}`, { [field]: { routes } })).toBe(422);
       finished += 1;
     });
     await Promise.race(burst);

@@ -26,9 +26,9 @@ import { untilTrue } from "../../support/request-fixture.ts";
 
 /** The limits for 100 changes, each of which gives one machine a new address. */
 const LIMITS = {
-  // The fsync before each response takes two of the messages and one statement.
-  isolatedPut: { messages: 520, commits: 100, statements: 1620 },
-  steadyPut: { messages: 65, commits: 20, statements: 1480 },
+  // The fsync before each response takes two of the messages and one statement. Reading the app's versions takes another.
+  isolatedPut: { messages: 520, commits: 100, statements: 1720 },
+  steadyPut: { messages: 65, commits: 20, statements: 1580 },
   isolatedGossip: { messages: 320, commits: 100, statements: 1220 },
   steadyGossip: { messages: 65, commits: 20, statements: 570 },
 };

@@ -17,6 +17,7 @@ import { crsqlitePath, sqlDeadlinePath } from "#scripts/setup/paths.js";
 import { CHECKS_SERVICE } from "#proxy/control/apps/checks/service.ts";
 import { ControlPlane } from "#proxy/control/control-plane.ts";
 import { OBJECTS_SERVICE } from "#proxy/control/apps/objects/service.ts";
+import { MEMBERS_SERVICE } from "#proxy/control/members/service.ts";
 import { TOKENS_SERVICE } from "#proxy/control/apps/tokens/service.ts";
 import { UPLINK_SERVICE } from "#proxy/control/hosts/uplink/agent/service.ts";
 import { SERVICE_METRICS } from "#proxy/control/services.ts";
@@ -98,22 +99,25 @@ const replica = await startReplica({
 }).catch(exit);
 observeAudits();
 void followChanges();
-await control.start([TOKENS_SERVICE, UPLINK_SERVICE, CHECKS_SERVICE, OBJECTS_SERVICE], {
-  config,
-  mode: "agent",
-  cluster: "regional",
-  stateFolder: stateFolderOf(config),
-  replica,
-  synced: synced.promise,
-  log,
-  metrics: metrics.writer(0),
-  shared: { metrics, requestRings: [], usage: undefined, cells: null, rates: null },
-  queryEdge: () => Promise.resolve(null),
-  countInFlight: undefined,
-  reportCurrent: () => undefined,
-  reportHost: () => undefined,
-  reportRemoved: () => undefined,
-});
+await control.start(
+  [MEMBERS_SERVICE, TOKENS_SERVICE, UPLINK_SERVICE, CHECKS_SERVICE, OBJECTS_SERVICE],
+  {
+    config,
+    mode: "agent",
+    cluster: "regional",
+    stateFolder: stateFolderOf(config),
+    replica,
+    synced: synced.promise,
+    log,
+    metrics: metrics.writer(0),
+    shared: { metrics, requestRings: [], usage: undefined, cells: null, rates: null },
+    queryEdge: () => Promise.resolve(null),
+    countInFlight: undefined,
+    reportCurrent: () => undefined,
+    reportHost: () => undefined,
+    reportRemoved: () => undefined,
+  },
+);
 process.on("message", (request: HostRequest & { id: number }) => {
   respond(request).catch((error: unknown) => {
     if (!isStopping) throw error;

@@ -127,6 +127,10 @@ export class Fleet {
     let values: HostDump["values"] = {};
     await this.waitFor(async () => {
       const dumps = await this.#dump(this.hosts);
+      // The hosts can agree for a moment between a merge and the repetition of the writes that it has replaced.
+      const pending = [...dumps].filter(([, dump]) => dump.hasPendingWrites === true);
+      if (pending.length > 0)
+        return pending.map(([id]) => `${id} has not repeated its early writes`);
       values = [...dumps.values()][0]?.values ?? {};
       return this.oracle.check(dumps, (id, key) => isPending(key) && id !== this.rolloutWriter?.id);
     });

@@ -140,6 +140,8 @@ async function respond(request: HostRequest & { id: number }): Promise<void> {
 
 async function dump(): Promise<HostDump> {
   const isReady = hasSynced;
+  const hasPendingWrites =
+    replica.completeness.state !== "alone" && (await replica.store.isSavingEarlyWrites());
   // The versions are read first, so that the values include their effect.
   const client = await StoreClient.connect(store.connect());
   client.close();
@@ -174,6 +176,7 @@ async function dump(): Promise<HostDump> {
     versions: Object.fromEntries(versions),
     epoch,
     isReady,
+    hasPendingWrites,
     audits: audit.finished,
   };
 }

@@ -27,6 +27,8 @@ export interface HostDump {
   readonly epoch: number;
   /** Whether the replica had caught up before the other fields were read, which makes an edge ready. */
   readonly isReady?: boolean;
+  /** Whether the replica had yet to repeat its early writes before the other fields were read. */
+  readonly hasPendingWrites?: boolean;
   /** Number of audits that this process has finished. */
   readonly audits: number;
 }

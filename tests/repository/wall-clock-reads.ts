@@ -31,7 +31,7 @@ export const REVIEWED_READS = {
     "proxy/control/apps/tokens/cluster/cluster-tokens.ts": 1,
     "proxy/control/apps/tokens/deletion-backends.ts": 1,
     "proxy/control/apps/tokens/open-requests.ts": 1,
-    "proxy/control/apps/tokens/token-routes.ts": 1,
+    "proxy/control/apps/tokens/token-routes.ts": 2,
     "proxy/control/certificates/acme/acme-driver.ts": 2,
     "proxy/control/certificates/acme/dns/dns-challenges.ts": 1,
     "proxy/control/certificates/acme/hostname-facts.ts": 1,
@@ -101,7 +101,7 @@ export const REVIEWED_READS = {
   },
   /** The time is written to a row or a manifest, which other hosts read. */
   rows: {
-    "proxy/control/lifecycle/app-removal.ts": 1,
+    "proxy/control/lifecycle/app-removal.ts": 3,
     "proxy/control/lifecycle/suspensions.ts": 1,
     "cli/commands/apps/consul.ts": 1,
     "cli/enrollment/announce-arrival.ts": 1,

@@ -19,6 +19,7 @@ import { bench as checkpoint } from "./checkpoint.ts";
 import { bench as churn } from "./churn.ts";
 import { compareReports } from "./compare.ts";
 import { bench as corrosion } from "./corrosion/corrosion.ts";
+import { bench as everyday } from "./everyday/everyday.ts";
 import { bench as fleet } from "./fleet/fleet.ts";
 import { bench as footprint } from "./footprint/footprint.ts";
 import { bench as http3 } from "./http3.ts";
@@ -70,6 +71,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   checkpoint,
   churn,
   corrosion,
+  everyday,
   fleet,
   footprint,
   http3,

@@ -9,14 +9,13 @@
  */
 import { execFile } from "node:child_process";
 import { once } from "node:events";
-import { globSync, mkdtempDisposableSync } from "node:fs";
+import { mkdtempDisposableSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { rootFolder } from "#scripts/setup/paths.js";
 import { freePorts } from "#cli/demo/ports.ts";
 import {
   type Bench,
@@ -35,7 +34,13 @@ import {
   SECURE_BASELINE,
   SECURE_TARGETS,
 } from "./footprint-table.ts";
-import { earlierPackage, type Install, installArchive, installPackage } from "./installs.ts";
+import {
+  buildRelease,
+  earlierPackage,
+  type Install,
+  installPackage,
+  installRelease,
+} from "./installs.ts";
 import { QuickProxy } from "./quick-proxy.ts";
 import { measureSecureHosts } from "./secure-hosts.ts";
 
@@ -95,14 +100,12 @@ async function prepareSecureHosts({ flags, stack }: BenchContext): Promise<() =>
 async function prepareInstalls(context: BenchContext): Promise<() => Promise<Sample>> {
   const { flags, stack } = context;
   const release = flags.get("release") ?? (await buildRelease());
-  const archive = findFile(release, `*-linux-${ARCHITECTURE}.tar.gz`);
-  const tarball = findFile(release, "*.tgz");
   const { path } = stack.use(mkdtempDisposableSync(join(tmpdir(), "patina-footprint-")));
   context.progress(`installing, and building ${BASELINE} unless it is cached`);
   const installs = [
     await installPackage(BASELINE, await earlierPackage(BASELINE), join(path, "baseline")),
-    await installArchive(archive, join(path, "archive")),
-    await installPackage("npm", tarball, join(path, "npm")),
+    await installRelease("archive", release, join(path, "archive")),
+    await installRelease("npm", release, join(path, "npm")),
   ];
   const server = stack.use(createServer((_, response) => response.end("hello")));
   await once(server.listen(0, "127.0.0.1"), "listening");
@@ -208,20 +211,6 @@ function withRatios(sample: Sample): Sample {
   return { ...sample, ...Object.fromEntries(ratios) };
 }
 
-/** Returns the directory of the release. */
-async function buildRelease(): Promise<string> {
-  const args = ["run", "release", "--", "--snapshot", "--this-platform"];
-  await promisify(execFile)("npm", args, { cwd: rootFolder });
-  return join(rootFolder, "release");
-}
-
-function findFile(cwd: string, pattern: string): string {
-  const [file] = globSync(pattern, { cwd });
-  if (file === undefined) throw new Error(`${cwd} has no file that matches ${pattern}`);
-  return resolve(cwd, file);
-}
-
-const ARCHITECTURE = process.arch === "x64" ? "amd64" : process.arch;
 /** The default on the two cores for which the targets were set. */
 const THREADS = 2;
 const FURTHER_THREADS = 4;

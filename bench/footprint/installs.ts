@@ -1,10 +1,10 @@
 /**
- * Installs the builds that the footprint benchmark compares. Each gets its own home directory and its own
+ * Installs the builds that benchmarks compare. Each gets its own home directory and its own
  * copies of Node, because PSS would otherwise divide Node's pages among unrelated processes.
  */
 import { execFile } from "node:child_process";
 import * as fs from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { findOnPath } from "#scripts/setup/command.js";
 import { cacheFolder, platformName, rootFolder } from "#scripts/setup/paths.js";
@@ -17,7 +17,24 @@ export interface Install {
   readonly env: Readonly<Record<string, string> & { TMPDIR: string }>;
 }
 
-export async function installArchive(archive: string, directory: string): Promise<Install> {
+/** Builds the checkout's release, and returns its directory. */
+export async function buildRelease(): Promise<string> {
+  await run("npm", ["run", "release", "--", "--snapshot", "--this-platform"], { cwd: rootFolder });
+  return join(rootFolder, "release");
+}
+
+/** Installs the archive or the npm package from the directory `release`. */
+export function installRelease(
+  kind: "archive" | "npm",
+  release: string,
+  directory: string,
+): Promise<Install> {
+  return kind === "npm"
+    ? installPackage(kind, findFile(release, "*.tgz"), directory)
+    : installArchive(findFile(release, `*-linux-${ARCHITECTURE}.tar.gz`), directory);
+}
+
+async function installArchive(archive: string, directory: string): Promise<Install> {
   const root = join(directory, "patina");
   await unpack(archive, root);
   return { name: "archive", command: join(root, "bin", "patina"), env: environmentIn(directory) };
@@ -72,10 +89,18 @@ async function unpack(file: string, directory: string): Promise<void> {
   await run("tar", ["-xf", file, "-C", directory, "--strip-components=1"]);
 }
 
-function environmentIn(directory: string): Install["env"] {
+function findFile(cwd: string, pattern: string): string {
+  const [file] = fs.globSync(pattern, { cwd });
+  if (file === undefined) throw new Error(`${cwd} has no file that matches ${pattern}`);
+  return resolve(cwd, file);
+}
+
+/** Returns an environment whose home is a new directory in `directory`. */
+export function environmentIn(directory: string): Install["env"] {
   const home = join(directory, "home");
   fs.mkdirSync(home);
   return { HOME: home, TMPDIR: home, PATH: `${join(directory, "bin")}:/usr/bin:/bin` };
 }
 
+const ARCHITECTURE = process.arch === "x64" ? "amd64" : process.arch;
 const run = promisify(execFile);

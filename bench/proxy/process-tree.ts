@@ -81,6 +81,14 @@ export async function idleShareOf(pid: number): Promise<number> {
   return Math.min(...shares);
 }
 
+/** Returns how often the running threads of a tree have gone to sleep, and therefore been woken. */
+export function countWakeups(pid: number): number {
+  return threadsOf(pid).reduce((sum, thread) => {
+    const status = readThreadFile(thread, "status") ?? "";
+    return sum + Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(status)?.[1] ?? 0);
+  }, 0);
+}
+
 /** Waits until a tree has finished its background work, such as the warm-up of a standby process. */
 export async function waitUntilQuiet(pid: number): Promise<void> {
   const deadlineMs = performance.now() + QUIET_LIMIT_MS;

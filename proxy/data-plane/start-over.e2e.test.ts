@@ -134,6 +134,32 @@ test.each([
   expect((await Promise.all([held, queued])).map(answererOf)).toEqual(["m", answerer]);
 });
 
+test.each([
+  ["GET", "127.0.0.1", 1, "m", 2],
+  ["GET", "192.0.2.1", 1, "IP_DENIED", 1],
+  ["GET", "127.0.0.1", 3, "UPSTREAM_RESET", 2],
+  ["POST", "127.0.0.1", 1, "UPSTREAM_RESET", 1],
+])(
+  "a lost %s whose app begins to allow only %s, and which crashes %i machines, gets %s after %i deliveries",
+  async (method, allowed, crashing, answerer, deliveries) => {
+    const edge = await TestEdge.start(stack);
+    const received: string[] = [];
+    const rule = settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [allowed] })!));
+    for (const machine of ["m1", "m2", "m3"]) {
+      const respond: RequestListener = ({ socket }, response) => {
+        if (received.push(machine) === 1) edge.apply([rule]);
+        if (received.length <= crashing) socket.destroy();
+        else response.end();
+      };
+      await edge.machine(machine, respond);
+    }
+    const response = await edge.ask("/", { method, ...(method === "POST" && { body: "order 1" }) });
+    expect(answererOf(response)).toBe(answerer === "m" ? received.at(-1) : answerer);
+    expect(new Set(received).size).toBe(deliveries);
+    expect(received).toHaveLength(deliveries);
+  },
+);
+
 /** Starts an edge whose only machine of the app `a` has stopped. */
 async function startRestartedEdge(settings = {}, proxy = {}) {
   const waits = vi.spyOn(Pipeline.prototype, "startOverAfter");

@@ -23,7 +23,7 @@ import { RequestMeter } from "../usage/request-meter.ts";
 import { type AttemptFailure, clientFailure } from "./attempts/attempt-failures.ts";
 import { Attempts } from "./attempts/attempts.ts";
 import { Hedge } from "./attempts/hedge.ts";
-import { findStartOverEvent, START_OVER_WAIT_MS } from "./attempts/start-over.ts";
+import { findStartOverEvent, mustPassNewRules, START_OVER_WAIT_MS } from "./attempts/start-over.ts";
 import { commitRequest } from "./request/compose-request.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
 import type { FailedAttempt } from "../upstream/core/retry.ts";
@@ -444,7 +444,11 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   #fail(code: ProxyErrorCode): void {
     const event = this.#upload.canResend ? findStartOverEvent(this, code) : null;
-    if (event === null) return this.#failWith(PROXY_ERRORS[code], "");
+    if (event === null) this.#failWith(PROXY_ERRORS[code], "");
+    else this.#startOverAfter(event, code);
+  }
+
+  #startOverAfter(event: Promise<void>, code: ProxyErrorCode): void {
     this.#attempts.leaveQueue();
     this.#upload.rewind();
     this.#obey(this.#pipeline.startOverAfter(event, START_OVER_WAIT_MS, PROXY_ERRORS[code]));
@@ -541,8 +545,12 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   /** Fails the request because no machine is left to try. */
   #failWithout(code: NoPickCode): void {
-    if (this.#attempts.lastCode !== null) this.record.retrySkipped = "no-other-machine";
-    this.#fail(this.#attempts.lastCode ?? code);
+    const { lastCode } = this.#attempts;
+    if (lastCode === null) return this.#fail(code);
+    this.record.retrySkipped = "no-other-machine";
+    if (!this.#upload.canResend || !mustPassNewRules(this)) return this.#fail(lastCode);
+    this.#attempts.keepHistory();
+    this.#startOverAfter(Promise.resolve(), lastCode);
   }
 
   /** Starts an attempt. Returns true if its connection is ready and the caller must send the request. */

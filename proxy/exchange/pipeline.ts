@@ -98,7 +98,7 @@ export class Pipeline {
     return verdict;
   }
 
-  /** Makes a request that no machine has received wait, and then pass all filters again like a new one. */
+  /** Makes a request without a machine wait, and then pass all filters again like a new one. */
   startOverAfter(event: Promise<unknown>, timeoutMs: number, error: ProxyError): RequestVerdict {
     this.#startsOverFrom = this.request.hostApp;
     return this.request.wait(event, timeoutMs, error);

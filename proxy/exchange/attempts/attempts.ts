@@ -59,6 +59,8 @@ export class Attempts {
   #timedOutKeys = NO_KEYS;
   /** Whether an upstream that timed out is being retried because no other is left. */
   #isLastResort = false;
+  /** The excluded upstreams of a retry that is passing the filters again, or null. */
+  #keptExclusions: readonly string[] | null = null;
   readonly #budget: ConnectBudget;
   /** When the request entered the queue, relative to its start. Negative if it is not queued. */
   #queuedAtMs = -1;
@@ -81,7 +83,14 @@ export class Attempts {
     this.#budget = new ConnectBudget(parts.settings.times);
   }
 
+  /** Prepares for a new request or, after `earlier` attempts, for a new route. */
   reset(earlier = 0): void {
+    const kept = this.#keptExclusions;
+    this.#keptExclusions = null;
+    if (kept !== null && earlier > 0) {
+      this.#record.excluded = kept;
+      return;
+    }
     this.#earlier = earlier;
     this.lastCode = null;
     this.#spared = 0;
@@ -93,6 +102,14 @@ export class Attempts {
     this.#bounces = 0;
     this.#timedOutKeys = NO_KEYS;
     this.#isLastResort = false;
+  }
+
+  /**
+   * Makes a retry continue after the request has passed the filters again, with the same excluded machines
+   * and limits. A new series of attempts could deliver the request more often than a retry may.
+   */
+  keepHistory(): void {
+    this.#keptExclusions = this.#record.excluded;
   }
 
   /** Resets the time budget for connecting. */
@@ -160,6 +177,7 @@ export class Attempts {
     }
     if (pick.kind === "upstream" || this.#timedOutKeys.length === 0) return pick;
     if (pick.code === "ROUTE_ALL_FULL" || pick.code === "ROUTE_WAKING") return pick;
+    if (this.#parts.policies.hasNewRules(record)) return pick;
     const [key, ...others] = this.#timedOutKeys;
     this.#isLastResort = true;
     this.#timedOutKeys = others;

@@ -1,7 +1,7 @@
 /**
- * Decides whether a request that has reached no machine starts over instead of failing. It does so if its app
- * has gained an access rule since the filters ran. It also waits for the first sync of a restarted edge, which
- * may have missed a deploy that the other edges have confirmed.
+ * Decides whether a request without a machine starts over instead of failing. It does so if its app has gained an
+ * access rule since the filters ran. If it has reached no machine, it also waits for the first sync of a
+ * restarted edge, which may have missed a deploy that the other edges have confirmed.
  */
 import type { ProxyErrorCode } from "../errors.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
@@ -12,16 +12,26 @@ export const START_OVER_WAIT_MS = 5_000;
 
 /** Returns the event after which a failing request starts over, or null if it must fail. */
 export function findStartOverEvent(
-  { client, parts, record }: ExchangeContext,
+  context: ExchangeContext,
   code: ProxyErrorCode,
 ): Promise<void> | null {
-  // A background copy has the results of another request's filters, so it cannot start over.
-  if (!UNROUTED_CODES.has(code) || client.copy !== undefined) return null;
-  const hasNewRules = parts.policies.hasNewRules(record);
+  const { parts, record } = context;
+  if (!UNROUTED_CODES.has(code) || !canStartOver(context)) return null;
+  const hasNewRules = mustPassNewRules(context);
   if (!hasNewRules && (parts.firstSync === null || parts.settings.router.canOriginFailOver(record)))
     return null;
   if (!record.attemptLog.all.every(({ result }) => UNSENT_RESULTS.has(result))) return null;
   return hasNewRules ? Promise.resolve() : parts.firstSync;
+}
+
+/** Returns whether a request can get a machine only after it has passed its app's current filters. */
+export function mustPassNewRules(context: ExchangeContext): boolean {
+  return canStartOver(context) && context.parts.policies.hasNewRules(context.record);
+}
+
+/** A background copy has the results of another request's filters, so it cannot start over. */
+function canStartOver({ client }: ExchangeContext): boolean {
+  return client.copy === undefined;
 }
 
 const UNROUTED_CODES: ReadonlySet<ProxyErrorCode> = new Set([

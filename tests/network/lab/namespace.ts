@@ -103,3 +103,11 @@ function setNamespace(fd: number): void {
   const { functions } = dlopen(null, { setns: { arguments: ["i32", "i32"], return: "i32" } });
   if (functions.setns(fd, 0) !== 0) throw new Error("cannot enter a network namespace");
 }
+
+/**
+ * Returns the `ip` command that creates a bridge. Without a fixed MAC address, a bridge uses the lowest of its
+ * ports. A new host could then change it, and the others would send to the old one for about 40 seconds.
+ */
+export function addBridge(name: string): string {
+  return `link add name ${name} address 02:00:00:00:00:01 up type bridge`;
+}

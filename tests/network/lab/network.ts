@@ -11,7 +11,7 @@
  * error or a reset. Clients, the API and the metrics use the management network.
  */
 import { join } from "node:path";
-import { Namespace, run } from "./namespace.ts";
+import { addBridge, Namespace, run } from "./namespace.ts";
 
 /** A host's connection to the lab. */
 export interface Attachment {
@@ -62,7 +62,7 @@ export class Network {
     const bridge = network.#bridge;
     await ip([
       `netns add ${network.#router.name}`,
-      `link add name ${bridge} up type bridge`,
+      addBridge(bridge),
       ...network.clientIps.map((address) => `address add ${address}/24 dev ${bridge}`),
     ]);
     await network.#router.run(["sh", "-ec", ROUTER_SETTINGS]);

@@ -1,5 +1,5 @@
 /** A private network behind a router that shares one public address, and admits nothing inbound. */
-import { Namespace, run } from "../lab/namespace.ts";
+import { addBridge, Namespace, run } from "../lab/namespace.ts";
 import { MTU } from "./internet.ts";
 
 export class HomeNetwork implements AsyncDisposable {
@@ -13,7 +13,7 @@ export class HomeNetwork implements AsyncDisposable {
     await run(["ip", "-batch", "-"], `netns add router\n${link}`);
     await home.#router.ip([
       `link set dev wan mtu ${MTU} up`,
-      "link add name lan up type bridge",
+      addBridge("lan"),
       `address add ${ROUTER_IP}/24 dev lan`,
     ]);
     await home.setPublicIp(publicIp);

@@ -9,7 +9,7 @@
  * All hosts have the same private address and the same container network.
  */
 import { createInterface } from "node:readline";
-import { Namespace, run } from "../lab/namespace.ts";
+import { addBridge, Namespace, run } from "../lab/namespace.ts";
 import { assertInSandbox } from "../lab/sandbox.ts";
 
 export const VISITOR_IP = "192.0.2.254";
@@ -36,10 +36,7 @@ export class Internet implements AsyncDisposable {
 
   static async create(): Promise<Internet> {
     assertInSandbox();
-    await ip([
-      "link add name internet up type bridge",
-      `address add ${VISITOR_IP}/24 dev internet`,
-    ]);
+    await ip([addBridge("internet"), `address add ${VISITOR_IP}/24 dev internet`]);
     return new Internet();
   }
 

@@ -15,7 +15,7 @@ import { parse } from "yaml";
 import { ApiClient, ApiError, hasStatus } from "#proxy/control/sources/kubernetes/api-client.ts";
 import { objectPath, watchedKinds } from "#proxy/control/sources/kubernetes/api-paths.ts";
 import { GATEWAY_GROUP } from "#proxy/control/sources/kubernetes/core/resources.ts";
-import { Namespace, run } from "../../network/lab/namespace.ts";
+import { addBridge, Namespace, run } from "../../network/lab/namespace.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "../../network/lab/sandbox.ts";
 import { PEER_DIRECTORY, PEERS } from "../../support/peer-catalog.ts";
 import { until } from "../../support/request-fixture.ts";
@@ -66,10 +66,7 @@ export class Cluster {
     const cluster = new Cluster(name, index, hasKubelet);
     const { directory, namespace, network } = cluster;
     await attachHost(name, `${network}.1`);
-    await namespace.ip([
-      "link add name pods up type bridge",
-      `addr add ${POD_NETWORK}.1/24 dev pods`,
-    ]);
+    await namespace.ip([addBridge("pods"), `addr add ${POD_NETWORK}.1/24 dev pods`]);
     await namespace.run(["sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"]);
     mkdirSync(directory);
     cluster.#writeCredentials();
@@ -224,10 +221,7 @@ export function kubernetesProgram(name: string): string {
 /** Creates the network that connects the clusters, the edges and this process. */
 export async function createNetwork(): Promise<void> {
   assertInSandbox();
-  await run(
-    ["ip", "-batch", "-"],
-    "link add name wan up type bridge\naddr add 198.18.0.1/16 dev wan",
-  );
+  await run(["ip", "-batch", "-"], `${addBridge("wan")}\naddr add 198.18.0.1/16 dev wan`);
 }
 
 let linkCount = 0;

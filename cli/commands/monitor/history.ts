@@ -71,12 +71,15 @@ export function secondText(timeMs: number): string {
   return new Date(timeMs).toISOString().slice(0, 19).replace("T", " ");
 }
 
-export function describeChange({ kind, object, action, fields }: HistoryEntry): string {
-  const details = fields.map((field) =>
-    action === "changed"
-      ? `${field.name} ${field.old ?? "(none)"} -> ${field.new ?? "(none)"}`
-      : `${field.name} ${field.new ?? field.old}`,
-  );
+export function describeChange(entry: HistoryEntry): string {
+  const { kind, object, action, fields } = entry;
+  const details = fields.map(({ name, path, old, new: now }) => {
+    const label = path === undefined ? name : `${name}.${path}`;
+    if (action !== "changed") return `${label} ${now ?? old}`;
+    if (old === now) return `${label} ${now} (a hidden part changed)`;
+    return `${label} ${old ?? "(none)"} -> ${now ?? "(none)"}`;
+  });
+  if (entry.has_more_fields === true) details.push("and more");
   const what = kind === "bulk" ? `${object}, not listed singly` : `${kind} ${object} ${action}`;
   return details.length === 0 ? what : `${what}: ${details.join(", ")}`;
 }

@@ -4,12 +4,9 @@ import { rangesOfColumn } from "#model/rows/block-list.ts";
 import { CORDON_CHECK } from "#model/rows/cordon.ts";
 import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
-import type { HistoryEntry } from "../views/view-schemas.ts";
 import type { ImageRow } from "#routing/types.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { settingText, truncate } from "../views/setting-text.ts";
-
-export type Field = HistoryEntry["fields"][number];
+import { excerptOf, type Field, isSame, settingDifferences } from "./value-differences.ts";
 
 /** A row before and after a change. Null means that it did not exist. */
 export interface RowStates {
@@ -52,14 +49,21 @@ export function settingFields(before: string, after: string): Field[] {
     (column) => new Map(Object.entries(APP_SETTINGS.decodeColumn(column).stored ?? {})),
   ) as [Map<string, unknown>, Map<string, unknown>];
   const names = [...new Set([...old.keys(), ...now.keys()])];
-  return names
-    .filter((name) => !isSame(old.get(name), now.get(name), DEPTH_MAX))
-    .slice(0, FIELDS_MAX)
-    .map((name) => ({
-      name: truncate(name, VALUE_LENGTH_MAX),
-      old: old.has(name) ? settingText(name, old.get(name), VALUE_LENGTH_MAX) : null,
-      new: now.has(name) ? settingText(name, now.get(name), VALUE_LENGTH_MAX) : null,
-    }));
+  // One field more than an entry can have shows that it is incomplete.
+  const bySetting = names
+    .filter((name) => !isSame(old.get(name), now.get(name)))
+    .slice(0, FIELDS_MAX + 1)
+    .map((name) => {
+      const whole = { path: [], old: old.get(name), now: now.get(name) };
+      return settingDifferences(name, whole)
+        .take(FIELDS_MAX + 1)
+        .toArray();
+    });
+  // Each setting's first field precedes the others, so that one setting does not displace another.
+  return [
+    ...bySetting.flatMap((all) => all.slice(0, 1)),
+    ...bySetting.flatMap((all) => all.slice(1)),
+  ];
 }
 
 /** Describes a change to the `settings` column of a suspension's row. */
@@ -90,33 +94,12 @@ function fieldOf(
   after: ImageRow[string] = null,
 ): Field[] {
   // An empty string and a limit of 0 both mean that the value is not set.
-  const [old = null, now = null] = [before, after].map((value) =>
-    value ? truncate(String(value), VALUE_LENGTH_MAX) : null,
-  );
-  return (before || null) === (after || null)
-    ? []
-    : [{ name: truncate(name, VALUE_LENGTH_MAX), old, new: now }];
-}
-
-/** Compares JSON values. It limits the depth, because SQL can store JSON that overflows the stack. */
-function isSame(one: unknown, other: unknown, depthLeft: number): boolean {
-  if (typeof one !== "object" || typeof other !== "object" || one === null || other === null) {
-    return one === other;
-  }
-  if (depthLeft === 0) return false;
-  if (Array.isArray(one) && Array.isArray(other))
-    return (
-      one.length === other.length && one.every((item, at) => isSame(item, other[at], depthLeft - 1))
-    );
-  const keys = Object.keys(one);
-  if (keys.length !== Object.keys(other).length) return false;
-  return keys.every((key) => isSame(Reflect.get(one, key), Reflect.get(other, key), depthLeft - 1));
+  const [old = null, now = null] = [before, after].map((value) => (value ? String(value) : null));
+  return old === now ? [] : [excerptOf(name, old, now)];
 }
 
 /** Maximum number of fields in an entry, which with the length of a value limits the log's size. */
 export const FIELDS_MAX = 8;
-const VALUE_LENGTH_MAX = 120;
-const DEPTH_MAX = 8;
 /** The names that the API uses, by column. */
 const COLUMNS = {
   app_id: "app",

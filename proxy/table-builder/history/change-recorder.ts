@@ -24,12 +24,12 @@ import {
   labelFields,
   settingFields,
   suspensionFields,
-  type Field,
   type RowStates,
 } from "./change-fields.ts";
 import { DeletionMarks } from "./deletion-marks.ts";
 import { EntryLimiter } from "./entry-limiter.ts";
 import { HistoryLog, topicOf, type NewEntry } from "./history-log.ts";
+import type { Field } from "./value-differences.ts";
 
 interface Pending extends RowStates {
   readonly change: RowChange;
@@ -159,12 +159,13 @@ export class ChangeRecorder {
     if (this.#byApp.tokens(topic, time) === 0) return app;
     this.#byWriter.spend(writerKey, time);
     this.#byApp.spend(topic, time);
-    const fields = draft.fields().slice(0, FIELDS_MAX);
+    const all = draft.fields();
+    const fields = all.slice(0, FIELDS_MAX);
     const object = truncate(draft.object, ID_LENGTH_MAX);
     const entry = { time, ...draft, app, object, fields, ...this.#originOf(change) };
     const formerApp = change.table === REGION_APPS ? undefined : pending.before?.["app_id"];
     if (typeof formerApp !== "string" || app === "" || formerApp === draft.app) {
-      this.log.add(entry);
+      this.log.add(all.length > FIELDS_MAX ? { ...entry, has_more_fields: true } : entry);
       const isSettings = change.table === "apps" && appOfRow(pending.key[0] ?? "") === app;
       // A deleted app stays closed, and a new one has no rules to lose.
       if (isSettings && draft.action !== "removed") {

@@ -25,9 +25,16 @@ export const AppSetting = z.object({
 });
 export type AppSetting = JsonOf<typeof AppSetting>;
 
+export const MachineDemand = z
+  .enum(["always", "sometimes", "never"])
+  .describe(
+    "Whether requests need the app's machines, or its rules respond or lead to other apps.",
+  );
+
 export interface SettingsView {
   /** Whether the routing table contains the app. */
   readonly isKnown: boolean;
+  readonly needs_machines: z.infer<typeof MachineDemand>;
   readonly default_service: string | null;
   readonly rules: readonly AppRule[];
   readonly settings: readonly AppSetting[];
@@ -43,7 +50,7 @@ const TrafficShare = z
 export const AppMachine = z.object({
   id: z.string(),
   node: z.string(),
-  region: z.string(),
+  region: z.string().describe("The machine's region, or otherwise that of its host."),
   state: z.string(),
   version: z.string(),
   address: z.string().nullable(),
@@ -130,13 +137,18 @@ export const HistoryEntry = z.object({
     .array(
       z.object({
         name: z.string(),
+        path: z
+          .string()
+          .optional()
+          .describe("The part of a long setting that `old` and `new` show, such as `1.to.0.app`."),
         old: z.string().nullable(),
         new: z.string().nullable(),
       }),
     )
     .describe(
-      "The fields that changed. Null stands for an absent value, and secrets are replaced.",
+      "The fields that changed. Null stands for an absent value. Secrets are replaced, so `old` can equal `new`.",
     ),
+  has_more_fields: z.boolean().optional().describe("True if `fields` is incomplete."),
   writer: z
     .string()
     .describe(

@@ -1,6 +1,7 @@
 /** Test fixture: the routes of the control services, on parts that a test supplies. */
 import type { ApiHandlers } from "#replica/api/server/api-server.ts";
 import type { DashboardOptions } from "./monitoring/dashboard/dashboard-backend.ts";
+import type { QueryEdge } from "../table-builder/edge-query.ts";
 import type { UsageBackend } from "../usage/usage-types.ts";
 import { apiHandlersOf } from "./control-plane.ts";
 import { DASHBOARD_SERVICE, findPage } from "./monitoring/dashboard/service.ts";
@@ -23,6 +24,7 @@ export interface ServiceParts {
   readonly hasDefaultAuth?: () => Promise<boolean>;
   readonly dashboardData?: DashboardOptions;
   readonly requests?: RequestStore;
+  readonly queryEdge?: QueryEdge;
   readonly usage?: () => Promise<UsageBackend>;
 }
 
@@ -37,7 +39,7 @@ export function serviceHandlers(backend: ObjectBackend, parts: ServiceParts): Ap
       [OBJECTS_SERVICE, { backend, publisher, reservedDomains, findTokens: () => ({ tokens }) }],
       [TOKENS_SERVICE, acceptTokens(tokens)],
       [DASHBOARD_SERVICE, { data, hasAuth: bearerToken !== null, findPage }],
-      [REQUESTS_SERVICE, { store: parts.requests ?? null }],
+      [REQUESTS_SERVICE, { store: parts.requests ?? null, queryEdge: parts.queryEdge }],
       [USAGE_SERVICE, { loadBackend: parts.usage ?? null }],
     ]),
   );

@@ -35,6 +35,11 @@ export const optionalNext = z
   .optional()
   .describe("The `after` of the next page, if the request was paged.");
 
+export const appName = z
+  .string()
+  .optional()
+  .describe("Selects one app by its ID, or by a hostname or URL that it serves.");
+
 export const appFilter = z.string().optional().describe("Selects the entries of one app.");
 
 export function limitParameter(fallback: number, max: number): z.ZodType {

@@ -136,12 +136,49 @@ test("floods of failures are sampled, and displace neither other apps nor other 
     finish("quiet", { status: 502, startedAtMs });
     expect(countOf("quiet")).toBe(window + 1);
   }
-  expect(store.list()).toHaveLength(2_000);
+  expect(store.list()).toHaveLength(2_000 + 31);
   expect(store.list().filter(({ status, app }) => status === 502 && app === "noisy0")).toHaveLength(
     1,
   );
   for (let at = 0; at < 600; at++) finish("single", { status: 502, startedAtMs: 1e6 });
   expect(countOf("single")).toBe(50);
+});
+
+test("rejections for many apps displace no server error, in the sample, the store or the default list", async () => {
+  const { store, finish } = startRecorder();
+  // These fill the ring before the sample's limit is reached.
+  const cause = "x".repeat(1_000);
+  for (let window = 0; window < 12; window++) {
+    const startedAtMs = window * 5_000;
+    for (let at = 0; at < 400; at++) {
+      const rejection = { status: at % 2 === 0 ? 401 : 404, errorCode: "DENIED", startedAtMs };
+      finish(`app-${window}-${at}`, window === 0 ? { ...rejection, cause } : rejection);
+    }
+    if (window === 0) {
+      finish("down", { status: 502, startedAtMs });
+      finish("cut", { status: 200, errorCode: "UPSTREAM_RESET", startedAtMs });
+    }
+    store.list();
+  }
+  const api = await ApiFixture.start({ server: { bearerToken: "root", requests: store } });
+  stack.defer(() => api.stop());
+  const patina = (...flags: string[]) =>
+    callPatina(["requests", ...flags, "--api-addr", `127.0.0.1:${api.port}`, "--token", "root"]);
+  const { stdout, stderr } = await patina();
+  expect(stdout).toMatch(/ down +502 /);
+  expect(stdout).toMatch(/ cut +200 UPSTREAM_RESET /);
+  expect(stderr).toContain("showing 100 of 2002 requests");
+  const statusesOf = async (status: string) => {
+    const recent = JSON.parse(
+      (await patina("--json", "--status", status)).stdout,
+    ) as RecentRequests;
+    return [...new Set(recent.requests.map((one) => one.status))].toSorted((a, b) => a! - b!);
+  };
+  expect(await statusesOf("5xx")).toEqual([502]);
+  expect(await statusesOf("404, 5XX")).toEqual([404, 502]);
+  expect(await statusesOf("none")).toEqual([]);
+  expect((await patina("--status", "5xx")).stderr).toBe("");
+  expect((await patina("--status", "50")).stderr).toContain('status: found "50"; allowed:');
 });
 
 /** Starts an edge whose app `a` replays `/replay…` to the app `b`, which has only a dead machine. */

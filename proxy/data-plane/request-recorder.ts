@@ -1,6 +1,7 @@
 /**
  * Selects one data plane's slow and failed requests, and passes them to the API's `RequestStore`. The
- * rate is limited for each app and in total, so an outage costs almost no additional CPU time.
+ * rate is limited for each app and in total, so an outage costs almost no additional CPU time. Server errors
+ * have a separate limit, because any client can cause a flood of the other requests.
  */
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import type { QueuedRequest, RecordedAttempt, RecordedRequest } from "./request-types.ts";
@@ -17,10 +18,8 @@ interface RequestRecorderOptions {
 export class RequestRecorder {
   readonly #options: RequestRecorderOptions;
   readonly #ring: RecordRing;
-  /** The requests that have been recorded in the current window. */
-  readonly #countByGroup = new Map<string, number>();
-  #count = 0;
-  #windowEndMs = 0;
+  readonly #serverErrors = new SampleWindow();
+  readonly #others = new SampleWindow();
 
   constructor(options: RequestRecorderOptions) {
     this.#options = options;
@@ -41,16 +40,29 @@ export class RequestRecorder {
       record.clientHeadLength === 0
         ? ""
         : this.#options.appOf(record.isTcp ? record.route : record.hostRoute);
-    // Any client can cause a flood of rejections, which must not displace the app's real failures.
-    const isRejected = kind === "failed" && record.status >= 400 && record.status < 500;
-    const group = `${isRejected ? "rejected" : kind} ${app}`;
-    if (!this.#admit(group, record.startedAtMs + record.durationMs)) return;
-    const queued: QueuedRequest = { group, request: describeRequest(record, kind, app) };
+    const { status, errorCode } = record;
+    const isRejected = kind === "failed" && status >= 400 && status < 500;
+    const isServerError = status >= 500 || (!isRejected && SERVER_CODE.test(errorCode));
+    const group = `${isServerError ? "error" : kind} ${app}`;
+    const window = isServerError ? this.#serverErrors : this.#others;
+    if (!window.admit(group, record.startedAtMs + record.durationMs)) return;
+    const request = {
+      ...describeRequest(record, kind, app),
+      ...(isServerError && { isServerError }),
+    };
+    const queued: QueuedRequest = { group, request };
     // The list is a sample, so a request that does not fit in the ring is omitted like any other.
-    this.#ring.push(Buffer.from(JSON.stringify(queued)));
+    this.#ring.push(Buffer.from(JSON.stringify(queued)), isServerError ? 1 : OTHERS_RING_SHARE);
   }
+}
 
-  #admit(group: string, nowMs: number): boolean {
+/** Limits the requests that are recorded in one period, for each group and in total. */
+class SampleWindow {
+  readonly #countByGroup = new Map<string, number>();
+  #count = 0;
+  #windowEndMs = 0;
+
+  admit(group: string, nowMs: number): boolean {
     if (nowMs >= this.#windowEndMs) {
       this.#windowEndMs = nowMs + WINDOW_MS;
       this.#countByGroup.clear();
@@ -116,6 +128,10 @@ function rounded(ms: number): number {
   return Math.round(ms * 1000) / 1000;
 }
 
+/** Matches the errors of machines and routing, which have no 5xx status in a TCP connection or a response body. */
+const SERVER_CODE = /^(?:UPSTREAM|ROUTE)_/;
+/** The rest of the ring is reserved for server errors. */
+const OTHERS_RING_SHARE = 0.5;
 const WINDOW_MS = 5_000;
 const PER_WINDOW_MAX = 300;
 const PER_GROUP_MAX = 50;

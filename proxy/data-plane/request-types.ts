@@ -62,6 +62,10 @@ export const RecordedRequest = z
   .object({
     id: z.string().describe("The request ID, as in the `X-Request-Id` header and the access log."),
     kind: RequestKind,
+    isServerError: z
+      .boolean()
+      .optional()
+      .describe("True for a 5xx status, and for any other failure of a machine or of routing."),
     time: z.string().describe("When the request arrived, in ISO 8601 UTC."),
     app: z
       .string()
@@ -113,7 +117,10 @@ export const RecentRequests = z.object({
   slowMs: z
     .number()
     .describe("A request is slow if its response takes at least this long to begin."),
-  requests: z.array(RecordedRequest).describe("Newest first."),
+  requests: z
+    .array(RecordedRequest)
+    .describe("Newest first. Without paging, half of the list is reserved for server errors."),
+  total: z.int().describe("Number of kept requests that match the filters, on all pages."),
   missing_edges: missingEdges,
 });
 export type RecentRequests = JsonOf<typeof RecentRequests>;

@@ -6,6 +6,7 @@ import type { RoutingObstacle } from "#routing/pick/explanation.ts";
 import type { BlamedChangeset, Hold, OriginHold } from "#routing/quarantine/quarantine.ts";
 import type { RegionConflicts } from "#routing/regions/region-conflicts.ts";
 import type { InFlight } from "#routing/routing-table.ts";
+import type { AppHealth } from "#routing/table/app-health.ts";
 import type { HostView } from "#routing/table/table-inspector.ts";
 import type { ExplainedRoute, RoutePage } from "./route-views.ts";
 import type { HistoryQuery, MachinesQuery } from "./views/view-queries.ts";
@@ -36,7 +37,9 @@ export type EdgeQuery =
   | { readonly kind: "appSettings"; readonly app: string }
   | ({ readonly kind: "appMachines" } & MachinesQuery)
   | { readonly kind: "routeDecision"; readonly host: string; readonly request: ExplainedRequest }
-  | { readonly kind: "servingCounts"; readonly apps: readonly string[] }
+  | { readonly kind: "appHealth"; readonly apps: readonly string[] }
+  | { readonly kind: "unhealthyApps"; readonly after: string; readonly limit: number }
+  | { readonly kind: "namedApp"; readonly id: string; readonly hostname: string }
   | { readonly kind: "absentApps"; readonly apps: readonly string[] }
   | { readonly kind: "hosts" }
   | { readonly kind: "downHosts" }
@@ -65,8 +68,11 @@ export interface EdgeResults {
   appSettings: SettingsView;
   appMachines: AppMachines;
   routeDecision: RouteView;
-  /** The number of each app's machines that can serve, or null if the app is too large to count. */
-  servingCounts: (number | null)[];
+  appHealth: Pick<AppHealth, "serving" | "problem">[];
+  /** The IDs that follow `after`, in order. */
+  unhealthyApps: string[];
+  /** The app with this ID, or otherwise the one that serves the hostname. Null if there is neither. */
+  namedApp: string | null;
   /** The apps that no row refers to. */
   absentApps: string[] | null;
   hosts: readonly HostView[];

@@ -1,4 +1,5 @@
 /** Shows how an app's settings affect its route, for `patina explain`. */
+import { DELETED_RULE, SUSPENDED_RULE } from "#model/rows/suspensions.ts";
 import type { AppSettings, SettingProblem } from "#model/settings/settings-schema.ts";
 import type { RoutingTable } from "#routing/routing-table.ts";
 import { regionRefusal, type Steering } from "#routing/pick/steering.ts";
@@ -33,7 +34,10 @@ export function settingsColumnOf(table: RoutingTable, id: string): string {
 export function storedSettingsOf(table: RoutingTable, appId: string) {
   // Unlike the app's row, this column reflects a guard that has closed the app.
   const own = table.reader.settingsOf(appRouteOf(appId))?.column ?? "";
-  return APP_SETTINGS.readColumn(settingsColumnOf(table, longRowOf(own)) || own);
+  const stored = APP_SETTINGS.readColumn(settingsColumnOf(table, longRowOf(own)) || own);
+  const isClosed = stored.brokenRules.some((rule) => rule !== SUSPENDED_RULE);
+  const isDeleted = isClosed && table.inspector.isDeleted(appId);
+  return isDeleted ? { ...stored, brokenRules: [DELETED_RULE] } : stored;
 }
 
 /** Returns whether the routing table has an app but not its settings, which `proxy.require_app_settings` denies. */

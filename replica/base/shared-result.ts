@@ -2,10 +2,11 @@
 
 /**
  * Returns a function that joins a running call of `compute`, or reuses the result of one that finished
- * less than `maxAgeMs` ago. A failure is reused as well, so that retries add no load.
+ * less than `maxAgeMs` ago, which can depend on the duration of that call. A failure is reused as well, so
+ * that retries add no load.
  */
 export function sharedResult<Result>(
-  maxAgeMs: number,
+  maxAgeMs: number | ((durationMs: number) => number),
   compute: () => Promise<Result>,
 ): () => Promise<Result> {
   let latest: Promise<Result> | null = null;
@@ -13,6 +14,10 @@ export function sharedResult<Result>(
   return () => {
     if (latest !== null && performance.now() < expiresMs) return latest;
     expiresMs = Infinity;
-    return (latest = compute().finally(() => (expiresMs = performance.now() + maxAgeMs)));
+    const startMs = performance.now();
+    return (latest = compute().finally(() => {
+      const endMs = performance.now();
+      expiresMs = endMs + (typeof maxAgeMs === "number" ? maxAgeMs : maxAgeMs(endMs - startMs));
+    }));
   };
 }

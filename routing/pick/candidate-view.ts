@@ -34,9 +34,10 @@ function bandOf({ cells }: PickContext, { cell, softLimit, hardLimit }: Candidat
   return inFlight < softLimit ? "belowSoft" : "softToHard";
 }
 
-function avoidanceOf(
+/** Returns why picks avoid a candidate or send it a reduced share, or "" if they do not. */
+export function avoidanceOf(
   { cells, health }: PickContext,
-  { cell, generation }: Candidate,
+  { cell, generation }: Pick<Candidate, "cell" | "generation">,
   { isHostDown, nowMs }: Moment,
 ): CandidateView["avoidedFor"] {
   if (!cells.isCurrent(cell, generation)) return "denied";

@@ -2,20 +2,16 @@
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { decodeTcpService, encodeTcpService, TCP_MODES } from "#model/rows/tcp-claims.ts";
 import type { ActorId } from "#replica/types.ts";
-import {
-  explainMachines,
-  findObstacle,
-  hasServingService,
-  isUsable,
-  type RoutingObstacle,
-} from "../pick/explanation.ts";
-import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";
+import { explainMachines, findObstacle, type RoutingObstacle } from "../pick/explanation.ts";
+import { globalNodeOf, isGatewayApp, isGlobalNode } from "../regions/global-rows.ts";
 import { findRegionConflicts, type RegionConflicts } from "../regions/region-conflicts.ts";
 import type { Candidate, Explanation } from "../types.ts";
+import { type AppHealth, countParts, healthOf } from "./app-health.ts";
 import { appRouteOf, type RouteParts } from "./app-routes.ts";
 import type { Candidates } from "./candidates/candidates.ts";
 import type { HostStatus } from "./cells/host-status.ts";
 import type { Rows } from "./records/rows.ts";
+import { SCAN_STEP_RECORDS } from "./scan-steps.ts";
 import type { TableReader } from "./table-reader.ts";
 import { isHttp, type NodeRow, type ServiceRow } from "./table-rows.ts";
 import { tcpRouteOf } from "./tcp-routes.ts";
@@ -92,15 +88,31 @@ export class TableInspector {
     return findObstacle(this.#parts, machineId);
   }
 
-  /** Counts the machines among `machineIds` that can serve, which excludes those that the edge avoids. */
-  countServing(appId: string, machineIds: readonly string[], nowMs: number): number {
-    const avoided = new Set(
-      this.#parts.reader
-        .candidates(appRouteOf(appId), nowMs, machineIds.length)
-        .filter(({ avoidedFor, isUnreachable }) => !isUsable(avoidedFor) || isUnreachable)
-        .map(({ candidate }) => candidate.machineId),
-    );
-    return machineIds.filter((id) => !avoided.has(id) && hasServingService(this.#parts, id)).length;
+  /** Returns whether an app is closed because it was deleted while it had access rules. */
+  isDeleted(appId: string): boolean {
+    return this.#parts.rows.apps.isDeleted(appId);
+  }
+
+  healthOf(appId: string, limits: Parameters<typeof healthOf>[2]): AppHealth {
+    return healthOf(this.#parts, this.#parts.rows.apps.find(appId), limits);
+  }
+
+  /** Returns the IDs of the apps whose `healthOf` has a problem. The routing table may change at each yield. */
+  *findUnhealthy(clock: () => number, rowsMax: number): Generator<void, Set<string>> {
+    const { apps } = this.#parts.rows;
+    const found = new Set<string>();
+    const limits = { nowMs: clock(), rowsMax };
+    let records = 0;
+    for (const app of apps.scan()) {
+      const { problem, machines, rows } = healthOf(this.#parts, app, limits);
+      if (problem !== null && !isGatewayApp(apps.id(app))) found.add(apps.id(app));
+      records += 1 + machines + rows;
+      if (records < SCAN_STEP_RECORDS) continue;
+      yield;
+      records = 0;
+      limits.nowMs = clock();
+    }
+    return found;
   }
 
   /**
@@ -122,13 +134,8 @@ export class TableInspector {
 
   /** Returns the number of a machine's services and checks, which determines the cost of explaining it. */
   sizeOf(machineId: string): number {
-    const { machines, services, checks } = this.#parts.rows;
-    const machine = machines.find(machineId);
-    let size = 0;
-    for (const list of [services, checks]) {
-      for (let one = list.first(machine); one !== 0; one = list.next(one)) size += 1;
-    }
-    return size;
+    const { rows } = this.#parts;
+    return countParts(rows, rows.machines.find(machineId));
   }
 
   /** Yields the machine's services that a hostname or rule selects, named as in a `hostnames` row. */

@@ -140,7 +140,7 @@ const MODES: readonly Mode[] = [
   { commands: "rebuild", flags: ["--per-second"], ...without("--from") },
   {
     commands: "requests",
-    flags: ["--app", "--kind", "--limit"],
+    flags: ["--app", "--kind", "--status", "--limit"],
     condition: "with a request ID",
     when: ({ args }) => args.length > 0,
   },

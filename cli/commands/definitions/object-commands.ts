@@ -6,7 +6,7 @@ export function addObjectCommands(patina: Command): void {
   addMachineCommands(patina);
   addHostnameCommands(patina);
   addApiGroup(patina, "history", "list the routing changes that an edge has applied, newest first")
-    .argument("[app]", "list only this app's changes")
+    .argument("[app]", "list only this app's changes, by its ID, a hostname or a URL")
     .option("--since <time>", "earliest time: an age (30m), a UTC time (14:03) or an ISO 8601 time")
     .option("--before <time>", "list only changes before this time, in the same formats")
     .option("--limit <count>", "maximum number of changes, up to 1000", "50")

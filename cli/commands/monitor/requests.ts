@@ -13,12 +13,13 @@ import { warnOfMissingEdges } from "./missing-edges.ts";
 interface RequestsOptions extends ObjectOptions {
   readonly app?: string;
   readonly kind?: string;
+  readonly status?: string;
   readonly limit?: string;
 }
 
 export async function list(options: RequestsOptions): Promise<void> {
   const query = new URLSearchParams();
-  for (const name of ["app", "kind", "limit"] as const) {
+  for (const name of ["app", "kind", "status", "limit"] as const) {
     if (options[name] !== undefined) query.set(name, options[name]);
   }
   const path = `/v1/requests?${query.toString()}`;
@@ -39,6 +40,8 @@ export async function list(options: RequestsOptions): Promise<void> {
   ]);
   const edge = isForAll ? ["EDGE"] : [];
   print(formatListing([["TIME", "ID", ...edge, "APP", "RESULT", "DURATION", "REQUEST"], ...rows]));
+  if (recent.total > rows.length)
+    remark(`showing ${rows.length} of ${recent.total} requests; use --status, --app or --limit`);
 }
 
 export async function show(id: string, options: RequestsOptions): Promise<void> {

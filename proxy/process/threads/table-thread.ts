@@ -168,8 +168,10 @@ async function answer(worker: TableWorker, question: TableQuery): Promise<Result
       return builder.history.log.query(question);
     case "appSettings":
     case "appMachines":
-    case "servingCounts":
-      return (await loadViews()).viewOf({ ...context, nowMs: sharedNowMs() }, question);
+    case "appHealth":
+    case "unhealthyApps":
+    case "namedApp":
+      return await (await loadViews()).viewOf({ ...context, nowMs: sharedNowMs() }, question);
     case "routeDecision": {
       const view = (await loadViews()).viewRoute({ ...context, nowMs: sharedNowMs() }, question);
       return await withLiveFilters(view, question, data.effective.config);

@@ -60,10 +60,12 @@ export function machineView(table: RoutingTable, id: string, verdict: Verdict): 
   const { traffic, reason, view } = verdict;
   const row = table.row({ table: "machines", key: [id] });
   const service = table.inspector.serviceOf(id, view?.candidate.serviceName);
+  const node = String(row?.["node_id"] ?? "");
+  const region = row?.["region"] || table.row({ table: "nodes", key: [node] })?.["region"];
   return {
     id,
-    node: String(row?.["node_id"] ?? ""),
-    region: String(row?.["region"] ?? ""),
+    node,
+    region: String(region ?? ""),
     state: String(row?.["state"] ?? ""),
     version: versionOf(table, id),
     address: view ? placeText(view.candidate) : (service?.address ?? null),

@@ -3,7 +3,8 @@ import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { RoutingTable } from "#routing/routing-table.ts";
 import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
 import type { RowChange } from "#routing/types.ts";
-import { viewMachines, viewOf, viewRoute, viewSettings, type ViewContext } from "./table-views.ts";
+import { viewMachines, viewRoute, viewSettings, type ViewContext } from "./table-views.ts";
+import { viewHealth } from "./health-views.ts";
 import { settingText } from "./setting-text.ts";
 import { readRequest } from "./typed-request.ts";
 
@@ -16,6 +17,10 @@ function contextOf(...rows: readonly (RowChange | readonly RowChange[])[]): View
 function verdictsOf(context: ViewContext): string[] {
   const { machines } = viewMachines(context, { app: "a", after: "", limit: 100 });
   return machines.map(({ id, traffic, reason }) => `${id} ${traffic}: ${reason}`);
+}
+
+function servingCounts({ table, nowMs }: ViewContext, apps: string[]): (number | null)[] {
+  return viewHealth(table, apps, nowMs).map(({ serving }) => serving);
 }
 
 function versionRow(id: string, status: string): RowChange {
@@ -99,6 +104,7 @@ test("an app's settings and rules are shown without secrets", () => {
   );
   expect(view).toEqual({
     isKnown: true,
+    needs_machines: "sometimes",
     default_service: null,
     rules: [{ name: "beta", match: "path_prefix /beta and header key", action: "forward to b" }],
     settings: [
@@ -156,7 +162,7 @@ test("a URL is explained with its rule and its machines in the order in which th
 
 test("a machine that has refused its last connection does not count as able to serve after its backoff", () => {
   const context = { ...contextOf(machineRows("down")), nowMs: 3_600_000 };
-  const count = () => viewOf(context, { kind: "servingCounts", apps: ["a"] });
+  const count = () => servingCounts(context, ["a"]);
   const { candidate } = context.table.reader.candidates("a.test", 0, 1)[0]!;
   context.table.connectFailed(candidate, 0);
   expect(count()).toEqual([0]);
@@ -175,7 +181,7 @@ test("a machine that is stopped or has a critical check does not count as able t
     ...Array.from({ length: 2_501 }, (_, at) => machineRows(`m${at}`, { app: "large" })),
   );
   const apps = ["a", "b", "unknown", "large", "a"];
-  expect(viewOf(context, { kind: "servingCounts", apps })).toEqual([2, 0, 0, null, 2]);
+  expect(servingCounts(context, apps)).toEqual([2, 0, 0, 2_501, 2]);
 });
 
 test.each([

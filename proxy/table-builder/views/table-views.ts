@@ -5,13 +5,15 @@ import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import type { MachinesQuery } from "./view-queries.ts";
 import type { AppMachines, RouteView, SettingsView } from "./view-schemas.ts";
-import type { QueryOf } from "../edge-query.ts";
+import type { EdgeResults, QueryOf } from "../edge-query.ts";
 import { steeringOfSettings } from "#routing/pick/region-lists.ts";
 import type { RoutingTable } from "#routing/routing-table.ts";
 import { type Destination, Split } from "#routing/rules/split.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { planRequest } from "../request-explanation.ts";
 import { lacksSettings, storedSettingsOf } from "../settings-view.ts";
+import { listUnhealthy, viewHealth } from "./health-views.ts";
+import { machineDemandOf } from "./machine-demand.ts";
 import { machineView, viewDestination, type Verdict } from "./machine-views.ts";
 import { ruleView, settingText, truncate } from "./setting-text.ts";
 
@@ -24,11 +26,21 @@ export interface ViewContext {
   readonly nowMs: number;
 }
 
+type ViewKind =
+  | "appSettings"
+  | "appMachines"
+  | "routeDecision"
+  | "appHealth"
+  | "unhealthyApps"
+  | "namedApp";
+
 export function viewOf(
   context: ViewContext,
-  query: QueryOf<"appSettings" | "appMachines" | "routeDecision" | "servingCounts">,
-): SettingsView | AppMachines | RouteView | (number | null)[] {
-  if (query.kind === "servingCounts") return countServing(context, query.apps);
+  query: QueryOf<ViewKind>,
+): EdgeResults[ViewKind] | Promise<string[]> {
+  if (query.kind === "appHealth") return viewHealth(context.table, query.apps, context.nowMs);
+  if (query.kind === "unhealthyApps") return listUnhealthy(context.table, query);
+  if (query.kind === "namedApp") return namedAppOf(context.table, query);
   if (query.kind === "appSettings") return viewSettings(context, query.app);
   return query.kind === "appMachines" ? viewMachines(context, query) : viewRoute(context, query);
 }
@@ -38,8 +50,12 @@ export function viewSettings(context: ViewContext, app: string): SettingsView {
   const { own, inForce, warnings } = settingsOf(context, app);
   const { routes = [], ...others } = inForce;
   const service = table.row({ table: "apps", key: [app] })?.["default_service"];
+  const { inspector } = table;
+  const [machine] = inspector.machinesOf(app);
   return {
-    isKnown: table.inspector.hasApp(app),
+    // The guard of a deleted app keeps the app's record in the routing table.
+    isKnown: inspector.hasApp(app) && (machine !== undefined || !inspector.isDeleted(app)),
+    needs_machines: machineDemandOf(app, inForce),
     default_service: typeof service === "string" ? service : null,
     rules: routes.map(ruleView),
     settings: Object.entries(others).map(([name, value]) => ({
@@ -111,21 +127,13 @@ export function viewRoute(context: ViewContext, query: QueryOf<"routeDecision">)
   return { ...explanation, machines, regions, total };
 }
 
-/** Counts the machines of each app that can serve. The count is null if the app exceeds the budget. */
-function countServing({ table, nowMs }: ViewContext, apps: readonly string[]): (number | null)[] {
-  let rowsLeft = COUNTED_ROWS_MAX;
-  return apps.map((app) => {
-    const ids: string[] = [];
-    const rowsMax = Math.max(Math.min(rowsLeft, PAGE_ROWS_MAX), SMALL_APP_ROWS);
-    let rows = 0;
-    for (const id of table.inspector.machinesOf(app)) {
-      rows += 1 + table.inspector.sizeOf(id);
-      if (rows > rowsMax) break;
-      ids.push(id);
-    }
-    rowsLeft -= rows;
-    return rows <= rowsMax ? table.inspector.countServing(app, ids, nowMs) : null;
-  });
+function namedAppOf(table: RoutingTable, { id, hostname }: QueryOf<"namedApp">): string | null {
+  const { inspector } = table;
+  // IDs with a slash belong to internal rows.
+  if (!id.includes("/") && inspector.hasApp(id)) return id;
+  // The catch-all would match every misspelled ID.
+  const isWord = !/[.:]/.test(id + hostname);
+  return isWord && !inspector.hasHostname(hostname) ? null : table.appOf(hostname);
 }
 
 function settingsOf({ table, defaults, requiresSettings }: ViewContext, app: string) {
@@ -203,9 +211,6 @@ const SPLIT_AWAY: Verdict = {
 const DESTINATIONS_MAX = 16;
 /** Maximum number of services and checks of the machines on one page. */
 const PAGE_ROWS_MAX = 5_000;
-/** Maximum number of machines, services and checks that one search reads, apart from those of small apps. */
-const COUNTED_ROWS_MAX = 10_000;
-const SMALL_APP_ROWS = 50;
 const EXPLAINED_MAX = 100;
 const VALUE_LENGTH_MAX = 1_000;
 const WARNINGS_MAX = 20;

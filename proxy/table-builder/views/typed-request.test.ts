@@ -1,6 +1,10 @@
 import { expect, test } from "vitest";
 import { readRequest } from "./typed-request.ts";
 
+test("readRequest converts a Unicode hostname with a port to Punycode", () => {
+  expect(readRequest("https://Bücher.test:8443/", {}).host).toBe("xn--bcher-kva.test:8443");
+});
+
 test.each(["https://ada:pw@a.test/@b", "ada:p@w@a.test/@b", "a.test/@b"])(
   "readRequest finds the host and path of %s",
   (url) => {

@@ -27,8 +27,8 @@ export function readRequest(
   });
   const target = (rest.startsWith("/") ? rest : `/${rest}`).replaceAll(/[^!-~]+/g, encodeURI);
   return {
-    // Requests use the Punycode form of a hostname. `domainToASCII` returns "" for a host with a port.
-    host: domainToASCII(authority) || authority,
+    // Requests use the Punycode form of a hostname.
+    host: authority.replace(/^[^:[]+(?=(?::\d*)?$)/, (name) => domainToASCII(name) || name),
     request: {
       method: method.toUpperCase(),
       scheme: scheme.toLowerCase(),
@@ -38,6 +38,11 @@ export function readRequest(
       headers,
     },
   };
+}
+
+/** Returns the host and port of a hostname or URL, as they were typed. */
+export function authorityOf(typed: string): string {
+  return URL_PARTS.exec(typed.replace(/^wss?:\/\//i, ""))?.[2] ?? "";
 }
 
 function usage(message: string): PatinaError {

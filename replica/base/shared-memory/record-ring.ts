@@ -28,12 +28,12 @@ export class RecordRing {
     this.#bytes = new Uint8Array(memory, HEADER_BYTES);
   }
 
-  /** Appends a copy of a record. Returns false if it does not fit. */
-  push(record: Uint8Array): boolean {
+  /** Appends a copy of a record. Returns false if the ring would then be fuller than `shareMax`. */
+  push(record: Uint8Array, shareMax = 1): boolean {
     const written = Atomics.load(this.#totals, WRITTEN);
     const used = (written - Atomics.load(this.#totals, READ)) >>> 0;
     const usedAfter = used + LENGTH_BYTES + record.length;
-    if (usedAfter > this.#bytes.length) return false;
+    if (usedAfter > this.#bytes.length * shareMax) return false;
     this.#length[0] = record.length;
     this.#copyIn(this.#lengthBytes, written);
     this.#copyIn(record, written + LENGTH_BYTES);

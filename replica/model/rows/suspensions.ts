@@ -15,6 +15,9 @@ import { type Guard, guardColumn, guardToId } from "./route-guards.ts";
 /** The access rule that a suspended app has in the routing table. No edge can apply it. */
 export const SUSPENDED_RULE = "@suspended";
 
+/** Replaces the rules that a deleted app lacks, in explanations. It is never stored. */
+export const DELETED_RULE = "@deleted";
+
 /** The `settings` column of a suspension's row. */
 export const SUSPENSION_COLUMN = guardColumn(["blocking_routes"]);
 
@@ -35,6 +38,7 @@ export function suspendedColumn(column: string): string {
 
 /** Explains why an edge denies an app's requests, given one of the app's `brokenRules`. */
 export function describeBrokenRule(rule: string): string {
+  if (rule === DELETED_RULE) return "the app was deleted while it had access rules";
   return rule === SUSPENDED_RULE
     ? "the app is suspended"
     : `this edge cannot apply the access rule ${rule}`;

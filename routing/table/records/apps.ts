@@ -99,6 +99,21 @@ export class Apps {
     return this.#rulesOf(appId, { column: "", isRegional: false });
   }
 
+  /** Returns whether an app is closed because it was deleted while it had access rules. */
+  isDeleted(appId: string): boolean {
+    const rules = this.#deletions.rulesOf(appId, { isRegional: false });
+    return rules.length > 0 && !this.hasRow(this.find(appId));
+  }
+
+  /** Returns whether any hostname leads to the app. */
+  hasHostnames(app: number): boolean {
+    let has = (this.#memory.words[app + APP.state] as number) >= ONE_HOSTNAME;
+    const { routes } = this;
+    for (let route = routes.first(app); route !== 0 && !has; route = routes.next(route))
+      has = routes.hostnameCount(route) > 0;
+    return has;
+  }
+
   /** Call it when an app has got its first machine, or has lost its last one. */
   machinesChanged(app: number): void {
     if (!this.hasRow(app) || this.#isRegional(app)) return;

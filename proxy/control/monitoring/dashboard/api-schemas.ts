@@ -6,7 +6,12 @@
 import { z } from "zod";
 import type { JsonOf } from "#replica/api/api-description.ts";
 import { FleetProblem } from "../../problem-schema.ts";
-import { AppRule, AppSetting, RouteView } from "../../../table-builder/views/view-schemas.ts";
+import {
+  AppRule,
+  AppSetting,
+  MachineDemand,
+  RouteView,
+} from "../../../table-builder/views/view-schemas.ts";
 
 /** `shared-schemas.ts` has the same field, but would add Node's types to the browser's type check. */
 const optionalNext = z
@@ -48,6 +53,12 @@ export const AppMatch = z.object({
     .describe(
       "Number of machines to which this edge can send traffic, and whose last connection attempt did not fail. Null if the app is too large to count.",
     ),
+  problem: z
+    .enum(["machines", "no-machines", "errors"])
+    .optional()
+    .describe(
+      "Present if the app is unhealthy on this edge: a started machine cannot serve, no machine or rule serves its hostnames, or many of its requests fail.",
+    ),
 });
 export type AppMatch = JsonOf<typeof AppMatch>;
 
@@ -60,7 +71,7 @@ export const AppSearch = z.object({
     .string()
     .nullable()
     .optional()
-    .describe("With `after`, its value for the next page, or null."),
+    .describe("With `after` or `unhealthy`, the `after` of the next page, or null."),
   is_partial: z.boolean().optional().describe("With `quick`, whether only prefixes were compared."),
 });
 export type AppSearch = JsonOf<typeof AppSearch>;
@@ -92,6 +103,7 @@ export const AppDetail = z.object({
     .nullable()
     .describe("The host that owns the app's row, or null if there is no such row."),
   default_service: z.string().nullable(),
+  needs_machines: MachineDemand,
   updated_at: z.int().nullable(),
   hostnames: z.array(AppHostname).describe("The first 100 hostnames in alphabetical order."),
   has_more_hostnames: z.boolean(),

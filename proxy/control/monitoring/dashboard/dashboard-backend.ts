@@ -1,5 +1,6 @@
 /** The interface between the dashboard's API routes and the edge, which supplies their data. */
 import type { AppMachines, History } from "../../../table-builder/views/view-schemas.ts";
+import type { QueryEdge } from "../../../table-builder/edge-query.ts";
 import type { UsageBaseline } from "../../../usage/usage-types.ts";
 import type {
   AppDetail,
@@ -26,6 +27,8 @@ export interface DashboardOptions {
 /** Any method may reject with `EDGE_SILENT` if another thread does not respond. */
 export interface DashboardBackend {
   search(query: SearchQuery): Promise<AppSearch>;
+  /** Sends a query to the routing table. */
+  readonly ask: QueryEdge;
   /** Returns null if the app does not exist. */
   detail(app: string): Promise<AppDetail | null>;
   machines(query: MachinesQuery): Promise<AppMachines>;
@@ -49,4 +52,6 @@ export interface SearchQuery {
   readonly after?: string | undefined;
   /** Whether matching prefixes are enough in a large fleet. */
   readonly isQuick?: boolean;
+  /** Whether to select only the apps that have a problem. */
+  readonly isUnhealthy?: boolean;
 }

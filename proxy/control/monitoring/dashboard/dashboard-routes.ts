@@ -18,6 +18,7 @@ import type { HistoryPart, HistoryQuery } from "../../../table-builder/views/vie
 import type { TokenHistory } from "../../apps/tokens/history/token-history.ts";
 import type { TokenState } from "../../apps/tokens/token-routes.ts";
 import type { UsageState } from "../usage/usage-routes.ts";
+import { resolveAppFilter, typedHostnameOf } from "../app-names.ts";
 import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
 import { combineHistory, PAGE_MAX } from "../edges/cluster-history.ts";
 
@@ -47,7 +48,7 @@ const ROUTES: readonly DashboardRoute[] = [
   {
     method: "GET",
     path: "/v1/search",
-    allow: allowAnyToken("q", "limit", "after", "quick"),
+    allow: allowAnyToken("q", "limit", "after", "quick", "unhealthy"),
     handle: fromEdge(search),
   },
   appRoute("detail", [], readDetail),
@@ -168,11 +169,12 @@ function appRoute(
 
 function search(backend: DashboardBackend, { parameters, ownApp }: DataRequest): Promise<object> {
   return backend.search({
-    text: textOf(parameters, "q", 253).trim(),
+    text: textOf(parameters, "q", URL_LENGTH_MAX).trim(),
     limit: limitOf(parameters, 50, 200),
     app: ownApp,
     after: parameters.get("after") ?? undefined,
     isQuick: readFlag(parameters, "quick") ?? false,
+    isUnhealthy: readFlag(parameters, "unhealthy") ?? false,
   });
 }
 
@@ -231,7 +233,7 @@ async function release(backend: DashboardBackend, { request }: DataRequest): Pro
 }
 
 function explain(backend: DashboardBackend, parameters: URLSearchParams): Promise<object> {
-  const url = textOf(parameters, "url", 8_192).trim();
+  const url = textOf(parameters, "url", URL_LENGTH_MAX).trim();
   const method = parameters.get("method") || "GET";
   const client = parameters.get("client") ?? "";
   const header = parameters.getAll("header");
@@ -251,8 +253,10 @@ async function sendHistory(request: ServiceRequest, state: DashboardState): Prom
     const ownApp = request.token?.scope === "app" ? request.token.app : null;
     const startMs = ownApp === null ? 0 : ((await state.deletions?.startOf(ownApp)) ?? 0);
     const sinceMs = Math.max(query.sinceMs, startMs);
-    const confined = { ...query, sinceMs, omitsDeleted: ownApp !== null };
-    const page = await withBackend(state.data, (backend) => backend.history(confined));
+    const page = await withBackend(state.data, async (backend) => {
+      const app = await historyAppOf(backend, query.app, ownApp);
+      return await backend.history({ ...query, app, sinceMs, omitsDeleted: ownApp !== null });
+    });
     const changes = await state.tokenHistory?.nameTokens(page.changes, ownApp);
     return changes === undefined ? page : { ...page, changes };
   };
@@ -263,13 +267,31 @@ async function sendHistory(request: ServiceRequest, state: DashboardState): Prom
   });
 }
 
+/** Resolves the parameter `app`, and rejects an app token's request for another app. */
+async function historyAppOf(
+  backend: DashboardBackend,
+  typed: string | null,
+  ownApp: string | null,
+): Promise<string | null> {
+  if (typed === null || typed === ownApp) return typed;
+  const latest = {
+    includesBulk: false,
+    sinceMs: 0,
+    beforeMs: Infinity,
+    cursor: Infinity,
+    limit: 1,
+  };
+  const hasRecords = async (app: string) =>
+    ownApp === null && (await backend.history({ ...latest, app })).changes.length > 0;
+  const app = await resolveAppFilter(typed, backend.ask, hasRecords);
+  if (ownApp === null || app === ownApp) return app;
+  throw scopeError(`the token is for the app ${ownApp}, not ${typedHostnameOf(typed) ?? typed}`);
+}
+
 function historyQueryOf({ url, token }: ServiceRequest): HistoryQuery {
   const parameters = url.searchParams;
   const ownApp = token?.scope === "app" ? token.app : null;
   const app = parameters.get("app") || ownApp;
-  if (ownApp !== null && app !== ownApp) {
-    throw scopeError(`the token is for the app ${ownApp}, not ${app}`);
-  }
   const cursor = parameters.get("cursor");
   const isForAll = isClusterToken(token);
   if (cursor !== null && !(isForAll ? isPosition(cursor) : /^\d{1,15}$/.test(cursor))) {
@@ -305,5 +327,6 @@ function invalid(name: string, found: string, allowed: string): HttpProblem {
   return new HttpProblem(400, `${name}: found ${JSON.stringify(found)}; allowed: ${allowed}`);
 }
 
+const URL_LENGTH_MAX = 8_192;
 /** Requires a time zone, because the edge's own zone would be a surprising default. */
 const ISO_TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d)$/;

@@ -7,6 +7,7 @@ import * as bodies from "./api-schemas.ts";
 import {
   after,
   appFilter,
+  appName,
   emptyObject,
   limitParameter,
   optionalPage,
@@ -14,8 +15,8 @@ import {
 
 const time = z.string().optional().describe("Unix milliseconds, or ISO 8601 with a time zone.");
 
-// The API returns a `RouteView` only as a part of `RouteExplanation`.
-const { RouteView: _unnamed, ...namedViews } = views;
+// The API returns these only as parts of `RouteExplanation` and `AppDetail`.
+const { RouteView: _route, MachineDemand: _demand, ...namedViews } = views;
 
 export const SCHEMAS = { ...bodies, ...namedViews, FleetProblem };
 
@@ -27,9 +28,13 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
   },
   "GET /v1/search": {
     id: "searchApps",
-    summary: "Find apps by ID, name or hostname, with an exact match first",
+    summary: "Find apps by ID, name, hostname or URL, with an exact match first",
     query: {
-      q: z.string().max(253).optional().describe("The text to find, ignoring ASCII case."),
+      q: z
+        .string()
+        .max(8_192)
+        .optional()
+        .describe("The text to find, ignoring ASCII case, or a URL."),
       limit: limitParameter(50, 200),
       after: z
         .string()
@@ -41,6 +46,10 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
         .describe(
           "In a large fleet, returns only the apps whose ID or hostname starts with `q`, if there are any.",
         ),
+      unhealthy: z
+        .boolean()
+        .optional()
+        .describe("Returns only the apps that have a `problem`, ordered by ID, with `next`."),
     },
     response: bodies.AppSearch,
   },
@@ -76,7 +85,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     summary:
       "List the routing changes of this edge, or with a cluster token of all edges, newest first",
     query: {
-      app: z.string().optional().describe("Selects one app."),
+      app: appName,
       since: time,
       before: time,
       cursor: z

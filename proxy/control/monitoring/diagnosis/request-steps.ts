@@ -1,5 +1,5 @@
 /** Checks each step of a request in the order in which a client meets them, for `patina explain`. */
-import { describeBrokenRule, SUSPENDED_RULE } from "#model/rows/suspensions.ts";
+import { DELETED_RULE, describeBrokenRule, SUSPENDED_RULE } from "#model/rows/suspensions.ts";
 import { waitsForCertificate } from "#base/net/https-state.ts";
 import { redirectsToHttps } from "#base/net/public-names.ts";
 import { normaliseHost, splitHostPort } from "#base/net/host-port.ts";
@@ -150,7 +150,9 @@ function accessSteps(route: ExplainedRoute): Step[] {
       describeBrokenRule(rule),
       rule === SUSPENDED_RULE
         ? `Run \`patina apps resume ${destination}\``
-        : `Run \`patina status\` for the cause. If hosts disagree about the rule, choose it on the app's owner with` +
+        : rule === DELETED_RULE
+          ? "Publish the app again, or delete its remaining hostnames and machines"
+          : `Run \`patina status\` for the cause. If hosts disagree about the rule, choose it on the app's owner with` +
             ` \`patina apps set ${destination} ${rule}=...\`. If a later release has written it, upgrade this edge`,
     ),
   );

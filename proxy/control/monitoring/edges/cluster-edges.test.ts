@@ -95,7 +95,7 @@ test("the pages of recent requests list each request once, even if edges share a
       const stored = all.map((one, at) => one.map((key) => requestOf(`${key} e${at}`)));
       const edgeOf = (requests: RecordedRequest[]) => (query: URLSearchParams) => {
         const { items, ...rest } = pageOf(requests, query, NEWEST_FIRST);
-        return { node: "", slowMs: 1, requests: items, ...rest };
+        return { node: "", slowMs: 1, requests: items, total: requests.length, ...rest };
       };
       const edges = Object.fromEntries(stored.map((one, at) => [`e${at}`, edgeOf(one)]));
       const listed: RecordedRequest[] = [];

@@ -101,6 +101,9 @@ function gatherer<Part>(request: ServiceRequest, edges: ClusterEdges): Gather<Pa
     const missing = [...failures.values(), ...left.map(asMissing)];
     missing.sort((one, other) => Number(one.node > other.node) - Number(one.node < other.node));
     if (parts.size === 0) {
+      // Only an edge can resolve a hostname in the request to an app that the token may not read.
+      const denial = missing.find(({ code }) => code === "TOKEN_SCOPE");
+      if (denial !== undefined) throw new PatinaError("TOKEN_SCOPE", denial.error);
       const cause = missing.length === 0 ? "the cluster has none" : describeMissing(missing);
       throw new PatinaError("EDGES_MISSING", `no edge has responded: ${cause}`);
     }

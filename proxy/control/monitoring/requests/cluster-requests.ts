@@ -3,6 +3,7 @@ import { PatinaError } from "#base/errors.ts";
 import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { RecentRequests, RecordedRequest } from "../../../data-plane/request-types.ts";
 import { describeMissing, type Gather } from "../edges/cluster-edges.ts";
+import { defaultPageOf } from "./request-selection.ts";
 
 /** Clients can choose request IDs, so two edges can have the same time and ID. */
 export const NEWEST_FIRST = {
@@ -10,13 +11,13 @@ export const NEWEST_FIRST = {
   isDescending: true,
 };
 
-/** Returns one page of all edges' requests. `node` is the name of this host. */
+/** Returns one page of all edges' requests. `node` is the name of this host. A null limit selects the default page. */
 export async function combineLists(
   gather: Gather<RecentRequests>,
   node: string,
-  limit: number,
+  limit: number | null,
 ): Promise<RecentRequests> {
-  const { parts, missing } = await gather({ limit });
+  const { parts, missing } = await gather(limit === null ? {} : { limit });
   const { keyOf } = NEWEST_FIRST;
   // Beyond the end of an edge's page, the list would lack that edge's requests.
   const end = parts
@@ -27,14 +28,16 @@ export async function combineLists(
     .flatMap(([, { requests }]) => requests)
     .filter((one) => end === undefined || keyOf(one) >= end)
     .toSorted((one, other) => (keyOf(one) < keyOf(other) ? 1 : -1));
-  const last = complete.length > limit ? complete[limit - 1] : undefined;
-  return {
+  const common = {
     node,
     slowMs: Math.min(...parts.map(([, { slowMs }]) => slowMs)),
-    requests: complete.slice(0, limit),
-    next: last === undefined ? (end ?? null) : keyOf(last),
+    total: parts.reduce((sum, [, { total }]) => sum + total, 0),
     missing_edges: missing,
   };
+  if (limit === null) return { ...common, requests: defaultPageOf(complete) };
+  const last = complete.length > limit ? complete[limit - 1] : undefined;
+  const next = last === undefined ? (end ?? null) : keyOf(last);
+  return { ...common, requests: complete.slice(0, limit), next };
 }
 
 /** Returns the newest of the edges' requests with one ID. Throws if no edge has one. */

@@ -7,8 +7,8 @@ import {
   RecordedRequest,
   RequestKind,
 } from "../../../data-plane/request-types.ts";
-import { after, limitParameter } from "../../shared-schemas.ts";
-import { DEFAULT_LIMIT } from "./request-routes.ts";
+import { after, appName, limitParameter } from "../../shared-schemas.ts";
+import { DEFAULT_LIMIT } from "./request-selection.ts";
 import { REQUESTS_MAX } from "./request-store.ts";
 
 export const SCHEMAS = { RecentRequests, RecordedRequest, RecordedAttempt };
@@ -19,8 +19,12 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     summary:
       "List the recent slow and failed requests of this edge, or with a cluster token of all edges",
     query: {
-      app: z.string().optional().describe("Selects one app."),
+      app: appName,
       kind: RequestKind.optional(),
+      status: z
+        .string()
+        .optional()
+        .describe("Statuses such as `502`, classes such as `5xx`, or `none`, separated by commas."),
       after,
       limit: limitParameter(DEFAULT_LIMIT, REQUESTS_MAX),
     },

@@ -7,14 +7,18 @@ import { allowAnyToken } from "#replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../../service.ts";
 import type { TokenState } from "../../apps/tokens/token-routes.ts";
 import { pageOf } from "../../list-pages.ts";
+import type { QueryEdge } from "../../../table-builder/edge-query.ts";
+import { resolveAppFilter } from "../app-names.ts";
 import { type ClusterEdges, serveRead } from "../edges/cluster-edges.ts";
 import { combineLists, combineMatches, NEWEST_FIRST, notFound } from "./cluster-requests.ts";
+import { DEFAULT_LIMIT, defaultPageOf, readFilter } from "./request-selection.ts";
 
 export interface RequestState {
   /** Null on a replica that has no proxy. */
   readonly store: RequestStore | null;
   readonly node?: string;
   readonly edges?: ClusterEdges | null;
+  readonly queryEdge?: QueryEdge | undefined;
   readonly deletions?: TokenState["deletions"];
 }
 
@@ -25,7 +29,7 @@ export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
     path: "/v1/requests",
     needsRows: false,
     acceptsTrailingSlash: true,
-    allow: allowAnyToken("app", "kind", "after", "limit"),
+    allow: allowAnyToken("app", "kind", "status", "after", "limit"),
     handle: sendList,
   },
   {
@@ -39,13 +43,15 @@ export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
 
 async function sendList(request: ServiceRequest, state: RequestState): Promise<void> {
   const query = request.url.searchParams;
-  const { limit, isSelected } = readSelection(query);
+  const isSelected = readFilter(query);
+  const limit = readLimit(query);
   const list = async (label: Pick<RecordedRequest, "node">): Promise<RecentRequests> => {
     const { node, slowMs } = storeOf(state);
-    const selected = (await visibleTo(request, state)).filter(isSelected);
-    const labelled = selected.map((one) => ({ ...one, ...label }));
-    const { items, ...rest } = pageOf(labelled, query, NEWEST_FIRST, DEFAULT_LIMIT);
-    return { node, slowMs, requests: items, ...rest };
+    const ofApp = await selectApp(await visibleTo(request, state), query.get("app"), state);
+    const all = ofApp.filter(isSelected).map((one) => ({ ...one, ...label }));
+    const { items, ...rest } =
+      limit === null ? { items: defaultPageOf(all) } : pageOf(all, query, NEWEST_FIRST, limit);
+    return { node, slowMs, requests: items, total: all.length, ...rest };
   };
   await serveRead(request, state.edges, {
     own: () => list({}),
@@ -83,21 +89,24 @@ async function visibleTo(
   return confineToApp(all, token.app).filter(({ time }) => Date.parse(time) > startMs);
 }
 
-function readSelection(query: URLSearchParams): {
-  limit: number;
-  isSelected: (request: RecordedRequest) => boolean;
-} {
-  const [app, kind] = [query.get("app"), query.get("kind")];
-  const limit = query.get("limit") ?? String(DEFAULT_LIMIT);
-  if (kind !== null && kind !== "slow" && kind !== "failed")
-    throw new HttpProblem(400, "kind: allowed: slow or failed");
-  if (!/^[1-9]\d*$/.test(limit) || Number(limit) > REQUESTS_MAX)
-    throw new HttpProblem(400, `limit: allowed: 1 to ${REQUESTS_MAX}`);
-  return {
-    limit: Number(limit),
-    isSelected: (one) =>
-      (kind === null || one.kind === kind) && (app === null || involves(one, app)),
-  };
+/** Returns null for a list that is not paged. */
+function readLimit(query: URLSearchParams): number | null {
+  const limit = query.get("limit");
+  if (limit === null) return query.has("after") ? DEFAULT_LIMIT : null;
+  if (/^[1-9]\d*$/.test(limit) && Number(limit) <= REQUESTS_MAX) return Number(limit);
+  throw new HttpProblem(400, `limit: allowed: 1 to ${REQUESTS_MAX}`);
+}
+
+async function selectApp(
+  all: RecordedRequest[],
+  typed: string | null,
+  { queryEdge }: RequestState,
+): Promise<RecordedRequest[]> {
+  if (typed === null) return all;
+  const app = await resolveAppFilter(typed, queryEdge, (id) =>
+    all.some((one) => involves(one, id)),
+  );
+  return all.filter((one) => involves(one, app));
 }
 
 /** A rule or a replay can send a request for one app's hostname to the machines of another. */
@@ -114,6 +123,3 @@ function confineToApp(all: readonly RecordedRequest[], app: string): RecordedReq
       return { ...request, app, attempts };
     });
 }
-
-/** Default number of requests in a list. */
-export const DEFAULT_LIMIT = 100;

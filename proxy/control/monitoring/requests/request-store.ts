@@ -1,6 +1,6 @@
 /**
- * Keeps an edge's recent slow and failed requests in memory. When it is full, it evicts from the
- * largest group, so an app with many failures cannot displace the requests of other apps.
+ * Keeps an edge's recent slow and failed requests in memory. Server errors have a separate pool, so that
+ * routine rejections cannot displace them.
  */
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import type { QueuedRequest, RecordedRequest } from "../../../data-plane/request-types.ts";
@@ -18,10 +18,9 @@ export class RequestStore {
   /** Receives each request when it is collected. */
   onRequest: ((request: RecordedRequest) => void) | undefined;
   readonly #rings: readonly RecordRing[];
-  /** Each group is in the order of arrival. The group that has changed last comes last. */
-  readonly #requestsByGroup = new Map<string, RecordedRequest[]>();
+  readonly #serverErrors = new RequestPool();
+  readonly #others = new RequestPool();
   readonly #timer: NodeJS.Timeout;
-  #count = 0;
 
   constructor({ rings, slowMs, node }: RequestStoreOptions) {
     this.slowMs = slowMs;
@@ -33,7 +32,7 @@ export class RequestStore {
   /** Returns all stored requests, newest first. */
   list(): RecordedRequest[] {
     this.#collect();
-    const all = [...this.#requestsByGroup.values()].flat().reverse();
+    const all = [...this.#others.list(), ...this.#serverErrors.list()].reverse();
     return all.sort((one, other) => Number(one.time < other.time) - Number(one.time > other.time));
   }
 
@@ -47,11 +46,26 @@ export class RequestStore {
   }
 
   #add({ group, request }: QueuedRequest): void {
+    (request.isServerError === true ? this.#serverErrors : this.#others).add(group, request);
+    this.onRequest?.(request);
+  }
+}
+
+/** A full pool evicts from its largest group, so an app with many failures cannot displace other apps. */
+class RequestPool {
+  /** Each group is in the order of arrival. The group that has changed last comes last. */
+  readonly #requestsByGroup = new Map<string, RecordedRequest[]>();
+  #count = 0;
+
+  list(): RecordedRequest[] {
+    return [...this.#requestsByGroup.values()].flat();
+  }
+
+  add(group: string, request: RecordedRequest): void {
     const requests = this.#requestsByGroup.get(group) ?? [];
     this.#requestsByGroup.delete(group);
     this.#requestsByGroup.set(group, requests);
     requests.push(request);
-    this.onRequest?.(request);
     this.#count += 1;
     if (requests.length > PER_GROUP_MAX) this.#evictFrom(group);
     else if (this.#count > REQUESTS_MAX) this.#evictFrom(this.#largestGroup());
@@ -78,7 +92,7 @@ export class RequestStore {
   }
 }
 
-/** Maximum number of stored requests, which use about 2 MiB. */
+/** Maximum number of requests in a pool, which use about 2 MiB. */
 export const REQUESTS_MAX = 2_000;
 const PER_GROUP_MAX = 100;
 const COLLECT_MS = 1_000;

@@ -9,10 +9,10 @@ export const REQUESTS_SERVICE: ControlService<RequestState> = {
   name: "requests",
   routes: REQUEST_ROUTES,
   describe: () => import("./operations.ts"),
-  start({ config, shared: { requestRings: rings }, resources, find }) {
+  start({ config, shared: { requestRings: rings }, queryEdge, resources, find }) {
     const { replica, proxy } = config;
     const deletions = find(TOKENS_SERVICE)?.deletions;
-    const common = { node: replica.node, edges: find(EDGES_SERVICE), deletions };
+    const common = { node: replica.node, edges: find(EDGES_SERVICE), deletions, queryEdge };
     if (rings.length === 0) return { ...common, store: null };
     const store = new RequestStore({ rings, slowMs: proxy.slow_request_ms, node: replica.node });
     resources.defer(() => store.close());

@@ -75,6 +75,24 @@ test.each([{}, { after: "" }])(
   },
 );
 
+test("a page of all apps and a filter of given apps use only indexes, and skip the internal rows", async () => {
+  const plans: string[] = [];
+  const internal = MANY.map((id) => `settings/@guard/${id}`);
+  let visited = 0;
+  const query = databaseOf(["a", ...internal, "z"], plans, (database) =>
+    database.function("substr", (text: string, _from, length) => {
+      visited += 1;
+      return text.slice(0, Number(length));
+    }),
+  );
+  const catalog = new AppCatalog(query, null);
+  const all = { text: "", limit: 50, app: null, after: "" };
+  expect((await catalog.search(all)).apps.map(({ id }) => id)).toEqual(["a", "z"]);
+  expect(await catalog.filter(["a", "z"], { ...all, text: "www.z" })).toEqual(["z"]);
+  expect(visited).toBeLessThan(20);
+  expect(plans.filter((plan) => /SCAN patina/.test(plan))).toEqual([]);
+});
+
 /** `plans` receives the plan of each query that looks for apps. */
 function databaseOf(
   apps: readonly string[],

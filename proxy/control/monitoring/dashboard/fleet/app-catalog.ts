@@ -4,11 +4,13 @@
  */
 import { decodeTcpService } from "#model/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
-import type { SearchQuery } from "../dashboard-backend.ts";
+import { patternsCovering } from "#base/net/hostname-patterns.ts";
 import type { AppDetail, AppMatch, AppSearch } from "../api-schemas.ts";
 import { readHostname } from "#routing/table/table-rows.ts";
 import {
+  type CatalogQuery,
   type Database,
+  findAmong,
   findByPrefix,
   findContaining,
   findExact,
@@ -31,7 +33,7 @@ export class AppCatalog {
     if (global !== null) this.#databases.push({ query: global, cluster: "global" });
   }
 
-  async search(query: SearchQuery): Promise<AppSearch> {
+  async search(query: CatalogQuery): Promise<AppSearch> {
     const { ids, isPartial } = await this.#find(query);
     const page = ids.slice(0, query.limit);
     const hasMore = ids.length > page.length;
@@ -40,11 +42,22 @@ export class AppCatalog {
       ...(query.after !== undefined && { next: hasMore ? (page.at(-1) ?? null) : null }),
       ...(query.isQuick === true && { is_partial: isPartial }),
     };
-    if (page.length === 0) return { apps: [], ...extent };
-    const described = await this.#inEach((database) =>
-      describeApps(database.query, page, query.text),
-    );
-    const apps = page.map((id): AppMatch => {
+    return { apps: await this.describe(page, query), ...extent };
+  }
+
+  /** Returns those of `apps` that match the query's text, in the same order. */
+  async filter(apps: readonly string[], query: CatalogQuery): Promise<readonly string[]> {
+    if (query.text === "") return apps;
+    const found = await this.#inEach((database) => findAmong(database, query, apps));
+    const matching = new Set([...found.flat(), query.namedApp]);
+    return apps.filter((app) => matching.has(app));
+  }
+
+  async describe(page: readonly string[], query: CatalogQuery): Promise<AppMatch[]> {
+    if (page.length === 0) return [];
+    const text = query.hostname ?? query.text;
+    const described = await this.#inEach((database) => describeApps(database.query, page, text));
+    return page.map((id): AppMatch => {
       const all = described.flatMap((byId) => byId.get(id) ?? []);
       const hostnames = [...new Set(all.flatMap((one) => one.hostnames))].slice(0, LISTED_MAX);
       const { machines = 0, started = 0 } = all[0] ?? {};
@@ -57,23 +70,22 @@ export class AppCatalog {
         serving: null,
       };
     });
-    return { apps, ...extent };
   }
 
-  async #find(query: SearchQuery): Promise<{ ids: string[]; isPartial: boolean }> {
-    // A cursor needs the order of SQLite, which compares bytes.
+  async #find(query: CatalogQuery): Promise<{ ids: string[]; isPartial: boolean }> {
+    const { namedApp = null, after } = query;
+    const named = namedApp !== null && byBytes(namedApp, after ?? "") > 0 ? [namedApp] : [];
     const run = async (find: typeof findExact): Promise<string[]> =>
-      (await this.#inEach((database) => find(database, query)))
-        .flat()
-        .toSorted((one, other) => Buffer.from(one).compare(Buffer.from(other)));
-    const isRanked = query.text !== "" && query.after === undefined;
+      (await this.#inEach((database) => find(database, query))).flat().toSorted(byBytes);
+    const isRanked = query.text !== "" && after === undefined;
     const exact = isRanked ? await run(findExact) : [];
     const mayStop = isRanked && query.isQuick === true && query.app === null;
-    const starting =
-      mayStop && (await this.#inEach(isLarge)).includes(true) ? await run(findByPrefix) : [];
-    const isPartial = starting.length > 0;
+    const isQuick = mayStop && (await this.#inEach(isLarge)).includes(true);
+    const starting = isQuick ? await run(findByPrefix) : [];
+    const isPartial = isQuick && named.length + starting.length > 0;
     const others = isPartial ? starting : await run(findContaining);
-    return { ids: [...new Set([...exact, ...others])], isPartial };
+    const ids = [...new Set([...named, ...exact, ...others])];
+    return { ids: isRanked ? ids : ids.toSorted(byBytes), isPartial };
   }
 
   /** Returns an app's row and its first `limit` hostnames. `node` is null if it has no row. */
@@ -111,6 +123,11 @@ export class AppCatalog {
   }
 }
 
+/** Compares IDs in the order of SQLite, which a cursor needs. */
+function byBytes(one: string, other: string): number {
+  return Buffer.from(one).compare(Buffer.from(other));
+}
+
 async function describeApps(database: Query, ids: readonly string[], text: string) {
   const list = ids.map(() => "(?)").join(", ");
   const summaries = await database({
@@ -123,9 +140,10 @@ async function describeApps(database: Query, ids: readonly string[], text: strin
   const hostnames = await database({
     sql:
       "SELECT app_id, hostname FROM (SELECT app_id, hostname, row_number() OVER (PARTITION BY app_id" +
-      " ORDER BY hostname = lower(?) DESC, hostname LIKE ? ESCAPE '\\' DESC, hostname) AS position" +
+      " ORDER BY hostname = lower(?) DESC, hostname LIKE ? ESCAPE '\\' DESC," +
+      " hostname IN (SELECT value FROM json_each(?)) DESC, hostname) AS position" +
       ` FROM patina_hostnames WHERE app_id IN (VALUES ${list})) WHERE position <= ${LISTED_MAX} ORDER BY position`,
-    params: [text, patternOf(text), ...ids],
+    params: [text, patternOf(text), JSON.stringify(patternsCovering(text)), ...ids],
   });
   const byApp = Map.groupBy(hostnames, ([app]) => app);
   return new Map(

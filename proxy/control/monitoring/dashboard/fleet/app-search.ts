@@ -12,6 +12,14 @@ export interface Database {
   readonly cluster: keyof typeof TABLES;
 }
 
+/** A search whose text has been resolved. */
+export interface CatalogQuery extends SearchQuery {
+  /** The hostname that the text names, which replaces it in comparisons with hostnames. */
+  readonly hostname?: string | null;
+  /** The app that serves the hostname. It matches even if only its wildcard does. */
+  readonly namedApp?: string | null;
+}
+
 interface SearchedTable {
   readonly name: string;
   /** The indexed column with the app's ID. */
@@ -22,17 +30,26 @@ interface SearchedTable {
   readonly text: string;
   /** Set if the index on `id` lacks one of `columns`. Reading the rows in stored order is then much faster. */
   readonly prefersRowid?: boolean;
+  readonly hasHostnames?: boolean;
   /** Selects the rows that show that an app exists. */
   readonly condition?: string;
 }
 
+/** The values for the parameters of a statement. */
+interface Bindings extends Omit<CatalogQuery, "after"> {
+  readonly after?: SqlValue | undefined;
+  readonly last?: SqlValue;
+  /** A JSON array of IDs. */
+  readonly among?: string;
+}
+
 /** Returns the apps whose ID or hostname is the text. */
-export function findExact(database: Database, query: SearchQuery): Promise<string[]> {
+export function findExact(database: Database, query: CatalogQuery): Promise<string[]> {
   return findInAll(database, query, ({ key, text }) => `${key} = ${text}`);
 }
 
 /** Returns apps whose ID or hostname starts with the text. It reads only their index entries. */
-export function findByPrefix(database: Database, query: SearchQuery): Promise<string[]> {
+export function findByPrefix(database: Database, query: CatalogQuery): Promise<string[]> {
   return findInAll(
     database,
     query,
@@ -41,12 +58,20 @@ export function findByPrefix(database: Database, query: SearchQuery): Promise<st
 }
 
 /** Returns apps whose ID, name or hostname contains the text. It scans until it has more than a page. */
-export async function findContaining(database: Database, query: SearchQuery): Promise<string[]> {
+export async function findContaining(database: Database, query: CatalogQuery): Promise<string[]> {
   if (query.app !== null)
     return await findInAll(database, query, (one) => `${one.id} > :after AND ${containsText(one)}`);
   // Every row contains the empty text, so the limit alone bounds the work.
-  if (query.text === "")
-    return await findInAll(database, query, ({ id }) => `${id} > :after ORDER BY ${id}`);
+  if (query.text === "") {
+    // The two ranges skip the internal rows, which can outnumber the apps.
+    const end = `'${LONG_ROW_PREFIX}' || char(0x10ffff)`;
+    const inRange = (rangeOf: (id: string) => string) =>
+      findInAll(database, query, ({ id }) => `${rangeOf(id)} ORDER BY ${id}`);
+    return [
+      ...(await inRange((id) => `${id} > :after AND ${id} < '${LONG_ROW_PREFIX}'`)),
+      ...(await inRange((id) => `${id} > max(:after, ${end})`)),
+    ];
+  }
   const isOrdered = query.after !== undefined;
   const found = new Set<string>();
   for (const table of TABLES[database.cluster]) {
@@ -55,6 +80,19 @@ export async function findContaining(database: Database, query: SearchQuery): Pr
     for (const id of await scan(database, query, table, order)) found.add(id);
   }
   return [...found];
+}
+
+/** Like `findContaining`, but looks up only the given apps, and has no limit. */
+export function findAmong(
+  database: Database,
+  query: CatalogQuery,
+  apps: readonly string[],
+): Promise<string[]> {
+  return findInAll(
+    database,
+    { ...query, limit: apps.length, among: JSON.stringify(apps) },
+    (one) => `${one.id} IN (SELECT value FROM json_each(:among)) AND ${containsText(one)}`,
+  );
 }
 
 /** Returns whether `findContaining` can take longer than a few milliseconds. */
@@ -72,7 +110,7 @@ export function patternOf(text: string): string {
 /** Searches one range of the column `order` at a time, so that other queries can run in between. */
 async function scan(
   database: Database,
-  query: SearchQuery,
+  query: CatalogQuery,
   table: SearchedTable,
   order: string,
 ): Promise<Set<string>> {
@@ -93,7 +131,7 @@ async function scan(
 
 async function findInAll(
   database: Database,
-  query: SearchQuery,
+  query: Bindings,
   clausesOf: (table: SearchedTable) => string,
 ): Promise<string[]> {
   const found: string[] = [];
@@ -105,12 +143,14 @@ async function findInAll(
 /** `clauses` has a condition, and optionally an order. */
 async function findIn(
   database: Database,
-  query: Omit<SearchQuery, "after"> & { after?: SqlValue | undefined; last?: SqlValue },
-  { name, id, condition = "true" }: SearchedTable,
+  query: Bindings,
+  { name, id, condition = "true", hasHostnames = false }: SearchedTable,
   clauses: string,
 ): Promise<string[]> {
-  const { text, limit, app, after = "", last = null } = query;
-  const values = { text, pattern: patternOf(text), app, after, last, limit: BigInt(limit + 1) };
+  const { app, after = "", last = null, among = null } = query;
+  const text = (hasHostnames ? query.hostname : null) ?? query.text;
+  const limit = BigInt(query.limit + 1);
+  const values = { text, pattern: patternOf(text), app, after, last, among, limit };
   const sql =
     `SELECT DISTINCT ${id} FROM ${name} WHERE ${id} <> '' ${app === null ? "" : `AND ${id} = :app`}` +
     ` AND substr(${id}, 1, ${LONG_ROW_PREFIX.length}) <> '${LONG_ROW_PREFIX}'` +
@@ -138,6 +178,7 @@ const HOSTNAMES = {
   columns: ["hostname", "app_id"],
   key: "hostname",
   text: "lower(:text)",
+  hasHostnames: true,
 };
 const BY_APP = { id: "app_id", columns: ["app_id"], key: "app_id", text: ":text" };
 const TABLES: Readonly<Record<"regional" | "global", readonly SearchedTable[]>> = {

@@ -11,12 +11,13 @@ import { ApiFixture } from "#replica/api/api-fixture.ts";
 import type { AppSearch } from "../api-schemas.ts";
 import type { EdgeQuery, QueryEdge } from "#proxy/table-builder/edge-query.ts";
 import { RoutingTable } from "#routing/routing-table.ts";
-import { machineRows, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
+import { machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
 import { callPatina } from "#tests/support/command-fixture.ts";
 import { configFile } from "#proxy/config/config.ts";
 import { PROXY_METRICS } from "#proxy/data-plane/metrics.ts";
 import { HistoryLog } from "#proxy/table-builder/history/history-log.ts";
 import { viewOf } from "#proxy/table-builder/views/table-views.ts";
+import type { History } from "#proxy/table-builder/views/view-schemas.ts";
 import type { Query } from "./app-search.ts";
 import { FleetMember } from "./fleet-member.ts";
 
@@ -45,7 +46,9 @@ function answer(question: EdgeQuery): unknown {
     case "appSettings":
     case "appMachines":
     case "routeDecision":
-    case "servingCounts":
+    case "appHealth":
+    case "unhealthyApps":
+    case "namedApp":
       return viewOf({ table, defaults: { via: false }, nowMs: 0 }, question);
     default:
       throw new Error(`unexpected query: ${question.kind}`);
@@ -81,6 +84,7 @@ beforeAll(async () => {
       query: async (one) => [...(await query(one))],
     },
     metrics: MetricSlots.allocate(PROXY_METRICS, 1),
+    failingApps: () => ["a-shop"],
     problems: { list: none, forRoute: none, ofApp: none },
     ask: ((question: EdgeQuery) => Promise.try(answer, question)) as QueryEdge,
     log,
@@ -102,6 +106,7 @@ beforeAll(async () => {
   const written = await call("admin", "POST /v1/transactions", [
     "INSERT INTO apps (id, name) VALUES ('shop', 'Shop'), ('bank', '100% Bank'), ('settings/shop/1', '')",
     "INSERT INTO hostnames (hostname, app_id) VALUES ('a.test', 'shop'), ('www.test', 'shop'), ('a.www.test', 'bank')",
+    "INSERT INTO hostnames (hostname, app_id) VALUES ('*.xn--bcher-kva.example', 'shop'), ('*', 'bank')",
     "INSERT INTO machines (id, app_id, state) VALUES ('1', 'shop', 'started'), ('2', 'shop', ''), ('3', 'a-shop', '')",
   ]);
   expect(written).toMatchObject({ status: 200 });
@@ -110,11 +115,16 @@ beforeAll(async () => {
       settingsRow({ compression: true }, "shop"),
       ...machineRows("1", { app: "shop" }),
       ...machineRows("3", { app: "bank" }),
+      rowOf("checks", ["3", "web", "up"], { status: "critical" }),
+      rowOf("hostnames", ["*.xn--bcher-kva.example"], { app_id: "shop" }),
+      rowOf("hostnames", ["a.test"], { app_id: "shop" }),
+      rowOf("hostnames", ["www.test"], { app_id: "shop" }),
+      rowOf("hostnames", ["*"], { app_id: "bank" }),
     ]),
   );
   const entry = { time: 60_000, action: "changed", writer: "w1", write: "a:1" } as const;
   const fields = [{ name: "state", old: "started", new: "stopped" }];
-  for (const app of ["shop", "bank"])
+  for (const app of ["shop", "bank", "gone.xn--bcher-kva.example"])
     history.add({ ...entry, app, kind: "machine", object: `${app}-1`, fields });
   history.add({ ...entry, app: "", kind: "bulk", object: "7 changes", fields: [] });
 });
@@ -129,6 +139,19 @@ test.each([
   ["", ["a-shop", "bank", "shop"]],
   ["shop", ["shop", "a-shop"]],
   ["WWW.test", ["shop", "bank"]],
+  ["https://ada:pw@A.test.:8443/cart?x=1", ["shop"]],
+  ["x.B%C3%BCcher.example", ["shop"]],
+  ["wss://x.b%C3%BCcher.example:8443/feed&after=", ["shop"]],
+  ["x.b%C3%BCcher.example&after=shop", []],
+  ["b%C3%BCcher", ["shop"]],
+  ["other.example", ["bank"]],
+  ["misspelled", []],
+  ["a/b", []],
+  ["&unhealthy=true", ["a-shop", "bank"]],
+  ["&unhealthy=true&limit=1&after=a-shop", ["bank"]],
+  ["0%25&unhealthy=true", ["bank"]],
+  ["other.example&unhealthy=true", ["bank"]],
+  ["a.test&unhealthy=true", []],
   ["0%25", ["bank"]],
   ["shop&after=a-shop", ["shop"]],
   ["shop&quick=true", ["shop", "a-shop"]],
@@ -142,12 +165,33 @@ test("a search result has the app's machine counts and the matching hostname fir
   const shop = {
     id: "shop",
     name: "Shop",
-    hostnames: ["www.test", "a.test"],
+    hostnames: ["www.test", "*.xn--bcher-kva.example", "a.test"],
     machines: 2,
     started: 1,
     serving: 1,
   };
   expect(await read("read", "search?q=www.test&limit=1")).toEqual({ apps: [shop], has_more: true });
+});
+
+test("the pages of unhealthy apps name each app's problem", async () => {
+  expect(await read("read", "search?unhealthy=true&limit=1")).toMatchObject({
+    apps: [{ id: "a-shop", problem: "errors" }],
+    next: "a-shop",
+  });
+  expect(await read("read", "search?unhealthy=true&after=a-shop")).toMatchObject({
+    apps: [{ id: "bank", problem: "machines" }],
+    next: null,
+  });
+});
+
+test.each([
+  ["https://a.test/cart", "shop"],
+  ["x.bücher.example", "shop"],
+  ["gone.xn--bcher-kva.example", "gone.xn--bcher-kva.example"],
+  ["misspelled", undefined],
+])("the history of %s is that of the app %s", async (typed, app) => {
+  const { changes } = await read<History>("read", `history?app=${encodeURIComponent(typed)}`);
+  expect(changes.find(({ kind }) => kind !== "bulk")?.app).toBe(app);
 });
 
 test("an app token sees only its own app, without the platform's defaults", async () => {
@@ -156,13 +200,20 @@ test("an app token sees only its own app, without the platform's defaults", asyn
     expect(await read("app", `search?q=${text}`)).toMatchObject({ apps: [{ id: "shop" }] });
   }
   expect(await read("app", "search?q=bank")).toEqual({ apps: [], has_more: false });
+  for (const search of ["q=other.example", "unhealthy=true"])
+    expect(await read("app", `search?${search}`)).toMatchObject({ apps: [] });
+  expect(await read("app", "history?app=a.test")).toMatchObject({ changes: [{ app: "shop" }] });
   expect(await read("app", "history")).toMatchObject({ changes: [{ app: "shop" }] });
   expect(await read("app", "apps/shop/detail")).toMatchObject({
     settings: [{ name: "compression" }],
   });
   expect(await read("read", "apps/shop/detail")).toMatchObject({
     name: "Shop",
-    hostnames: [{ hostname: "a.test" }, { hostname: "www.test" }],
+    hostnames: [
+      { hostname: "*.xn--bcher-kva.example" },
+      { hostname: "a.test" },
+      { hostname: "www.test" },
+    ],
     settings: [{ name: "via" }, { name: "compression" }],
   });
 });
@@ -172,6 +223,7 @@ test.each<[keyof typeof tokens, string, number]>([
   ["app", "GET /v1/apps/bank/machines", 404],
   ["app", "GET /v1/apps/bank/traffic", 404],
   ["app", "GET /v1/history?app=bank", 403],
+  ["app", "GET /v1/history?app=other.example", 403],
   ["app", "GET /v1/fleet", 403],
   ["app", "GET /v1/explain?url=a.test", 403],
   ["app", "GET /v1/stalls", 403],

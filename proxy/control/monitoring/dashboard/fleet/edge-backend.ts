@@ -22,6 +22,7 @@ import {
   CACHE_RESULTS,
 } from "#proxy/usage/usage-counters.ts";
 import { AppCatalog } from "./app-catalog.ts";
+import { listApps } from "./app-list.ts";
 import type { Query } from "./app-search.ts";
 import { withCertificates } from "./certificate-views.ts";
 import { FleetCollector } from "./fleet-collector.ts";
@@ -31,6 +32,7 @@ import { quarantineEntries, readStalls } from "./stall-views.ts";
 import { QUERY_GLOBAL } from "./topics.ts";
 
 export class EdgeBackend implements DashboardBackend {
+  readonly ask: EdgeParts["ask"];
   readonly #parts: EdgeParts;
   readonly #catalog: AppCatalog;
   readonly #collector: FleetCollector;
@@ -44,6 +46,7 @@ export class EdgeBackend implements DashboardBackend {
     const regional: Query = (statement) => replica.query(statement);
     const global = config.global ? bus.caller(QUERY_GLOBAL, GLOBAL_TIMEOUT_MS) : null;
     const hasCertificates = config.certificates.edge_key_file !== undefined;
+    this.ask = parts.ask;
     this.#parts = parts;
     this.#usage = parts.usage === undefined ? null : new UsageReader(parts.usage);
     this.#catalog = new AppCatalog(regional, global);
@@ -55,18 +58,10 @@ export class EdgeBackend implements DashboardBackend {
     return this.#collector.exchange;
   }
 
-  async search(query: SearchQuery): Promise<Api.AppSearch> {
-    const found = await this.#catalog.search(query);
-    const apps = found.apps.map(({ id }) => id);
-    // The list stays usable while the table thread is stalled.
-    const counts = await this.#view({ kind: "servingCounts", apps }).catch((error: unknown) => {
-      if (error instanceof PatinaError && error.code === "EDGE_SILENT") return [];
-      throw error;
-    });
-    return {
-      ...found,
-      apps: found.apps.map((app, at) => ({ ...app, serving: counts[at] ?? null })),
-    };
+  search(query: SearchQuery): Promise<Api.AppSearch> {
+    const { ask, failingApps = () => [] } = this.#parts;
+    const healthOf = (apps: readonly string[]) => this.#view({ kind: "appHealth", apps });
+    return listApps({ catalog: this.#catalog, ask, healthOf, failingApps }, query);
   }
 
   async detail(app: string): Promise<Api.AppDetail | null> {

@@ -21,6 +21,8 @@ export interface FleetMemberOptions {
   readonly usage?: UsagePlan | undefined;
   readonly problems: Pick<ProblemBoard, "list" | "forRoute" | "ofApp">;
   readonly checkCertificate?: (host: string) => Promise<Step | undefined>;
+  /** Returns the apps for which many recent requests have failed. */
+  readonly failingApps?: () => readonly string[];
   readonly listSessions?: () => Promise<HostSessions[]> | undefined;
   /** Queries the routing table or the quarantine. Resolves with null while the edge is stopping. */
   readonly ask: QueryEdge;

@@ -84,6 +84,8 @@ function Frame(props: {
   const fleet = useResource<Fleet>(isOperator ? "fleet" : null, {
     everyMs: name === "overview" ? OVERVIEW_EVERY_MS : BADGE_EVERY_MS,
   });
+  // Some views poll rarely or never, so the connection state needs requests of its own.
+  useResource<Whoami>("whoami");
   const problems = fleet.data?.problems ?? [];
   const main = useRef<HTMLElement>(null);
   const page = `${name}/${place.id}`;

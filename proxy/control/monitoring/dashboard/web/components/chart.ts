@@ -105,7 +105,7 @@ function optionsOf(
   };
   return {
     ...size,
-    padding: [8, 14, 0, 0],
+    padding: [8, RIGHT_PADDING_PX, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "page" } },
     hooks: { setCursor: [({ cursor }) => onHover(cursor.idx ?? null)] },
@@ -124,11 +124,8 @@ function optionsOf(
       {
         ...axis,
         size: 24,
-        // Labels without seconds are narrower.
-        space: (_, __, first, last) => (last - first > 200 ? 36 : 60),
-        incrs: [15, 30, 60, 120, 300, 600, 1800],
         grid: { show: false },
-        values: timeLabels,
+        ...timeTicks(axis.font),
       },
       {
         ...axis,
@@ -157,13 +154,33 @@ function isolatedPoints(plot: uPlot, seriesIndex: number): number[] {
   return [...values.keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1));
 }
 
-/** Formats the ticks of the time axis, and omits a label that the right edge would cut off. */
-function timeLabels(plot: uPlot, ticks: number[]): string[] {
-  const length = ticks.every((seconds) => seconds % 60 === 0) ? 5 : 8;
-  const end = plot.scales["x"]?.max ?? Infinity;
-  return ticks.map((seconds) =>
-    length > 5 && end - seconds < 4 ? "" : new Date(seconds * 1000).toTimeString().slice(0, length),
-  );
+/** Spaces the ticks of the time axis by the width of their labels, and omits a label that would be cut off. */
+function timeTicks(font: string): uPlot.Axis {
+  const context = new OffscreenCanvas(1, 1).getContext("2d") as OffscreenCanvasRenderingContext2D;
+  context.font = font;
+  const labelOf = (seconds: number, hasSeconds: boolean): string =>
+    new Date(seconds * 1000).toTimeString().slice(0, hasSeconds ? 8 : 5);
+  const widthOf = (hasSeconds: boolean): number =>
+    context.measureText(hasSeconds ? "00:00:00" : "00:00").width;
+  return {
+    incrs: (_, __, first, last) =>
+      last - first > SECONDS_SPAN_MAX ? MINUTE_STEPS : [15, 30, ...MINUTE_STEPS],
+    space: (_, __, first, last) => widthOf(last - first <= SECONDS_SPAN_MAX) + LABEL_GAP_PX,
+    values: (plot, ticks, _, __, step) => {
+      const endMax = plot.bbox.width / devicePixelRatio + RIGHT_PADDING_PX;
+      const hasSeconds = step < 60;
+      return ticks.map((seconds) =>
+        plot.valToPos(seconds, "x") + widthOf(hasSeconds) / 2 > endMax
+          ? ""
+          : labelOf(seconds, hasSeconds),
+      );
+    },
+  };
 }
 
+/** The longest period, in seconds, whose ticks can lie between two minutes. */
+const SECONDS_SPAN_MAX = 120;
+const MINUTE_STEPS = [60, 120, 300, 600, 1800];
+const LABEL_GAP_PX = 14;
+const RIGHT_PADDING_PX = 14;
 const SPAN_SECONDS_MIN = 60;

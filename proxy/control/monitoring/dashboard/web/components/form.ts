@@ -11,6 +11,7 @@ interface FieldOptions {
   /** Makes the field a drop-down list, with the label of each value. */
   readonly choices?: Readonly<Record<string, string>>;
   readonly isWide?: boolean;
+  readonly isNarrow?: boolean;
   readonly isRequired?: boolean;
 }
 
@@ -40,7 +41,8 @@ export function field(options: FieldOptions): ComponentChild {
     : type === "textarea"
       ? h("textarea", { ...text, rows: 2 })
       : h("input", { ...text, type, step: 1, autocomplete: "off", autocapitalize: "none" });
-  return h("label", { class: isWide ? "field wide" : "field" }, h("span", null, label), control);
+  const width = isWide ? " wide" : options.isNarrow ? " narrow" : "";
+  return h("label", { class: `field${width}` }, h("span", null, label), control);
 }
 
 export function submitButton(text: string, style: "primary" | "plain" = "plain"): ComponentChild {

@@ -46,11 +46,13 @@ export async function callApi<Body>(path: string, options: CallOptions = {}): Pr
     if (response.ok) isIncomplete = response.headers.has("patina-incomplete");
     text = await response.text();
   } catch (cause) {
-    throw new ApiError(null, "The edge did not respond.", { cause });
+    throw new ApiError(null, NO_RESPONSE, { cause });
   }
   const body = parseJson(text);
   if (status === 200 && body !== undefined) return body as Body;
   const { error } = (body ?? {}) as { readonly error?: unknown };
+  // A site or another proxy in front of the API sends such a status while the API is down.
+  if (status >= 502 && typeof error !== "string") throw new ApiError(null, NO_RESPONSE);
   const message = typeof error === "string" ? error : text.slice(0, MESSAGE_LENGTH_MAX);
   throw new ApiError(status, message || `The edge responded with status ${status}.`);
 }
@@ -84,6 +86,7 @@ function parseJson(text: string): unknown {
   }
 }
 
+const NO_RESPONSE = "The edge did not respond.";
 const TOKEN_KEY = "patina-token";
 const TIMEOUT_MS = 10_000;
 const MESSAGE_LENGTH_MAX = 300;

@@ -17,6 +17,7 @@ import {
   type Tone,
 } from "../components/elements.ts";
 import { machineTable } from "../components/machine-table.ts";
+import { pager } from "../components/pager.ts";
 import { table, type Column } from "../components/table.ts";
 import { pathOf } from "../data/api-client.ts";
 import { capitalize, formatCount, NO_VALUE } from "../data/format.ts";
@@ -41,34 +42,34 @@ export function AppView({ id, query, whoami }: ViewProps): ComponentChildren {
     ],
   });
   if (detail.error?.status === 404) {
-    return [header, emptyState("search", "App not found", "This edge has no app with this ID.")];
+    const link = h("a", { href: hrefOf(["apps"], { q: app }) }, "Search for it");
+    const hint = ["This edge has no app with this ID. It may have been deleted. ", link];
+    return [header, emptyState("search", "App not found", hint)];
   }
   return [
     header,
     whenLoaded(detail, (data) => [
       data.warnings.map((warning) => notice("warning", capitalize(warning))),
       h(AppCharts, { app }),
-      h(Machines, { app, after: query.get("after") }),
+      h(Machines, { detail: data, after: query.get("after") }),
       hostnames(data, isOperator),
       h("div", { class: "columns" }, rules(data), settings(data)),
     ]),
   ];
 }
 
-function Machines({ app, after }: { app: string; after: string | null }): ComponentChild {
-  const page = useResource<AppMachines>(pathOf(["apps", app, "machines"], { after }));
+function Machines(props: { detail: AppDetail; after: string | null }): ComponentChild {
+  const { detail, after } = props;
+  const page = useResource<AppMachines>(pathOf(["apps", detail.id, "machines"], { after }));
   return card(
     { title: "Machines", aside: page.data && formatCount(page.data.total, "machine") },
     whenLoaded(page, (data) => [
-      machineTable(data),
-      (after !== null || data.next !== null) &&
-        h(
-          "footer",
-          null,
-          after !== null && buttonLink(hrefOf(["apps", app]), "First page"),
-          data.next !== null &&
-            buttonLink(hrefOf(["apps", app], { after: data.next }), "Next page"),
-        ),
+      machineTable(data, detail.needs_machines),
+      pager({
+        cursor: after,
+        next: data.next,
+        hrefOf: (cursor) => hrefOf(["apps", detail.id], { after: cursor }),
+      }),
     ]),
   );
 }

@@ -16,6 +16,7 @@ import {
 } from "../components/elements.ts";
 import { field, linkForm, submitButton } from "../components/form.ts";
 import { missingEdgesNotice } from "../components/missing-edges.ts";
+import { pager } from "../components/pager.ts";
 import { table, type Column } from "../components/table.ts";
 import { pathOf } from "../data/api-client.ts";
 import { capitalize } from "../data/format.ts";
@@ -43,7 +44,7 @@ export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
         const before = valueOf("before") && new Date(valueOf("before")).toISOString();
         return hrefOf(["history"], { app: valueOf("app"), before });
       },
-      field({ label: "App", name: "app", value: filter.app, placeholder: "All apps" }),
+      field({ label: "App", name: "app", value: filter.app, placeholder: "ID, hostname or URL" }),
       field({
         label: `Before (${timeZone})`,
         name: "before",
@@ -59,14 +60,12 @@ export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
         changes.length === 0
           ? emptyState("history", "No changes", hint)
           : table(COLUMNS, changes, ({ id, node }) => `${id} ${node}`),
-        (cursor !== null || next !== null) &&
-          h(
-            "footer",
-            null,
-            cursor !== null && buttonLink(hrefOf(["history"], filter), "Newest"),
-            next !== null &&
-              buttonLink(hrefOf(["history"], { ...filter, cursor: String(next) }), "Older"),
-          ),
+        pager({
+          cursor,
+          next,
+          hrefOf: (one) => hrefOf(["history"], { ...filter, cursor: one }),
+          labels: ["Newest", "Older"],
+        }),
       ]),
     ),
   ];
@@ -79,21 +78,29 @@ function localInputValue(text: string | null): string {
   return new Date(time.getTime() - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 }
 
-function fieldChanges({ fields }: HistoryEntry): ComponentChild {
+function fieldChanges({ fields, has_more_fields: hasMore }: HistoryEntry): ComponentChild {
   return h(
     "ul",
     { class: "changes" },
-    fields.map(({ name, old, new: value }) =>
+    fields.map(({ name, path, old, new: value }) =>
       h(
         "li",
         null,
-        muted(`${name} `),
-        old !== null && h("del", null, old || '""'),
-        old !== null && value !== null && muted(" → "),
-        value !== null && h("ins", null, value || '""'),
+        muted(path === undefined ? `${name} ` : `${name}.${path} `),
+        change(old, value),
       ),
     ),
+    hasMore === true && h("li", null, muted("and more")),
   );
+}
+
+function change(old: string | null, value: string | null): ComponentChildren {
+  if (old === value) return [h("ins", null, value), muted(" (a hidden part changed)")];
+  return [
+    old !== null && h("del", null, old || '""'),
+    old !== null && value !== null && muted(" → "),
+    value !== null && h("ins", null, value || '""'),
+  ];
 }
 
 const ACTION_TONES: Readonly<Record<HistoryEntry["action"], Tone>> = {

@@ -14,30 +14,49 @@ import {
 } from "../components/elements.ts";
 import { field, linkForm, submitButton } from "../components/form.ts";
 import { missingEdgesNotice } from "../components/missing-edges.ts";
+import { pager } from "../components/pager.ts";
 import { table, type Column } from "../components/table.ts";
 import { pathOf } from "../data/api-client.ts";
-import { formatDuration } from "../data/format.ts";
+import { formatCount, formatDuration } from "../data/format.ts";
 import { hrefOf } from "../data/location.ts";
 import { useResource } from "../data/resource.ts";
 import type { ViewProps } from "./view.ts";
 
+type Filter = Readonly<Record<"app" | "kind" | "status", string | null>>;
+
 export function Requests({ query, whoami }: ViewProps): ComponentChildren {
-  const [app, kind] = [query.get("app"), query.get("kind")];
-  const recent = useResource<RecentRequests>(pathOf(["requests"], { app, kind }));
-  const aside = recent.data && `Slow means ${formatDuration(recent.data.slowMs)} or more`;
-  const hint =
-    app || kind ? "No recent request matches the filter." : "They appear here as they happen.";
+  const [app, kind, status] = [query.get("app"), query.get("kind"), query.get("status")];
+  const filter = { app, kind, status };
+  const cursor = query.get("after");
+  const isPaged = Boolean(status) || query.has("all");
+  const limit = isPaged ? String(PAGE_SIZE) : null;
+  const recent = useResource<RecentRequests>(
+    pathOf(["requests"], { ...filter, limit, after: cursor }),
+  );
   const missing = recent.data?.missing_edges;
   const place = missing ? "all edges" : whoami.node;
+  const slow = recent.data ? ` Slow means ${formatDuration(recent.data.slowMs)} or more.` : "";
   return [
-    viewHeader({ title: "Requests", summary: `Slow and failed requests on ${place}.` }),
+    viewHeader({ title: "Requests", summary: `Slow and failed requests on ${place}.${slow}` }),
     missingEdgesNotice(missing),
     h(
       "div",
       { class: "columns" },
       linkForm(
-        (valueOf) => hrefOf(["requests"], { app: valueOf("app"), kind: valueOf("kind") }),
-        field({ label: "App", name: "app", value: app, placeholder: "All apps" }),
+        (valueOf) =>
+          hrefOf(["requests"], {
+            app: valueOf("app"),
+            kind: valueOf("kind"),
+            status: valueOf("status"),
+          }),
+        field({ label: "App", name: "app", value: app, placeholder: "ID, hostname or URL" }),
+        field({
+          label: "Status",
+          name: "status",
+          value: status,
+          placeholder: "5xx or 401,404",
+          isNarrow: true,
+        }),
         field({ label: "Kind", name: "kind", value: kind, choices: KINDS }),
         submitButton("Filter"),
       ),
@@ -53,16 +72,53 @@ export function Requests({ query, whoami }: ViewProps): ComponentChildren {
         submitButton("Look up"),
       ),
     ),
-    card(
-      { title: "Newest first", aside },
-      whenLoaded(recent, ({ requests }) =>
-        requests.length === 0
-          ? emptyState("good", "No slow or failed requests", hint)
-          : // Clients can choose request IDs, so an ID may repeat.
-            table(COLUMNS, requests, ({ id, time, node }) => `${id} ${time} ${node}`),
-      ),
-    ),
+    whenLoaded(recent, (data) => (isPaged ? page(data, filter, cursor) : overview(data, filter))),
   ];
+}
+
+/** Lists the server errors first, because routine rejections are usually newer. */
+function overview({ requests, total }: RecentRequests, filter: Filter): ComponentChildren {
+  const errors = requests.filter(({ isServerError }) => isServerError === true);
+  const others = requests.filter(({ isServerError }) => isServerError !== true);
+  if (total === 0) return card({ title: "Newest first" }, requestTable([], filter));
+  return [
+    total > requests.length &&
+      h(
+        "p",
+        { class: "muted", role: "status" },
+        `Showing ${requests.length} of ${formatCount(total, "request")}. `,
+        h("a", { href: hrefOf(["requests"], { ...filter, all: "true" }) }, "List all"),
+      ),
+    errors.length > 0 && card({ title: "Server errors" }, requestTable(errors, filter)),
+    others.length > 0 &&
+      card({ title: "Rejected and slow requests" }, requestTable(others, filter)),
+  ];
+}
+
+function page(data: RecentRequests, filter: Filter, cursor: string | null): ComponentChild {
+  const { requests, total, next } = data;
+  const isCut = total > requests.length;
+  const aside = `${isCut ? `Showing ${requests.length} of ` : ""}${formatCount(total, "request")}`;
+  return card(
+    { title: "Newest first", aside },
+    requestTable(requests, filter),
+    pager({
+      cursor,
+      next,
+      hrefOf: (after) => hrefOf(["requests"], { ...filter, all: "true", after }),
+      labels: ["Newest", "Older"],
+    }),
+  );
+}
+
+function requestTable(requests: readonly RecordedRequest[], filter: Filter): ComponentChild {
+  // Clients can choose request IDs, so an ID may repeat.
+  if (requests.length > 0)
+    return table(COLUMNS, requests, ({ id, time, node }) => `${id} ${time} ${node}`);
+  const hint = Object.values(filter).some(Boolean)
+    ? "No recent request matches the filter."
+    : "They appear here as they happen.";
+  return emptyState("good", "No slow or failed requests", hint);
 }
 
 export function statusBadge(status: number | null): ComponentChild {
@@ -79,6 +135,7 @@ function problemOf({ kind, error, cause }: RecordedRequest): ComponentChild {
   return muted(kind === "slow" ? "Slow response" : "Error from the app");
 }
 
+const PAGE_SIZE = 100;
 const KINDS = { "": "Both", failed: "Failed", slow: "Slow" };
 const COLUMNS: readonly Column<RecordedRequest>[] = [
   {

@@ -296,9 +296,9 @@ const table = {
   table_save_ms: milliseconds
     .default(1_000)
     .describe(
-      "Minimum interval between snapshots of the routing table, which the edge serves from" +
+      "Average interval between snapshots of a changing routing table, which the edge serves from" +
         " after a restart. Large tables are saved less often, to stay under 4 MB/s (once a" +
-        " minute for a million machines). A new access rule can use one snapshot in advance." +
+        " minute for a million machines). A deploy or a new access rule can use one snapshot in advance, and those unused in the last 30 s." +
         " With a higher value, the edge starts with older routes after a crash. A lower one writes to the disk more.",
     ),
   table_bytes_max: wholeNumber

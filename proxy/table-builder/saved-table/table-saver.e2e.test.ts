@@ -87,6 +87,22 @@ test("an urgent save starts immediately, and the next one waits for the pause th
   expect(load().result).toMatchObject({ value: { watermarks: [{ dbVersion: 7 }] } });
 });
 
+test("after an idle time, 30 further urgent saves start without a pause, and no more", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { saver, change } = await setUp(1, 1_000);
+  const saveNow = (limitMs: number): Promise<boolean> => {
+    change([]);
+    const saving = saver.awaitSave(limitMs);
+    vi.advanceTimersByTime(0);
+    return saving;
+  };
+  for (let saves = 0; saves < 32; saves += 1) expect(await saveNow(1)).toBe(true);
+  const late = saveNow(999);
+  vi.advanceTimersByTime(999);
+  expect(await late).toBe(false);
+});
+
 test("awaitSave returns false if the file cannot be written, and the previous snapshot stays usable", async () => {
   const { path, saver, change, load } = await setUp(1);
   mkdirSync(`${path}.tmp`);
@@ -95,7 +111,7 @@ test("awaitSave returns false if the file cannot be written, and the previous sn
   expect(load().result).toMatchObject({ value: { watermarks: [{ dbVersion: 1 }] } });
 });
 
-async function setUp(apps: number) {
+async function setUp(apps: number, periodMs = PERIOD_MS) {
   const directory = mkdtempSync(join(tmpdir(), "patina-table-saver-"));
   const path = join(directory, "patina.db.table");
   const table = new RoutingTable({
@@ -111,7 +127,7 @@ async function setUp(apps: number) {
     guards: undefined,
     tightened: { list: () => undefined, saved: () => undefined },
     savedPosition: "",
-    periodMs: PERIOD_MS,
+    periodMs,
     metrics: {
       counter: (_name: string, { result }: { result: string }) => ({
         add: () => saved.resolve(result),

@@ -4,7 +4,9 @@
  * snapshot.
  *
  * Each save is followed by a pause, which limits the load on the disk. An urgent save may start one pause
- * early, and delays the next save by as much. Customers can cause urgent saves, but not raise their rate.
+ * early, and delays the next save by as much. It can also use the pauses of the last half minute in which
+ * nothing was saved, because a deploy needs several saves in a row. Customers can cause urgent saves, but not
+ * raise their average rate.
  *
  * For a large table, it writes deltas until they add up to the size of the snapshot. Each delta includes the
  * previous one, so that is the point at which a new snapshot minimizes the bytes written.
@@ -114,7 +116,7 @@ export class TableSaver {
   }
 
   #chargeBudget(): void {
-    const urgent = Math.max(this.#allowedMs.periodic, performance.now());
+    const urgent = Math.max(this.#allowedMs.periodic, performance.now() - CREDIT_MS);
     const pauseMs = Math.max(this.#options.periodMs, pauseAfter(this.#bytes));
     this.#allowedMs = { urgent, periodic: urgent + pauseMs };
   }
@@ -179,6 +181,8 @@ export class TableSaver {
   }
 }
 
+/** Maximum idle time that later urgent saves can use instead of pausing. A deploy takes three or four saves. */
+const CREDIT_MS = 30_000;
 /** A smaller routing table is always written completely, which takes fewer file operations. */
 const DELTA_TABLE_BYTES_MIN = 2 ** 20;
 /** Limits the time for which finding the differences freezes the routing table. */

@@ -26,6 +26,8 @@ export interface AppHandover {
   readonly reason?: string | undefined;
   /** The parts of a change that wait for other hosts. */
   readonly warnings: readonly string[];
+  /** Resolves when a source has finished its next pass, which may change this result. */
+  readonly superseded?: Promise<void> | undefined;
 }
 
 export interface HandoverReader {

@@ -1,6 +1,7 @@
 /** Drives a `HandoverMachine`: probes the machines, watches the edges and performs the writes. */
-import { setTimeout as sleep } from "node:timers/promises";
+import { addAbortListener } from "node:events";
 import { errorText } from "#base/errors.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { MachineDocument } from "#replica/store/write/objects.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
@@ -19,6 +20,7 @@ import {
   findFailingCheck,
   findInTime,
   findStoredProblem,
+  isStarting,
   type MachineProbes,
 } from "./machine-health.ts";
 import type { DeployEvent } from "./operations.ts";
@@ -37,6 +39,8 @@ interface Problem {
   readonly text: string;
   /** True if only a check has failed. */
   readonly isRunning?: boolean;
+  /** True if the machine's owner has yet to write it. */
+  readonly isUnwritten?: boolean;
 }
 
 export interface HandoverOptions {
@@ -77,7 +81,10 @@ export class Handover {
   /** For each service, the order of the cordon that a rollback removes, or Infinity if an old machine serves. */
   #restorable = new Map<string, number>();
   #enteredMs = performance.now();
-  #wake = (): void => undefined;
+  /** The events since the current observation began: an edge's confirmation, and the owner's writes. */
+  #confirmed = Promise.withResolvers<void>();
+  #written = Promise.withResolvers<void>();
+  #problems: readonly Problem[] = [];
 
   constructor(options: HandoverOptions) {
     const next = options.next.map(({ machine: { id, services }, isNew, isAdmitted }) => {
@@ -98,12 +105,18 @@ export class Handover {
     return performance.now() - this.#enteredMs >= (USUAL_MS[state] ?? Infinity) ? reason : null;
   }
 
+  /** Notifies the handover that its owner has written machines, which it would otherwise find by polling. */
+  handleWrites(): void {
+    this.#written.resolve();
+  }
+
   async #run(): Promise<{ readonly error?: unknown }> {
     const { machine } = this;
     const { stopping, interruption, rules, send } = this.#options;
     let changedMs = performance.now();
     while (machine.state !== "done" && machine.state !== "failed" && !stopping.aborted) {
       const { state, reason, isCheckDue } = machine;
+      let hasAdvanced: boolean;
       try {
         const facts = await this.#observe();
         if (stopping.aborted) break;
@@ -116,7 +129,8 @@ export class Handover {
         if (machine.state !== state) this.#watch();
         else if (machine.reason !== null && machine.reason !== reason)
           send?.({ progress: `waiting: ${machine.reason}` });
-        if (machine.state !== state || actions.length > 0) changedMs = performance.now();
+        hasAdvanced = machine.state !== state || actions.length > 0;
+        if (hasAdvanced) changedMs = performance.now();
       } catch (error) {
         if (rules.isUnattended) return { error };
         const actions = machine.abort(errorText(error), this.#fallback, performance.now());
@@ -125,21 +139,35 @@ export class Handover {
         });
         return { error };
       }
-      if (machine.isCheckDue && !isCheckDue && !machine.isFailing) continue;
-      const { promise: woken, resolve } = Promise.withResolvers<void>();
-      this.#wake = resolve;
-      // The pauses double after each step, whose writes usually take effect within milliseconds.
-      const idleMs = performance.now() - changedMs;
-      const isFrequent = idleMs < FREQUENT_MS || machine.isFailing;
-      await Promise.race([woken, sleep(isFrequent ? Math.min(idleMs, PAUSE_MS) : LATER_PAUSE_MS)]);
+      const isDue = hasAdvanced || (machine.isCheckDue && !isCheckDue);
+      if (!isDue || machine.isFailing) await this.#awaitEvent(performance.now() - changedMs);
     }
     return {};
   }
 
+  /** Waits for the edges or the owner's writes, but only until the machines must be probed again. */
+  async #awaitEvent(idleMs: number): Promise<void> {
+    const { stopping, interruption = stopping } = this.#options;
+    const { promise: aborted, resolve } = Promise.withResolvers<void>();
+    using listeners = new DisposableStack();
+    // An interrupted handover still waits for its rollback.
+    for (const signal of interruption.aborted ? [stopping] : [stopping, interruption])
+      listeners.use(addAbortListener(signal, () => resolve()));
+    const events = [aborted, this.#confirmed.promise];
+    if (this.#problems.some(({ isUnwritten }) => isUnwritten)) events.push(this.#written.promise);
+    const isFrequent = idleMs < FREQUENT_MS || this.machine.isFailing;
+    // The pauses double while a machine is not ready, because it may be about to listen.
+    const pauseMs = this.#problems.length > 0 ? Math.min(idleMs, PAUSE_MS) : PAUSE_MS;
+    await withinLimit(Promise.race(events), isFrequent ? pauseMs : LATER_PAUSE_MS, null);
+  }
+
   async #observe(): Promise<Observation> {
     const { stopping, interruption = stopping } = this.#options;
+    this.#confirmed = Promise.withResolvers();
+    this.#written = Promise.withResolvers();
     const edges = this.#readEdges();
     const found = await this.#probeInTime();
+    this.#problems = found;
     if (found.length > 0 && !stopping.aborted && !interruption.aborted)
       this.#fallback = await this.#findFallback(found);
     return {
@@ -170,7 +198,8 @@ export class Handover {
     const { admitted, isCheckDue, state } = this.machine;
     const { id, appId, checks } = wanted;
     const stored = await this.#backend.get("machines", id);
-    if (stored?.appId !== appId) return { id, text: `${addressOf(wanted)} is not published` };
+    if (stored?.appId !== appId)
+      return { id, text: `${addressOf(wanted)} is not published`, isUnwritten: true };
     if (admitted.has(id) && stored.cordonedAtMs !== undefined)
       return { id, text: `${addressOf(stored)} is cordoned` };
     const failure =
@@ -180,7 +209,8 @@ export class Handover {
     const exit = probes && (failure || !isCheckDue) ? await findExit(probes, stored) : null;
     const down = exit ?? (admitted.has(id) ? findStoredProblem(stored) : null);
     const text = state === "starting" ? (failure ?? down) : (down ?? failure);
-    return text === null ? null : { id, text, isRunning: down === null };
+    const isUnwritten = admitted.has(id) && isStarting(stored);
+    return text === null ? null : { id, text, isRunning: down === null, isUnwritten };
   }
 
   /** Only the running machines that were in service last can return, because the others have an older version. */
@@ -260,7 +290,7 @@ export class Handover {
         { id: subject.id, goal },
         this.#watching.signal,
       );
-      void watch.finished.then(() => this.#wake());
+      void watch.finished.then(() => this.#confirmed.resolve());
       return { subject, watch };
     });
   }

@@ -1,10 +1,10 @@
 /** Implements the deploy that writes nothing, and waits for a change to a file, a container or a Consul service. */
-import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
+import { pauseUnreferenced } from "../polling.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
 import { timeoutText } from "./core/handover-machine.ts";
 import { type Deploy, listOwnMachines, rejectedError, runDeploy } from "./deploy.ts";
-import { HIDDEN_PROBLEM } from "./handover-route.ts";
+import { type AppHandover, HIDDEN_PROBLEM } from "./handover-route.ts";
 import { INTERRUPTED } from "./handover.ts";
 import { addressOf, isServing, type Machine } from "./machine-health.ts";
 import type { DeployResult } from "./operations.ts";
@@ -62,8 +62,9 @@ async function followSources(deploy: Deploy) {
   let streams = 0;
   let switched: readonly Machine[] | undefined;
   let lastReason = "";
-  for (let lastMs = performance.now(); ; await sleep(PAUSE_MS)) {
-    const { declared, waiting, draining, warnings } = await readProgress(deploy);
+  let progress = await readProgress(deploy);
+  for (let lastMs = performance.now(); ; progress = await readNextProgress(deploy, progress)) {
+    const { declared, waiting, draining, warnings } = progress;
     if (switched?.some(({ id }) => !declared.some((one) => one.id === id)))
       throw new PatinaError(
         "DEPLOY_FAILED",
@@ -139,10 +140,16 @@ function assertNoUndeclared(
   );
 }
 
+/** A handover's reason and a limit can change without a pass, so the wait for one is limited. */
+async function readNextProgress(deploy: Deploy, last: Pick<AppHandover, "superseded">) {
+  await pauseUnreferenced(PAUSE_MS, last.superseded);
+  return await readProgress(deploy);
+}
+
 /** Returns the declared machines that are meant to serve, and the reasons why the handover has not finished. */
 async function readProgress(deploy: Deploy) {
   const { app, handover, grant } = deploy;
-  const { pending, reason, machines, problems, warnings } =
+  const { pending, reason, machines, problems, warnings, superseded } =
     await handover.sources.readHandover(app);
   // A problem can quote other apps' parts of the operator's files.
   const problem = problems[0] && (grant ? HIDDEN_PROBLEM : problems[0]);
@@ -163,7 +170,7 @@ async function readProgress(deploy: Deploy) {
   // An earlier edit's handover continues after a later edit has been rejected.
   if (waiting && problem && waiting !== problem)
     waiting += `; the latest change may not have been applied: ${problem}`;
-  return { declared, waiting, draining, warnings };
+  return { declared, waiting, draining, warnings, superseded };
 }
 
 const PAUSE_MS = 100;

@@ -99,6 +99,11 @@ export class SourceHandovers {
     return failed.length > 0;
   }
 
+  /** Call it after each pass, because a handover may be waiting for the pass's writes. */
+  handleWrites(): void {
+    for (const { handover } of this.#running.values()) handover?.handleWrites();
+  }
+
   async stop(): Promise<void> {
     for (const { stop } of this.#running.values()) stop.abort();
     for (const { handover } of this.#running.values()) await handover?.finished;

@@ -4,9 +4,9 @@
  * A standby process and a restarted edge route by the saved table. The edge therefore saves its table before it
  * confirms, because the operator then stops the process to which the earlier table leads.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { LruCache } from "#base/lru-cache.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import type { Replica } from "#replica/replica.ts";
 import type { ControlContext } from "../../../service.ts";
 import { type Poll, type Report, SAVING } from "./drain-message.ts";
@@ -30,7 +30,7 @@ export class EdgeReports {
   async report(poll: Poll): Promise<Report> {
     const report = { ...poll, ...(await this.#inspect(poll)) };
     if (report.inFlight !== 0 && report.hasOnlyStreams !== true) return report;
-    const isSaved = await Promise.race([this.#save(poll), sleep(RESPONSE_MS, null)]);
+    const isSaved = await withinLimit(this.#save(poll), RESPONSE_MS, null);
     if (isSaved !== null) return { ...report, isUnsaved: !isSaved };
     return { ...poll, inFlight: null, reason: SAVING };
   }
@@ -43,6 +43,8 @@ export class EdgeReports {
       return { inFlight: 0 };
     }
     if (goal === "routed") {
+      // The table is usually just behind the database, and a negative report would cost a further poll.
+      await queryEdge({ kind: "omissions", limitMs: RESPONSE_MS });
       const obstacle = await queryEdge({ kind: "obstacle", machineId });
       return { ...obstacle, inFlight: obstacle && obstacle.reason === undefined ? 0 : null };
     }
@@ -72,7 +74,7 @@ export class EdgeReports {
 
 /** A query to the edge fails after two seconds. */
 const SAVE_MS = 1_900;
-/** Maximum wait for a save within one poll. It is shorter than the interval between polls. */
+/** Maximum wait for a save or the table within one poll. It is shorter than the interval between polls. */
 const RESPONSE_MS = 200;
 /** A poll after a longer pause belongs to a later wait, which needs another save. */
 const SAME_WAIT_MS = 3_000;

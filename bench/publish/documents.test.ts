@@ -162,18 +162,15 @@ test("the README adds up each stack's failed requests over all scenarios and run
   expect(readme).toContain("| All scenarios: failed requests | 37 | 36 | 36 |");
 });
 
-test("the README has the medians of slow machines, every p99, and the runs and versions behind them", () => {
-  const samples = [90, 10, 20].map((slow) => ({
+test("the README has six rows with medians, and the runs and versions behind them", () => {
+  const samples = [900, 100, 200].map((p99) => ({
     ...fleetSample(() => true),
-    "slow relay slow": slow,
-    "slow traefik fair share": 30,
+    "deploy relay p99": p99,
   }));
   const rivals = ["Rivals: HAProxy 9.9.1, Consul 8.8."];
   const { readme } = render({ fleet: { ...resultOf(FLEET_FIGURES, samples), rivals } });
-  expect(readme).toContain("| Slow machines: slow requests | 20 | 7 | 7 |");
-  expect(readme).toContain("| Slow machines: time to a fair share | 4.3 s | over 30.0 s | 4.3 s |");
-  expect(readme).not.toContain("Slow machines: time to recover");
-  expect(readme.match(/: latency, p99 \| 250 ms/g)).toHaveLength(SCENARIO_NAMES.length);
+  expect(readme).toContain("| Rolling deploy: latency, p99 | 200 ms | 250 ms | 250 ms |");
+  expect(readme.match(/^\| [^|]+: [^|]+ \| /gm)).toHaveLength(6);
   expect(readme).toMatch(
     /a cluster per region\. .* of 3 runs, .* HAProxy 9\.9\.1, Consul 8\.8\.\n/,
   );

@@ -46,7 +46,7 @@ export function describeComparison(overview: Blocks): string {
 /** Returns Patina's layout, and the method, the rivals' versions and any warning of the published block. */
 function describeConditions(block: string): string[] {
   const patterns = [
-    /(?<=\|\n\n).+(?=\n\nMeasured on)/,
+    /(?<=\|\n\n).+?\.(?=(?: .+)?\n\nMeasured on)/,
     /Rivals: .+?\.(?= |$)/,
     /\*\*The result is disturbed.*?\*\*/,
   ];
@@ -123,22 +123,16 @@ const TLS_CASE = "GET, 1 KiB, TLS 1.3, keep-alive";
 
 const QUANTITIES = {
   recovery: { name: "time to recover", unit: " s" },
-  slow: { name: "slow requests", unit: "" },
-  "fair share": { name: "time to a fair share", unit: " s" },
   p99: { name: "latency, p99", unit: " ms" },
   CPU: { name: "CPU of all hosts", unit: "% of a core" },
   memory: { name: "memory of all hosts", unit: " MiB" },
 };
 
-/** The rows of the README's table. The published table has either a time to recover or one to a fair share. */
+/** The rows of the README's table, which follow the failed requests. */
 const COMPARISONS: readonly (readonly [ScenarioName, keyof typeof QUANTITIES])[] = [
   ["silent", "recovery"],
-  ["slow", "recovery"],
-  ["slow", "slow"],
-  ["slow", "fair share"],
-  ["cut-off", "recovery"],
   ["deploy", "recovery"],
-  ...SCENARIO_NAMES.map((scenario) => [scenario, "p99"] as const),
+  ["deploy", "p99"],
   ["steady", "CPU"],
   ["steady", "memory"],
 ];

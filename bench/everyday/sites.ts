@@ -23,52 +23,56 @@ const SIZES = [1, 1_000, 10_000].map((count) => {
   return { count, comparisons };
 });
 
+/** A pair of proxies that serves one number of sites. */
+type Stage = (typeof SIZES)[number] & { readonly proxies: readonly Proxy[] };
+
 export const sites: Part = {
   figures: SIZES.flatMap(({ comparisons }) => Object.values(comparisons).flatMap(figuresOf)),
-  async measure(context, install) {
-    const sample = {};
-    for (const size of SIZES) Object.assign(sample, await measureSize(context, install, size));
-    return sample;
-  },
+  measure,
 };
 
-async function measureSize(
-  { flags, progress }: BenchContext,
-  install: Install,
-  { count, comparisons }: (typeof SIZES)[number],
-): Promise<Sample> {
-  progress(`sites: ${count}`);
+async function measure({ flags, progress }: BenchContext, install: Install): Promise<Sample> {
   await using stack = new AsyncDisposableStack();
-  const backends = [await startBackend(stack, "blue"), await startBackend(stack, "green")] as const;
+  const blue = await startBackend(stack, "blue");
+  const green = await startBackend(stack, "green");
   const siteOf = (index: number, version = 0): Site => ({
     hostname: `site-${index}.test`,
     tls: "off",
-    ...backends[version % 2 === 0 ? 0 : 1],
+    ...(version % 2 === 0 ? blue : green),
   });
-  const proxies = await createProxies(stack, install);
-  for (const proxy of proxies) {
+  const stages: Stage[] = [];
+  for (const size of SIZES) stages.push({ ...size, proxies: await createProxies(stack, install) });
+  for (const proxy of stages.flatMap(({ proxies }) => proxies)) {
     proxy.writeSites("own", [siteOf(0)]);
     proxy.server.start();
     await proxy.server.untilServed(siteOf(0));
   }
   await sleep(SETTLE_MS);
 
-  const others = Array.from({ length: count - 1 }, (_, index) => siteOf(index + 1));
+  const samples: Sample[] = [];
   const perFile = Number(flags.get("per-file") ?? SITES_PER_FILE);
-  const published =
-    count > 1 &&
-    (await compare(comparisons.publish, proxies, (one) => publishMs(one, others, perFile)));
-  if (count > 1) await sleep(SETTLE_MS);
-  const idle = await measureIdle(proxies, comparisons);
-  const edited = await compare(comparisons.edit, proxies, (proxy) =>
+  for (const { count, comparisons, proxies } of stages.slice(1)) {
+    progress(`sites: ${comparisons.publish.name}`);
+    const others = Array.from({ length: count - 1 }, (_, index) => siteOf(index + 1));
+    samples.push(
+      await compare(comparisons.publish, proxies, (proxy) => publishMs(proxy, others, perFile)),
+    );
+  }
+  progress("sites: idle");
+  await sleep(SETTLE_MS);
+  samples.push(...(await Promise.all(stages.map(measureIdle))));
+  const editMs = (proxy: Proxy): Promise<number> =>
     medianMs(async (round) => {
       const site = siteOf(0, round + 1);
       proxy.writeSites("own", [site]);
       await proxy.load();
       await proxy.server.untilServed(site);
-    }),
-  );
-  return { ...published, ...idle, ...edited };
+    });
+  for (const { comparisons, proxies } of stages) {
+    progress(`sites: ${comparisons.edit.name}`);
+    samples.push(await compare(comparisons.edit, proxies, editMs));
+  }
+  return Object.assign({}, ...samples) as Sample;
 }
 
 /** Times the publishing until a sample of the sites serves, and then checks all of them. */
@@ -85,10 +89,8 @@ async function publishMs(proxy: Proxy, all: readonly Site[], perFile: number): P
   return elapsedMs;
 }
 
-async function measureIdle(
-  proxies: readonly Proxy[],
-  { cpu, wakeups, memory }: (typeof SIZES)[number]["comparisons"],
-): Promise<Sample> {
+async function measureIdle({ proxies, comparisons }: Stage): Promise<Sample> {
+  const { cpu, wakeups, memory } = comparisons;
   const meters = proxies.map(({ name, server: { pid } }) => ({
     name,
     pid,

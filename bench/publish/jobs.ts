@@ -2,6 +2,7 @@
 import { describeBalance } from "../balance/report.ts";
 import { describeWarmUp } from "../capacity/warm-up-figures.ts";
 import { QUANTITIES as REPLICATION_QUANTITIES } from "../corrosion/corrosion.ts";
+import { describeEveryday } from "../everyday/report.ts";
 import { describePublishedResults } from "../fleet/report.ts";
 import { describeFootprint } from "../footprint/footprint-table.ts";
 import { describeScale } from "../scale/report.ts";
@@ -28,6 +29,13 @@ export const WARNING_NOTES =
 
 /** The jobs in the order in which they run. */
 export const JOBS: readonly Job[] = [
+  {
+    id: "everyday",
+    args: "everyday",
+    limitMinutes: 25,
+    rivals: ["haproxy", "caddy"],
+    overview: describeEveryday,
+  },
   {
     id: "fleet",
     args: "fleet",

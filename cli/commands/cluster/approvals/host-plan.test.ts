@@ -4,7 +4,7 @@ import { roundsOf } from "#tests/support/rounds.ts";
 import { digestOfValue } from "#proxy/control/hosts/uplink/app-comparison.ts";
 import type { AppPlan } from "./app-plan.ts";
 import { MemoryCluster, requestsOf } from "./cluster-fixture.ts";
-import { describeConflicts, describeKept, selectErrors } from "./plan-text.ts";
+import { describeConflicts, describeKept, describePlan, selectErrors } from "./plan-text.ts";
 import { describeWarnings } from "./plan-warnings.ts";
 
 const SHOP = { app: "shop", hostnames: ["shop.test"], backends: "192.0.2.1:80" };
@@ -285,6 +285,21 @@ test.each([
     expect(describeConflicts(plans[0]!, "home").join().includes("stays closed")).toBe(isClosed);
   },
 );
+
+test("a plan and its conflicts name the settings with secrets, but hide their values", async () => {
+  const withKey = (key: string) => ({ request_headers: { authorization: `Bearer ${key}` } });
+  const cluster = await approved({ ...SHOP, ...withKey("hunter1") });
+  cluster.set("shop", withKey("hunter2"));
+  const { plans } = await cluster.approve(
+    requestsOf([{ ...SHOP, ...LOGIN, ...withKey("hunter3") }]),
+  );
+  const text = [describePlan, describeConflicts]
+    .flatMap((one) => one(plans[0]!, "home"))
+    .join("\n");
+  expect(text).toContain('basic_auth = ["[secret]"]');
+  expect(text).toContain("shop keeps request_headers.authorization");
+  expect(text).not.toMatch(/hunter|\$2b\$/);
+});
 
 test.each(["revoke", "prune"] as const)(
   "%s keeps a host's access rule while another host serves the app",

@@ -1,18 +1,20 @@
 /** Describes the changes that an approval is about to make, and what it leaves in place. */
 import { shellWord } from "#base/text/shell-word.ts";
+import { DEFAULT_SERVICE } from "#proxy/control/hosts/uplink/app-comparison.ts";
+import { redactSetting } from "#proxy/filters/redacted-settings.ts";
 import type { AppPlan } from "./app-plan.ts";
 import type { Leftover } from "./plan-draft.ts";
 
-/** Lists every write. Values are complete and in JSON, so that none can pose as a line of its own. */
+/** Lists every write. Values are in JSON, so that none can pose as a line of its own. */
 export function describePlan(plan: AppPlan, host: string): string[] {
   const { app, exists, changes, hostnames, needsGrant, deleted, adopted, released } = plan;
   const lineIf = (condition: boolean, line: string): string[] => (condition ? [line] : []);
   return [
     `app ${app}${exists ? "" : " (new)"}`,
     ...changes.map(({ name, before, after }) => {
-      const was = before === undefined ? "" : ` (was ${JSON.stringify(before)})`;
+      const was = before === undefined ? "" : ` (was ${valueText(name, before)})`;
       if (after === undefined) return `  unset     ${name}${was}`;
-      return `  set       ${name} = ${JSON.stringify(after)}${was}`;
+      return `  set       ${name} = ${valueText(name, after)}${was}`;
     }),
     ...hostnames.map(({ id, body, current }) => {
       const isChange = current?.id === id && current.app === app;
@@ -45,15 +47,13 @@ export function selectErrors(problems: readonly string[]): string[] {
 /** Lists the requests that need `--override`, and their effect. */
 export function describeConflicts(plan: AppPlan, host: string): string[] {
   const { app, conflicts, moves, hasGaps, isClosed } = plan;
-  const textOf = (value: unknown): string =>
-    value === undefined ? "unset" : JSON.stringify(value);
   const author = hasGaps ? UNRECORDED : "the operator";
   const lines = conflicts.flatMap(({ name, before, after, weakened }) => [
     weakened.length > 0
       ? `conflict: ${app} keeps ${name}, because the change would weaken an access rule that ${author} has set`
       : `conflict: ${app} keeps ${name}, because ${author} has ${before === undefined ? "unset" : "set"} it`,
-    `  the cluster has: ${textOf(before)}`,
-    `  ${host} asks for: ${textOf(after)}`,
+    `  the cluster has: ${valueText(name, before)}`,
+    `  ${host} asks for: ${valueText(name, after)}`,
   ]);
   for (const { id, from, operatorRules } of moves.filter(({ isBlocked }) => isBlocked))
     lines.push(
@@ -101,6 +101,13 @@ function listLeftovers({ app, leftovers }: AppPlan, host: string): [string, stri
       ["hostnames", "add", ...shown, ...flags, "--replace"],
     ];
   });
+}
+
+/** Returns a value without its secrets. `path` is the name of a setting, or of one entry of a map. */
+function valueText(path: string, value: unknown): string {
+  if (value === undefined) return "unset";
+  const [name = ""] = path.split(".");
+  return JSON.stringify(name === DEFAULT_SERVICE ? value : redactSetting(name, value));
 }
 
 function listOf(names: readonly string[]): string {

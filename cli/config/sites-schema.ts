@@ -12,7 +12,7 @@ export function sitesJsonSchema(): object {
     ...Object.fromEntries(APP_SETTINGS.names.map((name) => [name, settingSchema(name)])),
     backend_list: backendsSchema(),
     health_check: checkSchema(),
-    machine: objectSchema(SCHEMAS.machines),
+    machine: objectSchema(SCHEMAS.machines, { node: NODE }),
   };
   const lists = object({
     $schema: TEXT,
@@ -59,12 +59,13 @@ function siteFields(): Record<(typeof SITE_FIELDS)[number], Schema> {
       enum: ["auto", "internal", "off", true, false],
     },
     app: { description: "The ID of the site's app. Defaults to the first hostname.", ...TEXT },
+    node: NODE,
   };
 }
 
 function backendsSchema(): Schema {
   const service = object(
-    { ...convert(SCHEMAS.machines.shape.services.unwrap().element).properties },
+    { ...convert(SCHEMAS.machines.shape.services.unwrap().element).properties, node: NODE },
     ["address"],
   );
   return {
@@ -142,4 +143,5 @@ function reference(name: string): Schema {
 }
 
 const TEXT = { type: "string" };
+const NODE = { description: "The host on which the backend runs.", ...TEXT };
 const NULL = { type: "null" };

@@ -36,6 +36,10 @@ export interface FileObject {
   readonly site?: string | undefined;
   /** True if that site names its app, so that other sources may add hostnames and machines. */
   readonly isSiteShared?: boolean;
+  /** The host that a machine's field `node` names. */
+  readonly node?: string | undefined;
+  /** See `SiteObject`. */
+  readonly backendName?: string | undefined;
 }
 
 /** The content of a file. Each error and warning starts with `file:line:column`. */
@@ -64,6 +68,7 @@ interface Listed {
   readonly site?: string;
   readonly isSiteShared?: boolean;
   readonly sitePathOf?: SiteObject["sitePathOf"];
+  readonly backendName?: string;
   /** Warnings that follow from the rest of the site. Each starts with the path of its field. */
   readonly warnings?: readonly string[];
 }
@@ -134,9 +139,11 @@ export function readDocumentFile(
     for (const listed of listObjects(top.value, reading, reject)) readObject(listed, top, reading);
   }
   const [first] = apps;
+  // All hosts can watch the same files, and each publishes only its own machines.
+  const isWatched = environment !== undefined && environment.isOffline !== true;
   return {
     app: apps.size === 1 && typeof first === "string" ? first : undefined,
-    objects,
+    objects: isWatched ? objects.filter((one) => (one.node ?? node) === node) : objects,
     errors: [...new Set([...errors, ...ruleErrors])],
     hasOnlyRuleErrors: errors.length === 0 && ruleErrors.length > 0,
     rulesByInvalidApp: reading.rulesByInvalidApp,
@@ -178,7 +185,9 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
     errors.push(...describe(path, `expected ${noun}, with fields such as "id"`));
     return;
   }
-  const { id, ...body } = unquoteValues(value);
+  const { id, node, ...fields } = unquoteValues(value);
+  const isPlaced = kind === "machines" && typeof node === "string" && node !== "";
+  const body: Fields = isPlaced || node === undefined ? fields : { ...fields, node };
   reading.apps.add(site ?? (kind === "apps" ? id : body["app"]));
   if (typeof id !== "string") {
     const fix = id === undefined ? 'has no "id"' : 'needs a string as its "id"; put it in quotes';
@@ -193,6 +202,8 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
     const text = line.slice(field.join(".").length);
     return describe([...path, ...written], `${written.join(".") || "site"}${text}`);
   };
+  if (kind === "machines" && "node" in body)
+    return void errors.push(...place("node: expected the name of a host"));
   const read = readDeclaration({ kind, id, body }, APP_SETTINGS);
   if (!read.ok) {
     for (const line of read.error) errors.push(...place(line));
@@ -215,6 +226,8 @@ function readObject(listed: Listed, { describe, isExpanded }: Top, reading: Read
     body,
     warnings,
     site,
+    ...(isPlaced && { node }),
+    ...(listed.backendName !== undefined && { backendName: listed.backendName }),
     ...(listed.isSiteShared === true && { isSiteShared: true }),
   });
 }

@@ -52,7 +52,7 @@ export function expandAuth(written: unknown, site: SiteOwner, reject: Reject): S
         value: { id: app, settings },
         sitePathOf: (field) => ["forward_auth", ...field.slice(1)],
       },
-      ...machinesOf(group, { app, node: site.node }),
+      ...machinesOf(group, { ...site, app }),
     ],
   };
 }

@@ -41,30 +41,37 @@ export function servicesOf(backends: unknown, name = MAIN_SERVICE): Fields[] {
 }
 
 /** A machine's ID follows from its service and address, so an edit never gives its state to another backend. */
-export function machinesOf(group: BackendGroup, { app, node }: SiteOwner): SiteObject[] {
+export function machinesOf(group: BackendGroup, owner: SiteOwner): SiteObject[] {
   const { name, services, check, host = null, path, isList } = group;
-  const keys = services.map(({ name: service, address }) =>
-    JSON.stringify([service, readServiceAddress(String(address))?.address]),
-  );
   // An address can be listed several times.
-  const suffixOf = (at: number): string => {
-    const repeats = keys.slice(0, at).filter((key) => key === keys[at]).length;
-    return hash("sha256", `${keys[at]}${repeats}`).slice(0, 8);
-  };
-  return services.map((service, at) => ({
-    kind: "machines",
-    value: {
-      id: machineIdOf(node, "site", `${name}:${suffixOf(at)}`),
-      app,
-      state: "started",
-      services: [service],
-      checks: check === undefined ? [] : [checkOf(check, service, host)],
-    },
-    sitePathOf: ([list, _at, ...rest]) =>
-      list === "checks"
-        ? [...path.slice(0, -1), "check", ...rest]
-        : [...path, ...(isList ? [at] : []), ...rest.filter((key) => key !== "address")],
-  }));
+  const repeatsByPlace = new Map<string, number>();
+  return services.map(({ node: ownNode, ...service }, at) => {
+    const named = ownNode ?? owner.namedNode ?? undefined;
+    const node = typeof named === "string" ? named : owner.node;
+    const { address } = readServiceAddress(String(service["address"])) ?? {};
+    const key = JSON.stringify([service["name"], address]);
+    const repeats = repeatsByPlace.get(key + node) ?? 0;
+    repeatsByPlace.set(key + node, repeats + 1);
+    const backendName = `${name}:${hash("sha256", `${key}${repeats}`).slice(0, 8)}`;
+    const position = [...path, ...(isList ? [at] : [])];
+    return {
+      kind: "machines",
+      backendName,
+      value: {
+        id: machineIdOf(node, "site", backendName),
+        app: owner.app,
+        ...(named !== undefined && { node: named }),
+        state: "started",
+        services: [service],
+        checks: check === undefined ? [] : [checkOf(check, service, host)],
+      },
+      sitePathOf: ([list, _at, ...rest]) => {
+        if (list === "node") return ownNode === undefined ? [list] : [...position, list];
+        if (list === "checks") return [...path.slice(0, -1), "check", ...rest];
+        return [...position, ...rest.filter((field) => field !== "address")];
+      },
+    };
+  });
 }
 
 /**

@@ -30,6 +30,7 @@ export const SITE_FIELDS = [
   "check",
   "tls",
   "app",
+  "node",
 ] as const;
 
 /**
@@ -60,7 +61,7 @@ export function expandSite(written: Fields, node: string, reject: Reject): SiteO
     reject(["app"], "expected a string of 1 to 128 letters, digits, . _ : -");
     return [];
   }
-  const owner = { app, node };
+  const owner = { app, node, namedNode: site["node"] };
   const backends = servicesOf(site["backends"]);
   const paths = expandPaths(site["paths"], owner, reject);
   const auth = expandAuth(own["forward_auth"], owner, reject);

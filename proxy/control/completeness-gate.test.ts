@@ -29,6 +29,13 @@ test("on an incomplete host, exactly the routes that read the cluster's rows wai
       ...["suspend", "resume", "remove"].map((action) => `POST /v1/apps/{id}/${action}`),
       ...["drain", "resume"].map((action) => `POST /v1/hosts/{name}/${action}`),
       "POST /v1/drains",
+      "POST /v1/lookups",
+      "GET /v1/sets/{name}",
+      "DELETE /v1/dry-run/machines/{id}",
+      ...["", "/dry-run"].flatMap((prefix) => [
+        `PATCH /v1${prefix}/sets/{name}`,
+        `DELETE /v1${prefix}/sets/{name}/{kind}/{id}`,
+      ]),
       "GET /v1/blocklist",
       "GET /v1/grants",
       "GET /v1/grants/approvals",

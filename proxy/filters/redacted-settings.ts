@@ -13,6 +13,11 @@ export function redactSetting(typedName: string, value: unknown, partsMax = Infi
   return name === null ? SECRET : redact(value, isSecretKey(name), DEPTH_MAX, { parts: partsMax });
 }
 
+/** Redacts a value that is not a setting, such as a health check with headers. */
+export function redactValue(value: unknown): unknown {
+  return redact(value, false, DEPTH_MAX, { parts: Infinity });
+}
+
 /** Redacts an app's settings or `proxy.app_defaults`. Error pages stay readable, because every client can see them. */
 export function redactSettings(settings: AppSettings): AppSettings {
   return Object.fromEntries(

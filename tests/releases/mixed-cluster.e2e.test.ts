@@ -63,6 +63,35 @@ describe("in two regions", () => {
     }
   });
 
+  test("a dry run writes nothing to the previous release, which applies files and ignores the records of sets", async () => {
+    const [earlier, neighbour] = [cluster.host("earlier"), cluster.host("neighbour")];
+    const file = join(earlier.folder, "applied.json");
+    const apply = (host: TestHost, id: string, ...flags: string[]) => {
+      writeFileSync(file, JSON.stringify({ sites: [{ hostnames: id, redirect: "a.test" }] }));
+      return callPatina(["apply", file, ...flags, "--config", host.configFile]);
+    };
+    const statusOf = async (id: string) => (await earlier.api("GET", `/v1/apps/${id}`)).status;
+    expect(await apply(earlier, "old.test", "--dry-run")).toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining("2 to create"),
+      stderr: expect.stringContaining("cannot check writes"),
+    });
+    expect((await apply(earlier, "old.test", "--name", "ci")).stderr).toContain("upgrade it");
+    expect(await statusOf("old.test")).toBe(404);
+    expect((await apply(earlier, "old.test")).stdout).toContain("2 created");
+    expect(await apply(neighbour, "set.test", "--name", "ci")).toMatchObject({ code: 0 });
+    await until("the site serves", async () => (await earlier.request("set.test")).status === 308);
+    for (const path of ["/v1/grants/approvals", "/v1/apps"])
+      expect(await earlier.api("GET", path)).toMatchObject({
+        status: 200,
+        text: expect.not.stringContaining("@set"),
+      });
+    expect((await apply(neighbour, "next.test", "--name", "ci", "--prune")).stdout).toContain(
+      "2 deleted",
+    );
+    await until("the site is deleted", async () => (await statusOf("set.test")) === 404);
+  });
+
   test("an edge of the previous release denies a suspended app, also after its admin publishes the app again", async () => {
     const [earlier, neighbour] = [cluster.host("earlier"), cluster.host("neighbour")];
     await earlier.publish("debtor.test", await cluster.startMachine("debtor"));

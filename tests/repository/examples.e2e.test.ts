@@ -44,6 +44,7 @@ const QUICK_PAGES = new Set([
   "README.md",
   "docs/getting-started/three-hosts.md",
   "docs/guides/deploy.md",
+  "docs/guides/pipeline.md",
   "docs/reference/api.md",
 ]);
 /** Pages that continue from another guide. */

@@ -126,6 +126,7 @@ test("the requests and responses of every operation match the document", async (
   await fetchHostRequests();
   await readTraffic();
   await readQuarantine(machine);
+  await applySet(machine);
   await removeObjects();
   const all = ROUTES.map(({ method, path }) => `${method} ${path}`);
   expect(all.filter((route) => !succeeded.has(route))).toEqual([]);
@@ -348,6 +349,23 @@ async function readQuarantine(machine: object): Promise<void> {
   expect((await call("GET /v1/stalls")).stalls).not.toEqual([]);
   await call("GET /v1/fleet");
   await call(`POST /v1/quarantine/{${(await entries())[0].id}}/release`);
+}
+
+async function applySet(machine: object): Promise<void> {
+  await call("POST /v1/lookups", {
+    apps: ["shop"],
+    hostnames: ["shop.test"],
+    machines: ["shop-2"],
+  });
+  await call("PUT /v1/dry-run/apps/{trial}?strict=true", {});
+  await call("PUT /v1/dry-run/hostnames/{trial.test}?hostnames=1", { app: "trial" });
+  await call("PUT /v1/dry-run/machines/{trial-1}", machine);
+  await call("DELETE /v1/dry-run/machines/{shop-2}");
+  const objects = [{ kind: "apps", id: "shop", digests: ["x".repeat(22)] }];
+  for (const prefix of ["/v1/dry-run", "/v1"]) await call(`PATCH ${prefix}/sets/{ci}`, { objects });
+  await call("GET /v1/sets/{ci}");
+  for (const prefix of ["/v1/dry-run", "/v1"])
+    await call(`DELETE ${prefix}/sets/{ci}/{apps}/{shop}`);
 }
 
 async function removeObjects(): Promise<void> {

@@ -37,6 +37,8 @@ export const EXIT = {
   demoFailed: 14,
   /** `check-ingresses --strict` found an Ingress that would fail, or `explain --strict` a failing step. */
   checkFailed: 15,
+  /** `apply --dry-run --exit-code` found something to change. */
+  changesPending: 16,
 } as const;
 
 /** Name of an exit code. */

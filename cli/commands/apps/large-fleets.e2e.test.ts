@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { listObjects } from "../client/objects-client.ts";
-import { apply } from "./apply.ts";
+import { apply } from "./apply/apply.ts";
 import { list as listHostnames } from "./hostnames.ts";
 
 let api: ApiFixture;

@@ -25,12 +25,14 @@ export interface ObjectFiles {
   readonly warnings: readonly string[];
   /** True if no file has more than whitespace and comments. */
   readonly isBlank: boolean;
+  /** Describes the files that may be missing their objects, because they are blank or have another extension. */
+  readonly unread: readonly string[];
 }
 
 /** `patina check PATH...`. Throws `USAGE` with the errors of all files. */
 export function checkFiles(paths: readonly string[]): void {
   // No config allows a variable here, so the check reads none.
-  const objects = requireObjects(paths, { allowed: null, values: {}, isOffline: true });
+  const { objects } = requireObjects(paths, { allowed: null, values: {}, isOffline: true });
   remark(unusedProtections(objects));
   const counts = DECLARED_KINDS.map((kind) => {
     const { length } = objects.filter(({ declaration }) => declaration.kind === kind);
@@ -39,15 +41,13 @@ export function checkFiles(paths: readonly string[]): void {
   print(`The files are valid: ${counts.join(", ")}`);
 }
 
-/** Prints the files' warnings, and returns their objects. Throws `USAGE` with the errors of all files. */
-export function requireObjects(
-  paths: readonly string[],
-  environment?: Environment,
-): readonly Found[] {
-  const { objects, errors, warnings, isBlank } = loadFiles(paths, undefined, environment);
+/** Prints the files' warnings, and returns their content. Throws `USAGE` with the errors of all files. */
+export function requireObjects(paths: readonly string[], environment?: Environment): ObjectFiles {
+  const files = loadFiles(paths, undefined, environment);
+  const { errors, warnings, isBlank } = files;
   remark(warnings);
   if (errors.length > 0) throw usageError(errors.join("\n"));
-  if (!isBlank) return objects;
+  if (!isBlank) return files;
   throw usageError(`${paths.join(", ")} has no apps, hostnames or machines in TOML, YAML or JSON`);
 }
 
@@ -62,9 +62,12 @@ export function loadFiles(
   const found = new Map<string, Found>();
   const backendsBySite = new Map<string | undefined, { file: string; ids: string }>();
   let isBlank = true;
-  for (const file of paths.flatMap((path) => filesAt(path, errors, warnings))) {
+  const files = paths.flatMap((path) => filesAt(path, errors, warnings));
+  const unread = [...warnings];
+  for (const file of files) {
     const loaded = loadDocumentFile(file, node, environment);
     isBlank &&= loaded.isBlank;
+    if (loaded.isBlank) unread.push(`${file} is empty`);
     for (const error of loaded.errors) errors.push(error);
     for (const warning of loaded.warnings) warnings.push(warning);
     const valid = loaded.errors.length === 0 ? loaded.objects : [];
@@ -85,7 +88,7 @@ export function loadFiles(
       const key = `${NOUNS[kind]} ${document.id}`;
       const other = found.get(key);
       if (other === undefined) found.set(key, { ...object, file });
-      else if (other.declaration.digest !== digest) {
+      else if (other.declaration.digest !== digest || other.node !== object.node) {
         const label =
           object.site !== undefined && kind !== "hostnames" ? `site ${object.site}` : key;
         errors.push(`${file}: ${label} is defined differently in ${other.file}`);
@@ -96,7 +99,7 @@ export function loadFiles(
   const objects = DECLARED_KINDS.flatMap((kind) =>
     all.filter((one) => one.declaration.kind === kind),
   );
-  return { objects, errors: [...new Set(errors)], warnings, isBlank };
+  return { objects, errors: [...new Set(errors)], warnings, isBlank, unread };
 }
 
 /**

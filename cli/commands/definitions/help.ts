@@ -81,7 +81,11 @@ const EXAMPLES: Readonly<Record<string, readonly string[]>> = {
   completion: ["patina completion bash"],
   upgrade: ["patina upgrade --config edge.toml"],
   deploy: ["patina deploy shop --to 3001 --check /up", "patina deploy shop --timeout 5m"],
-  apply: ["patina apply apps/ --dry-run", "patina apply shop.toml --config worker.toml"],
+  apply: [
+    "patina apply apps/ --dry-run",
+    "patina apply shop.toml --config worker.toml",
+    "patina apply sites/ --name production --prune",
+  ],
   publish: [
     "patina publish machines.json --config worker.toml",
     "patina publish - --api-addr 127.0.0.1:8081 < machines.json",

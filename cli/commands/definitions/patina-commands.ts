@@ -32,8 +32,12 @@ export function addPatinaCommands(patina: Command): void {
     .command("apply")
     .description("validate and publish the sites and other objects in files")
     .argument("<path>", "a TOML, YAML or JSON file, or a directory of such files")
-    .option("--node <node>", "with a cluster token, the host of the machines")
-    .option("--dry-run", "show what would change, without writing anything")
+    .option("--node <node>", "with a cluster token, the host of the machines that name none")
+    .option("--name <name>", "record on the cluster which objects these files have applied")
+    .option("--prune", "with --name, delete the recorded objects that the files no longer declare")
+    .option("--dry-run", "check every write and show what would change, without writing anything")
+    .option("--exit-code", "with --dry-run, exit with 16 if anything would change")
+    .option("--json", "print the changes as JSON")
     .option("--timeout <duration>", "how long to wait for a site's new backend, up to 10m", "60s")
     .option(
       "--drain-timeout <duration>",
@@ -41,7 +45,7 @@ export function addPatinaCommands(patina: Command): void {
     )
     .option("--token <token>", "bearer token for the replica's API")
     .action(async (path: string, options: { dryRun?: boolean }, command: Command) => {
-      const { apply } = await import("../apps/apply.ts");
+      const { apply } = await import("../apps/apply/apply.ts");
       const { apiTargetWithNode, siteDefaultsTarget } = await import("../client/targets.ts");
       const globals: Parameters<typeof apiTargetWithNode>[0] = command.optsWithGlobals();
       const readSiteDefaults = () => siteDefaultsTarget(globals);

@@ -2,7 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import type { ObjectBackend } from "../apps/objects/object-backend.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
-import type { AppGrant } from "../token-info.ts";
+import type { AppGrant, TokenInfo } from "../token-info.ts";
 import { timeoutText } from "./core/handover-machine.ts";
 import { EdgeWatch } from "./edge-watch.ts";
 import type { HandoverReader } from "./handover-route.ts";
@@ -27,7 +27,7 @@ export interface Deploy extends DeployHost {
   readonly drainMs: number;
   /** The backend with the permissions of the request's token. */
   readonly backend: ObjectBackend;
-  readonly grant: AppGrant | null;
+  readonly grant: (AppGrant & TokenInfo) | null;
   /** Aborts when the client disconnects or the replica stops. */
   readonly interruption: AbortSignal;
   readonly send: (event: DeployEvent) => void;

@@ -26,15 +26,11 @@ export const DeployRequest = z
       .array(z.looseObject({ id: z.string() }))
       .max(PUBLISH_MAX)
       .optional()
-      .describe(
-        "New machines, each of which receives traffic once it is healthy. Needs the admin token.",
-      ),
+      .describe("New machines, each of which receives traffic once it is healthy."),
     replace: z
       .array(z.string())
       .optional()
-      .describe(
-        "The machines that those in `publish` and `wait_for` replace. Needs the admin token.",
-      ),
+      .describe("The machines that those in `publish` and `wait_for` replace."),
     probe: z
       .strictObject({ upstream_host: z.unknown().optional(), upstream_tls: z.unknown().optional() })
       .optional()

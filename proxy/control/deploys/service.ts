@@ -13,6 +13,7 @@ import type { ControlService, ServiceRequest } from "../service.ts";
 import { HANDOVER_SERVICE } from "./handover-route.ts";
 import { upstreamIn } from "../apps/checks/app-upstreams.ts";
 import { CHECKS_SERVICE } from "../apps/checks/service.ts";
+import { settingsOf } from "../apps/objects/documents/service-use.ts";
 import { parse } from "../apps/objects/documents/validation.ts";
 import { backendFor, type Objects, OBJECTS_SERVICE } from "../apps/objects/service.ts";
 import type { Deploy, DeployHost } from "./deploy.ts";
@@ -137,11 +138,9 @@ async function handle(request: ServiceRequest, state: Deploys): Promise<void> {
 
 async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Promise<DeployResult> {
   const { to, wait_for: kept, publish, replace } = request;
-  if (deploy.grant !== null && (publish ?? replace))
-    throw scopeError('an app token cannot use "publish" or "replace"; deploy with "to"');
   if ((to ?? kept ?? publish ?? replace) === undefined)
     return await (await import("./source-deploy.ts")).awaitSourceChange(deploy);
-  if (request.probe) return await probe(deploy, request);
+  if (request.probe) return await probe(state, deploy, request);
   using _lock = (to ?? publish ?? replace) ? await lockApp(state, deploy) : null;
   const { planDeploy, planReplacement } = await import("./deploy-plan.ts");
   const plan = await (to
@@ -158,15 +157,28 @@ async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Prom
   return result;
 }
 
-async function probe(deploy: Deploy, request: DeployRequest): Promise<DeployResult> {
-  const { backend, publisher } = deploy;
+async function probe(
+  { objects }: Deploys,
+  deploy: Deploy,
+  request: DeployRequest,
+): Promise<DeployResult> {
+  const { app, backend, publisher, grant } = deploy;
   const machines = (await import("./deploy-plan.ts")).readMachines(deploy, request.publish ?? []);
   const previous: Machine[] = [];
   for (const id of request.replace ?? []) {
     const stored = await backend.get("machines", id);
     if (stored?.nodeId === publisher.nodeId) previous.push(stored);
   }
-  const upstream = upstreamIn({ ...publisher.appDefaults, ...request.probe });
+  let settings: object | undefined = request.probe;
+  if (grant !== null) {
+    // An app token may probe only what it could publish, and cannot choose the reserved settings of the probes.
+    const earlier = { hostnames: 0, machines: -previous.length, services: 0, checks: 0 };
+    const rehearsal = backendFor(grant, objects, { earlier });
+    for (const machine of machines) await rehearsal.put("machines", machine);
+    const stored = await backend.get("apps", app);
+    settings = stored === null ? {} : settingsOf(stored);
+  }
+  const upstream = upstreamIn({ ...publisher.appDefaults, ...settings });
   await (await import("./trial-probes.ts")).awaitHealthy(deploy, { machines, previous, upstream });
   return { machines: [], removed: [] };
 }

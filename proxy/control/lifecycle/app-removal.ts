@@ -13,6 +13,7 @@ import { deletionRowId, endOfDeletion, newDeletionId } from "#model/rows/app-del
 import { approvalKeyOf, approvalRowId } from "#model/rows/approvals.ts";
 import { parseGrant } from "#model/rows/grants.ts";
 import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
+import { rangeOfScope } from "#model/rows/set-records.ts";
 import { decodeSiteRecord, parseSiteRecordId, siteRecordId } from "#model/rows/site-records.ts";
 import { isClusterToken } from "#replica/api/server/api-request.ts";
 import { VERSION_HEADER } from "#replica/api/routes/wait-route.ts";
@@ -217,7 +218,11 @@ async function suspendAndRevoke(removal: Removal, deletionId: string): Promise<s
 }
 
 function recordDeletion(app: string, id: string): Statement[] {
-  return [{ sql: RECORD_DELETION, params: [deletionRowId(app, id), BigInt(Date.now())] }];
+  return [
+    { sql: RECORD_DELETION, params: [deletionRowId(app, id), BigInt(Date.now())] },
+    // The next app with this ID must not be able to read the sets of this one's tokens.
+    { sql: "DELETE FROM patina_apps WHERE id > ? AND id < ?", params: rangeOfScope(app) },
+  ];
 }
 
 function recordWrite({ request: { token }, tokens }: Removal, version: number | null): void {

@@ -292,6 +292,7 @@ export class ChangeRecorder {
       case "guard":
       case "approval":
       case "deletion":
+      case "set":
       case "site":
       case "other":
         return null;

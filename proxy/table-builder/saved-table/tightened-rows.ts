@@ -115,6 +115,7 @@ export class TightenedRows {
       case "grant":
       case "approval":
       case "deletion":
+      case "set":
       case "site":
       case "other":
         return false;

@@ -8,6 +8,7 @@ import { APPROVAL_PREFIX } from "./approvals.ts";
 import { BLOCK_LIST_ROWS } from "./block-list.ts";
 import { grantKeyOf, type GrantKey } from "./grants.ts";
 import { idToGuard, type Guard } from "./route-guards.ts";
+import { SET_PREFIX } from "./set-records.ts";
 import { SITE_PREFIX } from "./site-records.ts";
 import { isSuspension } from "./suspensions.ts";
 
@@ -16,7 +17,7 @@ type AppRow =
   | { readonly kind: "blockList" }
   | { readonly kind: "guard" | "suspension"; readonly guard: Guard }
   | { readonly kind: "grant"; readonly key: GrantKey }
-  | { readonly kind: "site" | "approval" | "deletion" }
+  | { readonly kind: "site" | "approval" | "deletion" | "set" }
   /** A hidden row of a later version, or one that only a routing table has. */
   | { readonly kind: "other" };
 
@@ -26,6 +27,7 @@ export function parseAppRowId(id: string): AppRow {
   if (!appId.startsWith("@")) return { kind: "longSettings", appId };
   if (id.startsWith(SITE_PREFIX)) return { kind: "site" };
   if (id.startsWith(DELETION_PREFIX)) return { kind: "deletion" };
+  if (id.startsWith(SET_PREFIX)) return { kind: "set" };
   if (id.startsWith(APPROVAL_PREFIX)) return { kind: "approval" };
   const guard = idToGuard(id);
   if (guard !== null) return { kind: isSuspension(guard) ? "suspension" : "guard", guard };

@@ -85,6 +85,7 @@ function subjectOf(table: string, id: string): string {
     case "grant":
       return "@grant";
     case "deletion":
+    case "set":
     case "site":
     case "other":
       return "@other";

@@ -73,6 +73,7 @@ function parentTablesOf(row: SavedRow): string[] {
     case "grant":
     case "approval":
     case "deletion":
+    case "set":
     case "site":
     case "other":
       return ["apps"];

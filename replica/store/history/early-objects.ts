@@ -252,6 +252,7 @@ function objectsOf({ table, pk }: RowName): (readonly [EarlyObjectWrite["kind"],
     case "grant":
     case "approval":
     case "deletion":
+    case "set":
     case "site":
     case "other":
       return [];

@@ -193,7 +193,10 @@ export class StoreClient implements ChangeStore {
     conditions?: WriteConditions,
   ): Promise<{ commit: LocalCommit | null; defaultService: string | null }> {
     if (this.#batching !== null && this.#calls.isBatching) this.#loadShapes(this.#batching.log);
-    const mayWait = this.#shapes.willWrite(machine) && conditions?.takeOverFrom === undefined;
+    const mayWait =
+      !conditions?.dryRun &&
+      this.#shapes.willWrite(machine) &&
+      conditions?.takeOverFrom === undefined;
     try {
       const { commit, defaultService } = await this.#calls.write(
         "putMachine",

@@ -5,7 +5,7 @@ import { storeError } from "../errors.ts";
 import { reservedName } from "../schema/own-tables.ts";
 import type { Route } from "./guard-rows.ts";
 import { routesToOtherApp } from "./hostname-owners.ts";
-import type { CustomerCondition, WriteConditions } from "./write-conditions.ts";
+import type { CustomerCondition, DryRun, WriteConditions } from "./write-conditions.ts";
 
 type Prepare = (sql: string) => Database.Statement;
 
@@ -18,6 +18,7 @@ export function assertCustomerMayCreate(
   prepare: Prepare,
   { kind, id, appId }: Route,
   { countMax, hasDefaultPrefix = false }: NonNullable<WriteConditions["ofCustomer"]>,
+  dryRun?: DryRun,
 ): void {
   if (kind === "hostnames" && routesToOtherApp(prepare, id, appId))
     throw customerError("hostname", `${id} routes to another app`);
@@ -28,7 +29,8 @@ export function assertCustomerMayCreate(
       `IDs that start with ${taken} belong to another app; choose another ID`,
     );
   const count = prepare(`SELECT count(*) FROM ${reservedName(kind)} WHERE app_id = ?`);
-  if (countMax !== null && Number(count.pluck().get(appId)) >= countMax)
+  const earlier = dryRun?.earlier[kind] ?? 0;
+  if (countMax !== null && Number(count.pluck().get(appId)) + earlier >= countMax)
     throw customerError(
       "count",
       `the app ${appId} has reached the token's quota of ${countMax} ${kind}; remove one first`,

@@ -202,6 +202,15 @@ export class LocalWriter {
     });
   }
 
+  /** Like `write`, but always rolls back. */
+  rehearse(work: (updates: RowUpdate[]) => void): void {
+    this.#assertOwnName();
+    this.#write(0n, () => {
+      work([]);
+      return { changes: [], lastSeq: 0 };
+    });
+  }
+
   /** Like `write`, for `work` that moves existing clocks to the local `db_version` that it receives. */
   rewrite(ts: bigint, work: (local: number) => void): LocalCommit | null {
     this.#assertOwnName();

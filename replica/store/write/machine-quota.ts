@@ -3,6 +3,7 @@
  * in one step while other apps' changes wait, and 100 services on each of 5,000 machines would take too long.
  */
 import type Database from "better-sqlite3";
+import type { DryRun } from "./write-conditions.ts";
 
 /**
  * Returns why a machine does not fit, or null if it does. A machine that does not grow always fits, so an
@@ -12,6 +13,7 @@ export function machinePartsProblem(
   prepare: (sql: string) => Database.Statement,
   machine: Record<"id" | "appId", string> & Record<"services" | "checks", readonly unknown[]>,
   machinesMax: number,
+  dryRun?: DryRun,
 ): string | null {
   const { id, appId } = machine;
   for (const { part, filter, perMachine } of PARTS) {
@@ -22,7 +24,8 @@ export function machinePartsProblem(
     const added = machine[part].length - count("= ?", id);
     if (added <= 0) continue;
     const max = perMachine * Math.max(machinesMax, MACHINES_MIN);
-    if (count("IN (SELECT id FROM patina_machines WHERE app_id = ?)", appId) + added > max)
+    const stored = count("IN (SELECT id FROM patina_machines WHERE app_id = ?)", appId);
+    if (stored + (dryRun?.earlier[part] ?? 0) + added > max)
       return `the app ${appId} would exceed the token's quota of ${max} ${part} on all machines together; remove some first`;
   }
   return null;

@@ -29,12 +29,14 @@ export class ObjectWrites {
   ): LocalCommit | null {
     const { objects } = this.#context.parts();
     const early = wholeWriteOf(kind, document.id, conditions);
-    const { commit } = this.#write(ts, early, (updates) => {
+    const work = (updates: RowUpdate[]): boolean => {
       const writer = { ...this.#writer(conditions), updates };
       objects.put(kind, document, writer);
       if (kind === "nodes") this.#registerActors(writer);
       return true;
-    });
+    };
+    if (conditions?.dryRun) return this.#rehearse(work).commit;
+    const { commit } = this.#write(ts, early, work);
     // A transaction that changes no replicated row is rolled back, so the local check definitions
     // must be written separately.
     if (commit === null && "checks" in document) objects.putDefinitions(document);
@@ -55,16 +57,13 @@ export class ObjectWrites {
   }
 
   delete(kind: ObjectKind, id: string, ts: bigint, conditions?: WriteConditions): WriteResult {
-    return this.#write(
-      ts,
-      wholeWriteOf(kind, id, conditions),
-      () => {
-        const existed = this.#context.parts().objects.delete(kind, id, this.#writer(conditions));
-        if (existed && kind === "nodes") new HostRecords(this.#context).deleteRecords(id);
-        return existed;
-      },
-      { mayArrive: true },
-    );
+    const work = (): boolean => {
+      const existed = this.#context.parts().objects.delete(kind, id, this.#writer(conditions));
+      if (existed && kind === "nodes") new HostRecords(this.#context).deleteRecords(id);
+      return existed;
+    };
+    if (conditions?.dryRun) return this.#rehearse(work);
+    return this.#write(ts, wholeWriteOf(kind, id, conditions), work, { mayArrive: true });
   }
 
   act(action: ObjectAction, ts: bigint, conditions?: WriteConditions): WriteResult {
@@ -101,6 +100,12 @@ export class ObjectWrites {
     });
     if (commit === null) record();
     return { commit, existed };
+  }
+
+  #rehearse(work: (updates: RowUpdate[]) => boolean): WriteResult {
+    let existed = false;
+    this.#context.parts().writer.rehearse((updates) => void (existed = work(updates)));
+    return { commit: null, existed };
   }
 
   /** Rows keep their writer when an old copy takes a new actor ID, so the owner rule must know both. */

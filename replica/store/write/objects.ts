@@ -34,7 +34,7 @@ import type { AccessReader } from "../access/access-reader.ts";
 import { AccessSweep } from "../access/access-sweep.ts";
 import { AccessWrites } from "../access/access-writes.ts";
 import { Cordons } from "./cordons.ts";
-import { recordDeletion, resendDeletion } from "./deletion-records.ts";
+import { leaveSets, recordDeletion, resendDeletion } from "./deletion-records.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
   appIdOf,
@@ -330,6 +330,8 @@ export class ObjectStore {
       this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
     if (kind === "hostnames") this.#putTls(id, null, writer);
     this.#rows.delete(kind, [id]);
+    if (kind !== "nodes")
+      leaveSets(this.#rows, { kind, id }, kind === "apps" ? id : appIdOf(present));
     if (longId !== "") this.#rows.delete("apps", [longId]);
     if (history !== null) this.access.appDeleted(id, history, writer);
     if (kind === "machines") {
@@ -423,17 +425,22 @@ export class ObjectStore {
     this.guards.routeWritten(route, row.writer, { isNew: appId !== route.appId });
   }
 
-  #assertPartsFit(machine: MachineDocument, { ofCustomer }: WriteConditions): void {
+  #assertPartsFit(machine: MachineDocument, { ofCustomer, dryRun }: WriteConditions): void {
     const machinesMax = ofCustomer?.countMax ?? null;
     if (machinesMax === null) return;
-    const problem = machinePartsProblem((sql) => this.#rows.prepare(sql), machine, machinesMax);
+    const problem = machinePartsProblem(
+      (sql) => this.#rows.prepare(sql),
+      machine,
+      machinesMax,
+      dryRun,
+    );
     if (problem !== null) throw customerError("count", problem);
   }
 
-  #assertMayCreate(route: Route, { ofCustomer }: WriteConditions): void {
+  #assertMayCreate(route: Route, { ofCustomer, dryRun }: WriteConditions): void {
     if (ofCustomer === undefined) return;
     this.#assertNotDeleted(route.appId);
-    assertCustomerMayCreate((sql) => this.#rows.prepare(sql), route, ofCustomer);
+    assertCustomerMayCreate((sql) => this.#rows.prepare(sql), route, ofCustomer, dryRun);
   }
 
   /** Keeps a customer from publishing a deleted app again, which would then lack its access rules. */

@@ -29,7 +29,17 @@ export interface WriteConditions {
    * machine's ID must not start with the default prefix of an app that has a longer name.
    */
   readonly ofCustomer?: { readonly countMax: number | null; readonly hasDefaultPrefix?: boolean };
+  /** Makes the store roll back a put or a deletion after it has run, so that only its error remains. */
+  readonly dryRun?: DryRun;
 }
+
+export interface DryRun {
+  /** The net number of rows that the earlier writes of the same run would add to the object's app. */
+  readonly earlier: Readonly<Record<(typeof COUNTED_PARTS)[number], number>>;
+}
+
+/** The parts of an app that a quota counts. */
+export const COUNTED_PARTS = ["hostnames", "machines", "services", "checks"] as const;
 
 /** Limits what a write does to an app's access settings. */
 export interface AccessCondition {

@@ -53,6 +53,8 @@ interface PutConditions extends WriteConditions {
 export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> {
   /** Defines the settings that apps can have. */
   readonly settings: SettingsSchema;
+  /** True if the store rolls back every write of this backend. */
+  readonly isDryRun?: boolean;
   put<Kind extends ObjectKind>(
     kind: Kind,
     document: DocumentByKind[Kind],
@@ -134,7 +136,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
         const written = await store.putMachine(document as MachineDocument, stamp(), conditions);
         const version = reportCommit(written.commit);
         // Check definitions can change without creating a version.
-        options.onMachine?.(document as MachineDocument);
+        if (!conditions?.dryRun) options.onMachine?.(document as MachineDocument);
         return { version, existed: true, defaultService: written.defaultService };
       }
       const checked =
@@ -142,10 +144,9 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
           ? await checkAppPut(options, document, conditions)
           : { document, conditions };
       const putting = store.putObject(kind, checked.document, stamp(), checked.conditions);
-      const version = reportCommit(
-        await (kind === "hostnames" ? putting.catch(reportPortConflict) : putting),
-      );
-      if (kind === "hostnames" && isPortClaim(document.id) && "appId" in document)
+      const isRoute = kind === "hostnames" && !conditions?.dryRun;
+      const version = reportCommit(await (isRoute ? putting.catch(reportPortConflict) : putting));
+      if (isRoute && isPortClaim(document.id) && "appId" in document)
         ports?.claimed(document.appId);
       return { version, existed: true };
     },
@@ -164,6 +165,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
       const { commit, existed } = await store.deleteObject(kind, id, stamp(), conditions);
       const version = reportCommit(commit);
+      if (conditions?.dryRun) return { version, existed };
       if (kind === "hostnames") ports?.released(id);
       if (kind === "machines") options.onMachine?.({ id, services: [], checks: [] });
       return { version, existed };

@@ -237,7 +237,7 @@ async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promis
 }
 
 /** Returns the objects as JSON, separated by commas. */
-async function printAll(
+export async function printAll(
   { backend, listClosed }: ObjectRequest,
   kind: ObjectKind,
   found: readonly StoredObject[],
@@ -270,7 +270,10 @@ async function printJson(
 }
 
 /** Runs one step of a read. An app token may have to wait first. */
-function paceRead<Value>({ token }: ObjectRequest, read: () => Promise<Value>): Promise<Value> {
+export function paceRead<Value>(
+  { token }: Pick<ObjectRequest, "token">,
+  read: () => Promise<Value>,
+): Promise<Value> {
   return token?.scope === "app" ? READ_PACER.run(token.app, read) : read();
 }
 

@@ -181,10 +181,13 @@ export class Publisher {
     const { backend } = this.#options;
     return {
       ...backend,
-      put: (kind, document, ...rest) =>
-        this.#put(kind, document, null, (ready) => backend.put(kind, ready, ...rest)).finally(() =>
+      put: async (kind, document, conditions) => {
+        const write = (ready: typeof document) => backend.put(kind, ready, conditions);
+        if (conditions?.dryRun) return await write((await this.#prepare(document, null)).ready);
+        return await this.#put(kind, document, null, write).finally(() =>
           this.#noteEdit(kind, document.id),
-        ),
+        );
+      },
       patchApp: (id, ...rest) => {
         this.inherited.delete("apps", id);
         return backend.patchApp(id, ...rest).finally(() => this.#noteEdit("apps", id));
@@ -196,11 +199,12 @@ export class Publisher {
         if (action.kind === "cordon" && !action.isCordoned) await this.cordons.clear(action.id);
         return result;
       },
-      remove: async (kind, id, ...rest) => {
+      remove: async (kind, id, conditions) => {
+        if (conditions?.dryRun) return await backend.remove(kind, id, conditions);
         this.inherited.delete(kind, id);
         const isDeclared = kind === "machines" && this.records.get(kind, id)?.claim;
         const machine = isDeclared ? await backend.get("machines", id) : null;
-        const result = await backend.remove(kind, id, ...rest);
+        const result = await backend.remove(kind, id, conditions);
         if (machine !== null && !this.removedMachines.has(id))
           this.noteRemoval(this.addresses.withNames("machines", machine));
         if (kind === "machines") this.excusedServices.delete(id);
@@ -222,15 +226,8 @@ export class Publisher {
       this.#edited.add(objectKey(kind, id));
   }
 
-  async #put<Written extends Document>(
-    kind: ObjectKind,
-    document: Written,
-    claim: Claim | null,
-    write: (ready: Written) => Promise<ObjectWriteResult>,
-  ): Promise<ObjectWriteResult> {
-    const { id } = document;
-    this.inherited.delete(kind, id);
-    if (kind === "machines") this.removedMachines.delete(id);
+  /** Checks a document's addresses and resolves its names. It stores nothing, so a dry run can call it. */
+  async #prepare<Written extends Document>(document: Written, claim: Claim | null) {
     const hasNames = namesIn(document).length > 0;
     // A document that was read from the database can have values that another member wrote.
     const isDeclared = !("nodeId" in document);
@@ -241,7 +238,19 @@ export class Publisher {
       throw storeError("STORE_OBJECT", text);
     }
     const names = hasNames ? await this.addresses.resolve(document as MachineDocument) : [];
-    const { ready, records } = this.addresses.prepare(document, names, isDeclared);
+    return { names, ...this.addresses.prepare(document, names, isDeclared) };
+  }
+
+  async #put<Written extends Document>(
+    kind: ObjectKind,
+    document: Written,
+    claim: Claim | null,
+    write: (ready: Written) => Promise<ObjectWriteResult>,
+  ): Promise<ObjectWriteResult> {
+    const { id } = document;
+    this.inherited.delete(kind, id);
+    if (kind === "machines") this.removedMachines.delete(id);
+    const { ready, names, records } = await this.#prepare(document, claim);
     if (isBlankOrigin({ kind, id, claim, names, ...records }) && !this.records.get(kind, id))
       return write(ready);
     const before = this.records.get(kind, id) ?? { kind, id, claim: null, names: [] };

@@ -53,8 +53,10 @@ export function awaitMember(backend: ObjectBackend, uplink: MachineUplink): Obje
   };
   return {
     ...backend,
-    async put(kind, document, ...rest) {
-      const written = await confirmed(document.id, await backend.put(kind, document, ...rest));
+    async put(kind, document, conditions) {
+      const stored = await backend.put(kind, document, conditions);
+      if (conditions?.dryRun) return { ...stored, warnings: [GRANT_UNCHECKED] };
+      const written = await confirmed(document.id, stored);
       const problem = written.warnings === undefined ? uplink.rejectionOf(document.id) : undefined;
       if (problem === undefined) {
         const { region } = document as MachineDocument;
@@ -66,9 +68,9 @@ export function awaitMember(backend: ObjectBackend, uplink: MachineUplink): Obje
       const text = `${problem}; the machine ${document.id} stays stored on this host, and is published once it is allowed`;
       throw new PatinaError("UPLINK_REJECTED", text);
     },
-    async remove(kind, id, ...rest) {
-      const written = await backend.remove(kind, id, ...rest);
-      return kind === "machines" ? await confirmed(id, written) : written;
+    async remove(kind, id, conditions) {
+      const written = await backend.remove(kind, id, conditions);
+      return kind === "machines" && !conditions?.dryRun ? await confirmed(id, written) : written;
     },
     async act(action, ...rest) {
       const written = await backend.act(action, ...rest);
@@ -76,3 +78,6 @@ export function awaitMember(backend: ObjectBackend, uplink: MachineUplink): Obje
     },
   };
 }
+
+const GRANT_UNCHECKED =
+  "services: a member checks this host's grant only when the machine is published";

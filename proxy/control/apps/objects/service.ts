@@ -2,6 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import type { DryRun } from "#replica/store/write/write-conditions.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
@@ -24,6 +25,7 @@ import { ABSENT_HOSTS_ROLE, MACHINE_UPLINK_ROLE } from "./host-roles.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
 import { listClosed } from "./closed-objects.ts";
+import { asDryRun } from "./dry-run-backend.ts";
 import { EdgeReports } from "./drain/edge-reports.ts";
 import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
 import { GuardSweeper } from "./guard-sweeper.ts";
@@ -198,21 +200,34 @@ function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
     ...forwardingOf(route),
-    handle: (request, objects) =>
-      route.handle({
-        ...request,
-        backend: backendFor(request.token, objects),
-        listClosed: objects.listClosed,
-        hasDefaultAuth: () => objects.publisher.hasDefaultAuth(),
-      }),
+    handle: (request, objects) => route.handle(objectRequestOf(request, objects)),
+  };
+}
+
+export function objectRequestOf(
+  request: ServiceRequest,
+  objects: Objects,
+  dryRun?: DryRun,
+): ObjectRequest {
+  return {
+    ...request,
+    backend: backendFor(request.token, objects, dryRun),
+    listClosed: objects.listClosed,
+    hasDefaultAuth: () => objects.publisher.hasDefaultAuth(),
   };
 }
 
 /** Returns the object backend for a request, which for an app token contains only that app. */
-export function backendFor(token: ServiceRequest["token"], objects: Objects): ObjectBackend {
+export function backendFor(
+  token: ServiceRequest["token"],
+  objects: Objects,
+  dryRun?: DryRun,
+): ObjectBackend {
   const { publisher, regions, addresses, reservedDomains, findTokens } = objects;
   const state = findTokens();
-  const backend = recordingWrites(objects.backend, token, state?.history);
+  const backend = dryRun
+    ? asDryRun(objects.backend, dryRun)
+    : recordingWrites(objects.backend, token, state?.history);
   if (token?.scope !== "app")
     return withRevocation(withSuccession(asAdmin(backend), publisher.expiredHosts), state);
   const reserved = { domains: reservedDomains, listTokens: () => listAppTokens(state) };

@@ -46,12 +46,15 @@ export function confineToApp(
 ): ObjectBackend {
   const scope = new AppScope(backend, grant, regions, reserved);
   // Removals and cordons are not counted, so that a quota never keeps a machine in service.
-  const count = (): void => countWrite(grant, performance.now());
+  const count = (): void => {
+    if (backend.isDryRun !== true) countWrite(grant, performance.now());
+  };
   // Every operation that is not listed below is denied.
   const denied = Object.fromEntries(Object.keys(backend).map((name) => [name, deny]));
   return {
     ...(denied as unknown as ObjectBackend),
     actorId: backend.actorId,
+    isDryRun: backend.isDryRun ?? false,
     settings: backend.settings,
     versions: backend.versions,
     get: (kind, id) => scope.get(kind, id),
@@ -67,7 +70,10 @@ export function confineToApp(
       const warning = `state: the machine is ${DETACHED} until a container with the label patina.owner=${grant.app} has its address`;
       return { ...written, warnings: [...(written.warnings ?? []), warning] };
     },
-    remove: async (kind, id) => await backend.remove(kind, id, await scope.authorize(kind, id)),
+    remove: async (kind, id, conditions) => {
+      const { expected } = await scope.authorize(kind, id);
+      return await backend.remove(kind, id, { expected: { ...conditions?.expected, ...expected } });
+    },
     act: async (action) => {
       if (action.kind !== "cordon") return deny();
       if (!action.isCordoned) count();

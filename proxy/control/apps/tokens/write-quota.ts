@@ -18,6 +18,13 @@ export function countWrite(grant: AppGrant, nowMs: number): void {
   throw new PatinaError("TOKEN_RATE", text, { details: { retryAfterSeconds: seconds } });
 }
 
+/** Adds to the cost of a write that `countWrite` has admitted. The token's next writes wait for the debt. */
+export function chargeForSize(grant: AppGrant, characters: number): void {
+  const budget = BUDGETS.get(grant);
+  const extra = Math.floor(characters / CHARACTERS_PER_WRITE);
+  if (budget !== undefined) BUDGETS.set(grant, { ...budget, left: budget.left - extra });
+}
+
 /**
  * Returns a backend that charges a change of the app's settings by their size, because every data-plane
  * thread compiles them again. The charge follows the write, so settings of any size can be written once.
@@ -34,10 +41,7 @@ export function chargeForSettings(backend: ObjectBackend, grant: AppGrant): Obje
     const before = await column();
     const result = await write();
     const after = await column();
-    const budget = BUDGETS.get(grant);
-    const extra =
-      after === before && !isPatch ? 0 : Math.floor(after.length / CHARACTERS_PER_WRITE);
-    if (budget !== undefined) BUDGETS.set(grant, { ...budget, left: budget.left - extra });
+    if (after !== before || isPatch) chargeForSize(grant, after.length);
     return result;
   };
   return {

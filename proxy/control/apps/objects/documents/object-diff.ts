@@ -1,24 +1,53 @@
 /** Compares two objects in the form in which the API returns them. */
 import { isObject } from "#model/settings/setting-values.ts";
+import { redactSetting, redactValue } from "#proxy/filters/redacted-settings.ts";
+import { digestOf } from "../../../sources/document-digest.ts";
 
-/** Returns one line for each field that `wanted` adds (`+`), removes (`-`) or changes (`~`). */
-export function diffObjects(current: unknown, wanted: unknown): string[] {
-  const [before, after] = [flatten(current), flatten(wanted)];
-  return [...new Set([...after.keys(), ...before.keys()])].flatMap((path) => {
-    const [old, next] = [before.get(path), after.get(path)];
-    if (old === next) return [];
-    if (old === undefined) return [`+ ${path}: ${next}`];
-    return next === undefined ? [`- ${path}: ${old}`] : [`~ ${path}: ${old} -> ${next}`];
-  });
+/** A field that differs. A value is absent if the field is, and has its secrets redacted. */
+export interface FieldChange {
+  readonly path: string;
+  readonly before?: unknown;
+  readonly after?: unknown;
+}
+
+/** Returns each field that `wanted` adds, removes or changes. Two secrets that differ look equal in the result. */
+export function diffObjects(current: unknown, wanted: unknown): FieldChange[] {
+  const paths = differingFields(current, wanted);
+  if (paths.length === 0) return [];
+  const [before, after] = [current, wanted].map((object) => flatten(object, redactField));
+  const valueIn = (values: typeof before, path: string): unknown =>
+    values?.has(path) ? JSON.parse(values.get(path) as string) : undefined;
+  return paths.map((path) => ({
+    path,
+    before: valueIn(before, path),
+    after: valueIn(after, path),
+  }));
 }
 
 /** Returns the paths of the fields in which two objects differ. */
 export function differingFields(current: unknown, wanted: unknown): string[] {
-  return diffObjects(current, wanted).map((line) => line.slice(2, line.indexOf(": ")));
+  const [before, after] = [flatten(current), flatten(wanted)];
+  return [...new Set([...after.keys(), ...before.keys()])].filter(
+    (path) => before.get(path) !== after.get(path),
+  );
+}
+
+/**
+ * Returns a digest of the fields that a writer has chosen. It omits a machine's state and the status of its checks,
+ * which autostart and health reports change.
+ */
+export function contentDigestOf(object: unknown): string {
+  const fields = [...flatten(object)].filter(
+    ([path]) => !/^state$|^checks\..*\.status$/.test(path),
+  );
+  return digestOf(fields.toSorted(([one], [other]) => (one < other ? -1 : 1)));
 }
 
 /** Returns the published values as JSON, by path. Services and checks are keyed by name. */
-function flatten(object: unknown): Map<string, string> {
+function flatten(
+  object: unknown,
+  convert = (_field: string, value: unknown): unknown => value,
+): Map<string, string> {
   const values = new Map<string, string>();
   const add = (path: string, value: unknown): void => {
     if (!isObject(value)) values.set(path, JSON.stringify(value));
@@ -26,17 +55,24 @@ function flatten(object: unknown): Map<string, string> {
   };
   for (const [field, value] of Object.entries(isObject(object) ? object : {})) {
     if (REPLICA_FIELDS.has(field) || value === null || value === "") continue;
-    if (!Array.isArray(value)) add(field, value);
+    if (!Array.isArray(value) || !value.every(isObject)) add(field, convert(field, value));
     else {
-      for (const part of value as Record<string, unknown>[]) {
+      for (const part of value) {
         const { name, service, resolved_address: _resolved, via: _via, ...fields } = part;
         // The host maintains the status of a check that it runs.
-        if ("type" in fields) delete fields["status"];
-        add(`${field}.${[service, name].filter(Boolean).join("/")}`, fields);
+        if ("type" in fields) delete (fields as Record<string, unknown>)["status"];
+        add(`${field}.${[service, name].filter(Boolean).join("/")}`, convert(field, fields));
       }
     }
   }
   return values;
+}
+
+function redactField(field: string, value: unknown): unknown {
+  if (field !== "settings" || !isObject(value)) return redactValue(value);
+  return Object.fromEntries(
+    Object.entries(value).map(([name, setting]) => [name, redactSetting(name, setting)]),
+  );
 }
 
 /** The fields that the replica adds to a document. */

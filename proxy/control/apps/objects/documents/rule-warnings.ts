@@ -6,9 +6,6 @@ import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import { isObject, parseObject } from "#model/settings/setting-values.ts";
 import type { ObjectBackend } from "../object-backend.ts";
 
-/** Matches the warnings of this module. */
-export const UNUSED_RULE = /^settings\.\w+: the app does not have the hostname/;
-
 export type RuleBackend = Pick<ObjectBackend, "get" | "list">;
 type HasElsewhere = (app: string, hostname: string) => Promise<boolean>;
 

@@ -1,0 +1,108 @@
+/** Compares the files of `patina apply` with the stored objects, and lists the writes that make them equal. */
+import { isObject } from "#model/settings/setting-values.ts";
+import type { SetObject } from "#model/rows/set-records.ts";
+import {
+  diffObjects,
+  type FieldChange,
+} from "#proxy/control/apps/objects/documents/object-diff.ts";
+import { APP_TOKEN_SETTINGS } from "#proxy/control/apps/tokens/app-limits.ts";
+import { printDeclaration, readDeclaration } from "#proxy/control/sources/declaration.ts";
+import type { FileObject } from "#proxy/control/sources/files/document-file.ts";
+import { type SiteDefaults, withSiteDefaults } from "#proxy/control/sources/sites/site-defaults.ts";
+import { APP_SETTINGS } from "#proxy/filters/settings.ts";
+import { usageError } from "../../../errors.ts";
+import type { ApiOptions } from "../../client/api-client.ts";
+import { comparePrinted, type Handover, planHandovers } from "./applied-sites.ts";
+import { NamedSet } from "./named-set.ts";
+import { type PlacedObject, placeMachines } from "./site-hosts.ts";
+import { type Printed, StoredObjects, targetOf } from "./stored-objects.ts";
+
+/** An object in the files, compared with the stored one. */
+export interface Declared extends PlacedObject, SetObject {
+  /** The object as the API would return it. */
+  readonly wanted: Printed;
+  readonly stored: Printed | null;
+  readonly fields: readonly FieldChange[];
+  readonly needsWrite: boolean;
+  /** For an app, the access rules that the write removes or weakens. */
+  readonly weakens: readonly string[];
+}
+
+export interface Plan {
+  /** The objects in publishing order. */
+  readonly objects: readonly Declared[];
+  readonly handovers: readonly Handover[];
+  /** The objects of the set that the files no longer declare. It is empty without `--prune`. */
+  readonly pruned: readonly SetObject[];
+  readonly set: NamedSet | null;
+  readonly stored: StoredObjects;
+}
+
+export interface PlanOptions {
+  readonly name?: string;
+  readonly prune?: boolean;
+  readonly dryRun?: boolean;
+  /** Called only if the files have a site, because other objects need no config. */
+  readonly readSiteDefaults: () => SiteDefaults;
+}
+
+/** Only reads from the API. */
+export async function planApply(
+  found: readonly FileObject[],
+  api: ApiOptions,
+  { name, prune = false, dryRun = false, readSiteDefaults }: PlanOptions,
+): Promise<Plan> {
+  const stored = await StoredObjects.open(api, { mayLag: !dryRun });
+  const { grant } = stored;
+  const sites = found.filter(({ site }) => site !== undefined);
+  const foreign = grant && sites.find(({ site }) => site !== grant.app);
+  if (grant && foreign)
+    throw usageError(
+      `the site ${foreign.site} needs "app: ${grant.app}", because the token is for that app`,
+    );
+  const placed = await placeMachines(found, api, stored);
+  await stored.load(
+    placed.map(({ declaration }) => targetOf(declaration)),
+    { mayLag: !dryRun },
+  );
+  // The defaults of sites are settings that only an admin token can write.
+  const defaults = sites.length > 0 && !grant ? readSiteDefaults() : null;
+  const objects = placed.map((one) => {
+    const before = stored.get(targetOf(one.declaration));
+    const object = grant ? withReservedSettings(one, before) : one;
+    return compare(defaults ? withSiteDefaults(object, defaults) : object, stored);
+  });
+  const set = name === undefined ? null : await NamedSet.read(api, name, objects);
+  const pruned = prune ? (set?.undeclared ?? []) : [];
+  await stored.load(pruned);
+  const handovers = await planHandovers({ objects, pruned, stored }, api);
+  return { objects, handovers, pruned, set, stored };
+}
+
+function compare(object: PlacedObject, all: StoredObjects): Declared {
+  const { declaration } = object;
+  const target = targetOf(declaration);
+  const stored = all.get(target);
+  const wanted = printDeclaration(declaration, APP_SETTINGS) as Printed;
+  const fields = diffObjects(stored, wanted);
+  const needsWrite = stored === null || fields.length > 0 || all.needsRewrite(declaration);
+  const isEdit = target.kind === "apps" && stored !== null && fields.length > 0;
+  const weakens = isEdit ? comparePrinted(target.id, stored, wanted).weakened : [];
+  return { ...object, ...target, wanted, stored, fields, needsWrite, weakens };
+}
+
+/** Adds the stored settings that an app token can neither set nor remove, so that its files need not repeat them. */
+function withReservedSettings(object: PlacedObject, stored: Printed | null): PlacedObject {
+  const { declaration, body: written } = object;
+  const own = (printDeclaration(declaration, APP_SETTINGS) as Printed).settings ?? {};
+  const reserved = Object.entries(stored?.settings ?? {}).filter(
+    ([name]) => !APP_TOKEN_SETTINGS.has(name) && !(name in own),
+  );
+  if (reserved.length === 0 || !isObject(written)) return object;
+  const body = { ...written, settings: { ...own, ...Object.fromEntries(reserved) } };
+  const read = readDeclaration({ ...targetOf(declaration), body }, APP_SETTINGS);
+  if (read.ok) return { ...object, body, declaration: read.value.declaration };
+  throw usageError(
+    `the app ${declaration.document.id} conflicts with the settings that only an admin token can change: ${read.error.join("; ")}`,
+  );
+}

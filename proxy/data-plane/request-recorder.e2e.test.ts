@@ -7,6 +7,7 @@ import { createLogger } from "#base/logger.ts";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import { ApiTokens } from "../control/apps/tokens/api-tokens.ts";
 import { ApiFixture } from "#replica/api/api-fixture.ts";
+import { defaultPageOf } from "../control/monitoring/requests/request-selection.ts";
 import { RequestStore } from "../control/monitoring/requests/request-store.ts";
 import type { RecentRequests } from "./request-types.ts";
 import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
@@ -179,6 +180,20 @@ test("rejections for many apps displace no server error, in the sample, the stor
   expect(await statusesOf("none")).toEqual([]);
   expect((await patina("--status", "5xx")).stderr).toBe("");
   expect((await patina("--status", "50")).stderr).toContain('status: found "50"; allowed:');
+});
+
+test("a flood of one app's errors, or of 5xx responses that clients cause, hides no other app's error", () => {
+  const { store, finish } = startRecorder();
+  finish("quiet", { status: 502, durationMs: 60_000 });
+  for (let at = 0; at < 200; at++) {
+    const startedAtMs = 100_000 + at * 100;
+    finish("noisy", { status: 502, startedAtMs });
+    finish("", { status: 503, errorCode: "HTTPS_NOT_READY", startedAtMs });
+    finish("quiet", { status: 505, errorCode: "REQUEST_VERSION", startedAtMs });
+    store.list();
+  }
+  const errors = defaultPageOf(store.list()).filter(({ isServerError }) => isServerError);
+  expect(errors.map(({ app }) => app)).toEqual([...Array(49).fill("noisy"), "quiet"]);
 });
 
 /** Starts an edge whose app `a` replays `/replay…` to the app `b`, which has only a dead machine. */

@@ -40,9 +40,7 @@ export class RequestRecorder {
       record.clientHeadLength === 0
         ? ""
         : this.#options.appOf(record.isTcp ? record.route : record.hostRoute);
-    const { status, errorCode } = record;
-    const isRejected = kind === "failed" && status >= 400 && status < 500;
-    const isServerError = status >= 500 || (!isRejected && SERVER_CODE.test(errorCode));
+    const isServerError = hasServerError(record, app);
     const group = `${isServerError ? "error" : kind} ${app}`;
     const window = isServerError ? this.#serverErrors : this.#others;
     if (!window.admit(group, record.startedAtMs + record.durationMs)) return;
@@ -75,6 +73,13 @@ class SampleWindow {
     this.#count += 1;
     return true;
   }
+}
+
+function hasServerError({ status, errorCode }: RequestRecord, app: string): boolean {
+  // Any client can cause these 5xx responses, for example by scanning for hostnames.
+  if (CLIENT_CODE.test(errorCode) && errorCode !== "CLIENT_GONE") return false;
+  if (errorCode === "HTTPS_NOT_READY" && app === "") return false;
+  return status >= 500 || (status < 400 && SERVER_CODE.test(errorCode));
 }
 
 function describeRequest(
@@ -130,6 +135,7 @@ function rounded(ms: number): number {
 
 /** Matches the errors of machines and routing, which have no 5xx status in a TCP connection or a response body. */
 const SERVER_CODE = /^(?:UPSTREAM|ROUTE)_/;
+const CLIENT_CODE = /^(?:CLIENT|REQUEST|FRAMING)_/;
 /** The rest of the ring is reserved for server errors. */
 const OTHERS_RING_SHARE = 0.5;
 const WINDOW_MS = 5_000;

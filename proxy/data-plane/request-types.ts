@@ -65,7 +65,9 @@ export const RecordedRequest = z
     isServerError: z
       .boolean()
       .optional()
-      .describe("True for a 5xx status, and for any other failure of a machine or of routing."),
+      .describe(
+        "True for a 5xx status that the client has not caused, and for any other failure of a machine or of routing.",
+      ),
     time: z.string().describe("When the request arrived, in ISO 8601 UTC."),
     app: z
       .string()
@@ -119,7 +121,9 @@ export const RecentRequests = z.object({
     .describe("A request is slow if its response takes at least this long to begin."),
   requests: z
     .array(RecordedRequest)
-    .describe("Newest first. Without paging, half of the list is reserved for server errors."),
+    .describe(
+      "Newest first. Without paging, server errors get half of the list, and apps get equal shares.",
+    ),
   total: z.int().describe("Number of kept requests that match the filters, on all pages."),
   missing_edges: missingEdges,
 });

@@ -18,8 +18,8 @@ export function readFilter(query: URLSearchParams): (request: RecordedRequest) =
 }
 
 /**
- * Returns the newest `DEFAULT_LIMIT` of a list that starts with the newest. Server errors and the other
- * requests can each claim half of the result, so that a flood of one kind does not hide the other.
+ * Selects `DEFAULT_LIMIT` requests of a list that starts with the newest. Server errors and the other requests
+ * can each claim half of the result, and apps have equal claims to a half, so that no flood hides the rest.
  */
 export function defaultPageOf(all: readonly RecordedRequest[]): RecordedRequest[] {
   const { errors = [], others = [] } = Object.groupBy(all, ({ isServerError }) =>
@@ -28,10 +28,21 @@ export function defaultPageOf(all: readonly RecordedRequest[]): RecordedRequest[
   const shareBeside = ({ length }: readonly unknown[]) =>
     Math.max(DEFAULT_LIMIT / 2, DEFAULT_LIMIT - length);
   const shown = new Set([
-    ...errors.slice(0, shareBeside(others)),
-    ...others.slice(0, shareBeside(errors)),
+    ...interleaveApps(errors).slice(0, shareBeside(others)),
+    ...interleaveApps(others).slice(0, shareBeside(errors)),
   ]);
   return all.filter((request) => shown.has(request));
+}
+
+/** Orders a list by each request's position among those of its app, and otherwise keeps its order. */
+function interleaveApps(requests: readonly RecordedRequest[]): RecordedRequest[] {
+  const countByApp = new Map<string | null, number>();
+  const ranked = requests.map((request) => {
+    const rank = countByApp.get(request.app) ?? 0;
+    countByApp.set(request.app, rank + 1);
+    return { request, rank };
+  });
+  return ranked.toSorted((one, other) => one.rank - other.rank).map(({ request }) => request);
 }
 
 function readStatuses(text: string): ReadonlySet<string> {

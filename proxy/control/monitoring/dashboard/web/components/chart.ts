@@ -124,6 +124,8 @@ function optionsOf(
       {
         ...axis,
         size: 24,
+        // Keeps the first label clear of the other axis's zero.
+        gap: 9,
         grid: { show: false },
         ...timeTicks(axis.font),
       },

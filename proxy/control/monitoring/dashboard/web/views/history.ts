@@ -44,7 +44,7 @@ export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
         const before = valueOf("before") && new Date(valueOf("before")).toISOString();
         return hrefOf(["history"], { app: valueOf("app"), before });
       },
-      field({ label: "App", name: "app", value: filter.app, placeholder: "ID, hostname or URL" }),
+      field({ label: "App", name: "app", value: filter.app, placeholder: "ID or hostname" }),
       field({
         label: `Before (${timeZone})`,
         name: "before",

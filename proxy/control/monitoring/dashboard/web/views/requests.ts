@@ -49,7 +49,7 @@ export function Requests({ query, whoami }: ViewProps): ComponentChildren {
             kind: valueOf("kind"),
             status: valueOf("status"),
           }),
-        field({ label: "App", name: "app", value: app, placeholder: "ID, hostname or URL" }),
+        field({ label: "App", name: "app", value: app, placeholder: "ID or hostname" }),
         field({
           label: "Status",
           name: "status",
@@ -90,8 +90,7 @@ function overview({ requests, total }: RecentRequests, filter: Filter): Componen
         h("a", { href: hrefOf(["requests"], { ...filter, all: "true" }) }, "List all"),
       ),
     errors.length > 0 && card({ title: "Server errors" }, requestTable(errors, filter)),
-    others.length > 0 &&
-      card({ title: "Rejected and slow requests" }, requestTable(others, filter)),
+    others.length > 0 && card({ title: "Other requests" }, requestTable(others, filter)),
   ];
 }
 
@@ -143,7 +142,11 @@ const COLUMNS: readonly Column<RecordedRequest>[] = [
     kind: "wide",
     cell: (one) => h("a", { href: hrefOf(["requests", one.id]) }, requestLine(one)),
   },
-  { title: "Time", kind: "fit", cell: ({ time }) => timestamp(Date.parse(time)) },
+  {
+    title: "Time",
+    kind: "fit",
+    cell: ({ time, node }) => withDetail(timestamp(Date.parse(time)), node),
+  },
   { title: "Status", kind: "fit", cell: ({ status }) => statusBadge(status) },
   { title: "App", cell: ({ app }) => appLink(app) },
   { title: "Problem", kind: "wide", cell: problemOf },

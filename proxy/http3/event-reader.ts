@@ -1,6 +1,5 @@
 /** Reads the addon's events, one at a time. `EVENT` in `binding.ts` describes them. */
 import { type FieldBlock, LINE_ADDED_BYTES } from "../http2/core/hpack/field-block.ts";
-import { COPY_SLACK } from "../http2/core/hpack/line-copy.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
 import type { PeerCertificate } from "../sockets/core/client-tls.ts";
 import { withView } from "../sockets/core/word-views.ts";
@@ -18,16 +17,14 @@ export class EventReader {
   start = 0;
   end = 0;
   readonly bytes: Buffer;
-  readonly #space: Buffer;
   readonly #words: Int32Array;
   readonly #view: DataView;
   #nextAt = 0;
   #length = 0;
 
   constructor(headBytesMax: number) {
-    const buffer = new ArrayBuffer(Math.ceil(headBytesMax / 2) * 4 + BATCH_BYTES + COPY_SLACK);
+    const buffer = new ArrayBuffer(Math.ceil(headBytesMax / 2) * 4 + BATCH_BYTES);
     this.bytes = withView(Buffer.from(buffer));
-    this.#space = this.bytes.subarray(0, -COPY_SLACK);
     this.#words = new Int32Array(buffer);
     this.#view = new DataView(buffer);
   }
@@ -37,7 +34,7 @@ export class EventReader {
     if (IS_POISONING) poison(this.bytes.subarray(this.start, this.end));
     if (this.#nextAt === this.#length) {
       this.start = this.end = this.#nextAt = 0;
-      this.#length = calls.takeEvents(this.#space);
+      this.#length = calls.takeEvents(this.bytes);
       if (this.#length === 0) return false;
     }
     const words = this.#words;
@@ -88,7 +85,7 @@ export class EventReader {
     for (let at = this.start; at < this.end;) {
       const nameLength = view.getUint32(at, IS_LITTLE_ENDIAN);
       const valueLength = view.getUint32(at + 4, IS_LITTLE_ENDIAN);
-      into.append(view, at + 8, nameLength, valueLength, false);
+      into.append(this.bytes, at + 8, nameLength, valueLength, false);
       at += 8 + nameLength + valueLength + LINE_ADDED_BYTES;
     }
     into.isTooLarge ||= (this.value & FIELDS_FLAG.isTooLarge) !== 0;

@@ -15,6 +15,7 @@ import type { FieldBlock } from "../http2/core/hpack/field-block.ts";
 import type { Session } from "../http2/core/session.ts";
 import type { Stream, StreamReceiver } from "../http2/core/stream.ts";
 import { WindowLease, type WindowLimit } from "../http2/window-lease.ts";
+import { copyBytes } from "../sockets/core/word-views.ts";
 import { readBytesOf } from "../sockets/socket-memory.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "../sockets/types.ts";
 import { statusOf } from "./protocol.ts";
@@ -243,7 +244,7 @@ export class StreamHandle implements SocketHandle, StreamReceiver, Flow {
     while (this.#received.length > 0 && length < lengthMax) {
       const { bytes, start, end } = this.#received.peek();
       const count = Math.min(end - start, lengthMax - length);
-      buffer.set(bytes.subarray(start, start + count), length);
+      copyBytes(bytes, start, start + count, buffer, length);
       this.#received.skip(count);
       length += count;
     }

@@ -1,4 +1,5 @@
 /** A first-in, first-out queue of body bytes, copied into pooled blocks. All operations take linear time. */
+import { copyBytes } from "../../sockets/core/word-views.ts";
 import type { BodyRange, BufferSource } from "./frame-output.ts";
 import { FRAME_BYTES_MAX } from "./frames.ts";
 
@@ -20,7 +21,7 @@ export class BlockQueue {
       const used = (this.#start + this.length) % BLOCK_BYTES;
       if (used === 0) this.#blocks.push(this.#source.take(BLOCK_BYTES));
       const stop = Math.min(end, at + BLOCK_BYTES - used);
-      (this.#blocks.at(-1) as Uint8Array).set(bytes.subarray(at, stop), used);
+      copyBytes(bytes, at, stop, this.#blocks.at(-1) as Uint8Array, used);
       this.length += stop - at;
       at = stop;
     }

@@ -2,6 +2,7 @@
  * Serializes outgoing frames into pooled buffers. A single socket write then carries everything
  * that one event-loop iteration produced for all streams of a connection.
  */
+import { copyBytes } from "../../sockets/core/word-views.ts";
 import { FLAG, FRAME, FRAME_BYTES_MAX, FRAME_HEADER_BYTES } from "./frames.ts";
 
 /** A pool of output buffers. */
@@ -75,7 +76,7 @@ export class FrameOutput {
     // Grow the buffer instead of adding a second one. Two buffers would need two socket writes, or
     // TLS would copy them into one.
     this.target = this.#source.take(at + length);
-    if (at > 0) this.target.set(target.subarray(0, at));
+    if (at > 0) copyBytes(target, 0, at, this.target, 0);
     if (target.length > 0) this.#source.give(target);
   }
 
@@ -124,7 +125,7 @@ export class FrameOutput {
     const flags = isLast ? FLAG.endStream : 0;
     this.#putHeader(this.at, { type: FRAME.data, flags, streamId }, length);
     this.at += FRAME_HEADER_BYTES;
-    if (length > 0) this.target.set(bytes.subarray(start, end), this.at);
+    copyBytes(bytes, start, end, this.target, this.at);
     this.at += length;
   }
 

@@ -11,6 +11,7 @@ import { isOutboundService } from "#routing/table/service-place.ts";
 import type { Place, Via } from "#routing/types.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { type WindowLimit } from "../../http2/window-lease.ts";
+import { withView } from "../../sockets/core/word-views.ts";
 import { STREAM_BYTES } from "../../sockets/read-buffers.ts";
 import { dial, type DialOptions } from "../../upstream/dial.ts";
 import type { HostDial, HostDialer } from "../../upstream/host-dialer.ts";
@@ -125,7 +126,7 @@ export class RelayDialer implements HostDialer {
     return this.#hosts.getOrInsertComputed(relay ? `${name}@${placeText(relay)}` : name, () => {
       const { share, buffer } = (this.#shared ??= {
         share: new SessionShare(sockets, this.#windows),
-        buffer: Buffer.allocUnsafeSlow(STREAM_BYTES),
+        buffer: withView(Buffer.allocUnsafeSlow(STREAM_BYTES)),
       });
       const isEdgeStarting = (): boolean => performance.now() < this.#hostsDueAtMs;
       const route = relay

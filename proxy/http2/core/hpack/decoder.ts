@@ -18,7 +18,6 @@ import {
   VALUE_LENGTH,
 } from "./field-table.ts";
 import { decodedBytesMax, decodeHuffman } from "./huffman.ts";
-import { copyLine } from "./line-copy.ts";
 import { STATIC_COUNT, STATIC_TABLE } from "./static-table.ts";
 
 /** Default size of the dynamic table, which applies until SETTINGS changes it (RFC 9113). */
@@ -83,7 +82,7 @@ export class HpackDecoder {
     if (entry < 0) return false;
     const { entries } = table;
     into.append(
-      table.view,
+      table.bytes,
       entries[entry + LINE_START] as number,
       entries[entry + NAME_LENGTH] as number,
       entries[entry + VALUE_LENGTH] as number,
@@ -124,13 +123,8 @@ export class HpackDecoder {
       if (nameEnd < 0) return false;
       if (!isName(target, start, nameEnd)) flaws = BAD_NAME;
     } else {
-      copyLine(
-        table.view,
-        table.entries[entry + LINE_START] as number,
-        block.view,
-        start,
-        nameBytesMax,
-      );
+      const nameStart = table.entries[entry + LINE_START] as number;
+      copyBytes(table.bytes, nameStart, nameStart + nameBytesMax, target, start);
       flaws = (table.entries[entry + FLAWS] as number) & BAD_NAME;
     }
     const valueStart = putColon(target, nameEnd);
@@ -142,10 +136,10 @@ export class HpackDecoder {
     const nameLength = nameEnd - start;
     const valueLength = valueEnd - valueStart;
     if (indexMask === 0x3f) {
-      this.#table.insert(block.view, start, nameLength, valueLength, flaws);
+      this.#table.insert(target, start, nameLength, valueLength, flaws);
     }
     if (hasRoom) into.keep(nameLength, valueLength, flaws !== 0);
-    else into.append(block.view, start, nameLength, valueLength, flaws !== 0);
+    else into.append(target, start, nameLength, valueLength, flaws !== 0);
     return true;
   }
 

@@ -3,8 +3,7 @@
  * unchanged.
  */
 import { COLON, CR, LF, SPACE } from "../../../http/core/bytes.ts";
-import { withView } from "../../../sockets/core/word-views.ts";
-import { COPY_SLACK, copyLine } from "./line-copy.ts";
+import { copyBytes, withView } from "../../../sockets/core/word-views.ts";
 
 /** Number of offsets stored per line: name start, name end, value start and value end. */
 export const FIELD_STRIDE = 4;
@@ -14,12 +13,8 @@ export const LINE_ADDED_BYTES = 4;
 
 /** A buffer of consecutive `name: value\r\n` lines. It can be reused after `reset`. */
 export class FieldBlock {
-  /**
-   * The buffer. It grows on demand to slightly above the limit. Bytes after `end` are undefined.
-   */
+  /** The buffer. It grows on demand up to the limit. Bytes after `end` are undefined. */
   bytes: Uint8Array = EMPTY;
-  /** A view of `bytes`, used for word-sized copies. */
-  view: DataView = EMPTY_VIEW;
   /** Offset just past the last line. */
   end = 0;
   /** Offsets into `bytes`, with `FIELD_STRIDE` integers for each of the `count` lines. */
@@ -58,7 +53,7 @@ export class FieldBlock {
   reserve(length: number): boolean {
     const end = this.end + length;
     if (end > this.#bytesMax || this.count === this.#linesMax) return false;
-    if (end + COPY_SLACK > this.bytes.length) this.#grow(end);
+    if (end > this.bytes.length) this.#grow(end);
     return true;
   }
 
@@ -79,7 +74,7 @@ export class FieldBlock {
 
   /** Appends a copy of a line, if the limits allow it. */
   append(
-    source: DataView,
+    source: Uint8Array,
     start: number,
     nameLength: number,
     valueLength: number,
@@ -90,16 +85,15 @@ export class FieldBlock {
       this.isTooLarge = true;
       return;
     }
-    copyLine(source, start, this.view, this.end, length);
+    copyBytes(source, start, start + length, this.bytes, this.end);
     this.keep(nameLength, valueLength, isMalformed);
   }
 
   #grow(needed: number): void {
     const doubled = Math.max(needed, 2 * this.bytes.length, FIRST_BYTES);
-    const bytes = new Uint8Array(Math.min(doubled, this.#bytesMax) + COPY_SLACK);
+    const bytes = new Uint8Array(Math.min(doubled, this.#bytesMax));
     bytes.set(this.bytes.subarray(0, this.end));
     this.bytes = withView(bytes);
-    this.view = new DataView(bytes.buffer);
   }
 }
 
@@ -117,6 +111,5 @@ export function putLineEnd(target: Uint8Array, at: number): void {
 }
 
 const EMPTY = new Uint8Array(0);
-const EMPTY_VIEW = new DataView(EMPTY.buffer);
 /** Initial buffer size, which fits the headers of most browser requests. */
 const FIRST_BYTES = 2048;

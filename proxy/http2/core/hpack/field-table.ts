@@ -5,8 +5,8 @@
  * Entries are stored consecutively as HTTP/1.1 header lines. When the end of the buffer is reached,
  * the live entries are moved to its start.
  */
+import { copyBytes, withView } from "../../../sockets/core/word-views.ts";
 import { LINE_ADDED_BYTES } from "./field-block.ts";
-import { COPY_SLACK, copyLine } from "./line-copy.ts";
 
 /**
  * Overhead added to the length of an entry's name and value to get its size (RFC 7541 section 4.1).
@@ -34,16 +34,14 @@ const STRIDE = 4;
  */
 export class FieldTable {
   entries: Int32Array = NO_ENTRIES;
-  view: DataView = NO_VIEW;
+  /** The buffer that holds the lines. */
+  bytes: Uint8Array = NO_BYTES;
   count = 0;
   /** Total size of the entries, as HPACK counts it. */
   size = 0;
 
   readonly #capacity: number;
   #sizeMax: number;
-  /** Usable size of the line buffer. */
-  #room = 0;
-  #bytes: Uint8Array = NO_BYTES;
   /** Offset just past the newest line. */
   #end = 0;
   /** Slot of the next entry, before the ring mask is applied. */
@@ -76,7 +74,7 @@ export class FieldTable {
    * 4.4).
    */
   insert(
-    source: DataView,
+    source: Uint8Array,
     start: number,
     nameLength: number,
     valueLength: number,
@@ -87,8 +85,8 @@ export class FieldTable {
     if (size > this.#sizeMax) return;
     if (this.count * STRIDE === this.entries.length) this.#addSlots();
     const length = nameLength + valueLength + LINE_ADDED_BYTES;
-    if (this.#end + length > this.#room) this.#makeRoom(length);
-    copyLine(source, start, this.view, this.#end, length);
+    if (this.#end + length > this.bytes.length) this.#makeRoom(length);
+    copyBytes(source, start, start + length, this.bytes, this.#end);
     const entry = (this.#next & this.#mask) * STRIDE;
     this.entries[entry + LINE_START] = this.#end;
     this.entries[entry + NAME_LENGTH] = nameLength;
@@ -118,16 +116,14 @@ export class FieldTable {
   #makeRoom(length: number): void {
     const start =
       this.count === 0 ? 0 : (this.entries[this.entryOf(this.count) + LINE_START] as number);
-    let room = Math.max(this.#room, FIRST_BYTES);
+    let room = Math.max(this.bytes.length, FIRST_BYTES);
     while (room < 2 * (this.#end - start + length) && room < this.#capacity) room *= 2;
     room = Math.min(room, this.#capacity);
-    if (room === this.#room) this.#bytes.copyWithin(0, start, this.#end);
+    if (room === this.bytes.length) this.bytes.copyWithin(0, start, this.#end);
     else {
-      const larger = new Uint8Array(room + COPY_SLACK);
-      larger.set(this.#bytes.subarray(start, this.#end));
-      this.#room = room;
-      this.#bytes = larger;
-      this.view = new DataView(larger.buffer);
+      const larger = new Uint8Array(room);
+      larger.set(this.bytes.subarray(start, this.#end));
+      this.bytes = withView(larger);
     }
     this.#end -= start;
     for (let index = 1; index <= this.count; index += 1) {
@@ -157,4 +153,3 @@ const FIRST_SLOTS = 8;
 const FIRST_BYTES = 256;
 const NO_ENTRIES = new Int32Array(0);
 const NO_BYTES = new Uint8Array(0);
-const NO_VIEW = new DataView(NO_BYTES.buffer);

@@ -2,6 +2,7 @@
  * Decodes Huffman-coded string literals (RFC 7541 appendix B). The code is canonical, so it can be
  * derived from the code lengths: codes are assigned in order of length, then in order of symbol.
  */
+import { viewOf } from "../../../sockets/core/word-views.ts";
 
 /** Code length in bits for each byte value, followed by that of the EOS symbol. */
 const CODE_BITS: readonly number[] = [
@@ -26,7 +27,7 @@ export function decodedBytesMax(length: number): number {
 }
 
 /**
- * Decodes a range into `target`, which needs space for `decodedBytesMax` plus one byte. Returns the
+ * Decodes a range into `target`, which needs space for `decodedBytesMax` plus two bytes. Returns the
  * end offset of the output. Returns -1 if the input contains EOS, or if its padding is longer than
  * seven bits or is not a prefix of EOS.
  */
@@ -37,32 +38,36 @@ export function decodeHuffman(
   target: Uint8Array,
   at: number,
 ): number {
-  // Bit offset of the next code. Each lookup rereads the input, which avoids a branch to refill a
-  // bit buffer.
+  const input = viewOf(source) ?? new DataView(source.buffer, source.byteOffset, source.length);
+  const output = viewOf(target) ?? new DataView(target.buffer, target.byteOffset, target.length);
+  const lastWordAt = source.length - 4;
+  const endBit = end * 8;
+  // Bit offset of the next code. Each round rereads the input, which avoids a branch to refill a bit buffer.
   let bitAt = start * 8;
   for (;;) {
-    const next = bitAt >>> 3;
-    let seen = 0;
-    if (next + 2 < end) {
-      const ahead =
-        ((source[next] as number) << 16) |
-        ((source[next + 1] as number) << 8) |
-        (source[next + 2] as number);
-      seen = LOOK[(ahead >>> (24 - LOOK_BITS - (bitAt & 7))) & LOOK_MASK] as number;
-    } else if (isPadding(source, end, bitAt)) return at;
-    if (seen === 0) {
-      const code = codeAt(source, end, bitAt);
-      if (code < 0) return -1;
-      target[at] = code;
-      at += 1;
-      bitAt += code >>> 8;
-    } else {
-      target[at] = seen >>> FIRST_SYMBOL;
-      target[at + 1] = seen >>> SECOND_SYMBOL;
-      at += (seen >>> SYMBOL_COUNT) & 3;
-      bitAt += seen & 0xf;
+    while (bitAt >> 3 <= lastWordAt) {
+      // This has at least 25 bits of input, which is enough for two lookups.
+      const ahead = input.getInt32(bitAt >> 3) << (bitAt & 7);
+      const first = LOOK[ahead >>> (32 - LOOK_BITS)] as number;
+      const second = LOOK[(ahead << (first & BITS_MASK)) >>> (32 - LOOK_BITS)] as number;
+      const nextBit = (bitAt + ((first + second) & BITS_MASK)) | 0;
+      if (first === 0 || nextBit > endBit) break;
+      at = putSymbols(second, output, putSymbols(first, output, at));
+      bitAt = nextBit;
     }
+    if (isPadding(source, end, bitAt)) return at;
+    const code = codeAt(source, end, bitAt);
+    if (code < 0) return -1;
+    target[at] = code;
+    at += 1;
+    bitAt += code >>> 8;
   }
+}
+
+/** Writes the symbols of a `LOOK` entry, and returns their end. It always writes two bytes, to avoid a branch. */
+function putSymbols(entry: number, output: DataView, at: number): number {
+  output.setUint16(at, entry >> FIRST_SYMBOL, true);
+  return (at + ((entry >> SYMBOL_COUNT) & 3)) | 0;
 }
 
 /** Returns true if only valid padding is left: fewer than eight bits, all ones. */
@@ -100,7 +105,6 @@ function codeAt(source: Uint8Array, end: number, bitAt: number): number {
  * the CPU cache.
  */
 const LOOK_BITS = 12;
-const LOOK_MASK = (1 << LOOK_BITS) - 1;
 
 /** All symbols in the order of their codes. */
 const SYMBOLS = Uint16Array.from(
@@ -119,10 +123,11 @@ const FIRST_PLACES = new Int32Array(CODE_BITS_MAX + 1);
  */
 const LOOK = new Int32Array(1 << LOOK_BITS);
 /**
- * Bit positions of the fields in a `LOOK` entry. The lowest four bits hold the number of bits
- * consumed.
+ * Bit positions of the fields in a `LOOK` entry. The lowest five bits hold the number of bits
+ * consumed, and also fit the sum of two entries.
  */
-const SYMBOL_COUNT = 4;
+const BITS_MASK = 0x1f;
+const SYMBOL_COUNT = 5;
 const FIRST_SYMBOL = 8;
 const SECOND_SYMBOL = 16;
 /** The code of each symbol. */

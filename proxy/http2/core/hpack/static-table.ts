@@ -1,6 +1,5 @@
 /** The HPACK static table (RFC 7541 appendix A), shared by the decoder and the encoder. */
 import { bytesOf } from "../../../http/core/bytes.ts";
-import { COPY_SLACK } from "./line-copy.ts";
 import { FieldTable } from "./field-table.ts";
 
 /** Name and value of each entry; the first one has index 1. */
@@ -83,8 +82,7 @@ export const STATIC_TABLE = filledTable();
 function filledTable(): FieldTable {
   const table = new FieldTable(STATIC_BYTES_MAX, STATIC_BYTES_MAX);
   for (const [name, value] of STATIC_FIELDS.toReversed()) {
-    const line = bytesOf(`${name}: ${value}\r\n${" ".repeat(COPY_SLACK)}`);
-    table.insert(new DataView(line.buffer), 0, name.length, value.length, 0);
+    table.insert(bytesOf(`${name}: ${value}\r\n`), 0, name.length, value.length, 0);
   }
   return table;
 }

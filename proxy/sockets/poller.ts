@@ -101,9 +101,11 @@ export class Poller {
       if ((at + 1) % EVENTS_PER_FLUSH === 0) sends.flush();
     }
     sends.close();
-    while (this.#closed.length > 0) this.#closed.shift()?.handleClosed();
+    while (this.#closed.length + this.#afterTurn.length > 0) {
+      if (this.#closed.length > 0) this.#closed.shift()?.handleClosed();
+      else this.#afterTurn.pop()?.();
+    }
     this.#isInTurn = false;
-    while (this.#afterTurn.length > 0) this.#afterTurn.pop()?.();
     this.#isCautious[0] = Number(isSocketMemoryFull());
   }
 

@@ -1,10 +1,14 @@
 /** Tests how an upstream connection batches its writes. */
 import type { Socket } from "node:net";
+import { text as textOf } from "node:stream/consumers";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 
+import type { HandleSocket } from "../sockets/handle-socket.ts";
 import { ReadBuffers } from "../sockets/read-buffers.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
+import type { Sockets } from "../sockets/types.ts";
+import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { UpstreamConnection } from "./upstream-connection.ts";
 import type { UpstreamOwner } from "./upstream-link.ts";
@@ -35,8 +39,46 @@ test("writeCopy batches the writes of one event-loop iteration and keeps them in
   expect([1, 2, 3, 4, 5, 6, 7].every((value, at) => isAll(all, at * 20_000, value))).toBe(true);
 });
 
-/** Returns a connection, its peer's socket, and a function that counts the bytes written. */
-async function connected() {
+test.for([
+  { body: "in one piece", pieces: [["body", true]] },
+  {
+    body: "in two pieces",
+    pieces: [
+      ["bo", false],
+      ["dy", true],
+    ],
+  },
+  { body: "whose rest is missing", pieces: [["body", false]] },
+] as const)(
+  "writeBeforeBody sends a head in the same write as a body $body",
+  async ({ pieces }) => {
+    const { connection, machine } = await connected(TEST_SOCKETS);
+    const socket = connection.socket as HandleSocket;
+    // Only the addon can write two buffers together.
+    const writePair = TEST_SOCKETS.name === "native" ? vi.spyOn(socket, "writePair") : null;
+    connection.writeBeforeBody(Buffer.from("head "));
+    for (const [text, isLast] of pieces) {
+      const bytes = Buffer.from(text);
+      connection.writeCopy(bytes, isLast);
+      bytes.fill(0);
+    }
+    await nextTurn();
+    connection.end();
+    expect(await textOf(machine)).toBe("head body");
+    if (writePair !== null) expect(writePair).toHaveReturnedWith(true);
+  },
+);
+
+test("writeBeforeBody sends a head whose body has not arrived by the end of the event-loop iteration", async () => {
+  const { connection, written } = await connected();
+  connection.writeBeforeBody(Buffer.from("head"));
+  expect([written(), connection.isCongested]).toEqual([0, true]);
+  await nextTurn();
+  expect([written(), connection.isCongested]).toEqual([4, false]);
+});
+
+/** Returns a connection, its peer's socket, and a function that counts the bytes written with Node's sockets. */
+async function connected(sockets: Sockets = NODE_SOCKETS) {
   const accepted = Promise.withResolvers<Socket>();
   const port = await stack.raw(accepted.resolve);
   const connection = new UpstreamConnection({
@@ -54,8 +96,7 @@ async function connected() {
       region: "lo",
       rttMs: 0,
     },
-    // Node's sockets report `bytesWritten`.
-    sockets: NODE_SOCKETS,
+    sockets,
     buffers: new ReadBuffers(),
     delay: null,
     tls: () => {

@@ -84,6 +84,9 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
   readonly #paths: PathMonitor | undefined;
   #watch: ConnectionWatch | null = null;
   readonly #dialledAtMs = performance.now();
+  readonly #sockets: Sockets;
+  /** The head that `writeBeforeBody` has delayed. It precedes `#copies`. */
+  #head: Uint8Array | null = null;
   /** Buffer of bytes that `writeCopy` has batched, or null if there are none. */
   #copies: Buffer | null = null;
   #copiedBytes = 0;
@@ -95,6 +98,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.upstream = options.upstream;
     this.authSession = options.authSession ?? null;
     this.poolKey = this.authSession?.poolKeyOf(this.upstream) ?? this.upstream.key;
+    this.#sockets = options.sockets;
     this.#buffers = options.buffers;
     this.#isSelf = options.isSelf;
     this.#onIdleBroken = options.onIdleBroken;
@@ -178,26 +182,30 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
    * `upstreamDrained`.
    */
   write(bytes: Uint8Array): boolean {
-    this.#writeCopies();
+    this.#flush();
     return this.#socket.write(bytes) || this.#socket.writableLength === 0;
   }
 
+  writeBeforeBody(head: Uint8Array): void {
+    this.#flush();
+    this.#head = head;
+    this.#sockets.afterTurn(this.#flush);
+  }
+
   writeCopy(bytes: Buffer, isLast: boolean): boolean {
-    if (this.#copies !== null && this.#copiedBytes + bytes.length > this.#copies.length)
-      this.#writeCopies();
-    if (bytes.length > STREAM_BYTES || isSocketMemoryFull()) {
-      this.#writeCopies();
-      const socket = this.#socket;
-      const hasRoom = socket.writeCopy?.(bytes) ?? socket.write(waitingCopyOf(bytes));
-      return hasRoom || socket.writableLength === 0;
+    const socket = this.#socket;
+    const mayBatch = bytes.length <= STREAM_BYTES && !isSocketMemoryFull();
+    if (this.#copies !== null && (!mayBatch || this.#copiedBytes + bytes.length > STREAM_BYTES))
+      this.#flush();
+    const isAlone = isLast && this.#copies === null && socket.writeCopy !== undefined;
+    if (isAlone || !mayBatch) this.#writeBorrowed(bytes);
+    else {
+      if (this.#copies === null && !isLast) this.#sockets.afterTurn(this.#flush);
+      this.#copies ??= this.#buffers.take();
+      this.#copiedBytes += bytes.copy(this.#copies, this.#copiedBytes);
+      if (isLast) this.#flush();
     }
-    if (this.#copies === null) {
-      this.#copies = this.#buffers.take();
-      if (!isLast) setImmediate(this.#writeCopies);
-    }
-    this.#copiedBytes += bytes.copy(this.#copies, this.#copiedBytes);
-    if (isLast) this.#writeCopies();
-    return !this.#socket.writableNeedDrain || this.#socket.writableLength === 0;
+    return !socket.writableNeedDrain || socket.writableLength === 0;
   }
 
   mayBeLate(): boolean {
@@ -245,7 +253,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
 
   /** True if earlier writes are still queued. */
   get isCongested(): boolean {
-    return this.#copies !== null || this.#socket.writableLength > 0;
+    return this.#head !== null || this.#copies !== null || this.#socket.writableLength > 0;
   }
 
   pause(): void {
@@ -258,7 +266,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
 
   /** Half-closes the connection after the pending writes. */
   end(): void {
-    this.#writeCopies();
+    this.#flush();
     this.#socket.end();
   }
 
@@ -278,21 +286,42 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.owner?.upstreamSpliced?.(length);
   }
 
-  readonly #writeCopies = (): void => {
+  /** Writes the delayed head and the batched bytes. */
+  readonly #flush = (): void => {
     const copies = this.#copies;
-    if (copies === null) return;
-    this.#copies = null;
+    if (copies === null) return this.#writeHead();
+    const socket = this.#socket;
     const bytes = copies.subarray(0, this.#copiedBytes);
+    this.#copies = null;
     this.#copiedBytes = 0;
-    if (this.#socket.destroyed) return this.#buffers.give(copies);
-    // Copy a write that has to queue into an exact-size buffer, or each short write would pin a
-    // large one.
-    const isQueued = this.#socket.writableLength > 0;
-    this.#socket.write(isQueued ? waitingCopyOf(bytes) : bytes);
-    // TLS reports the write later, but it encrypts immediately when nothing else is queued.
-    const isFree = isQueued || this.upstream.isTls || this.#socket.writableLength === 0;
-    if (isFree) this.#buffers.give(copies);
+    // A write that has to queue gets an exact-size copy, or each short write would pin a large buffer.
+    if (this.#head !== null || socket.writableLength > 0) this.#writeBorrowed(bytes);
+    else if (!socket.destroyed) {
+      socket.write(bytes);
+      // TLS reports the write later, but it encrypts immediately when nothing else is queued.
+      if (socket.writableLength > 0 && !this.upstream.isTls) return;
+    }
+    this.#buffers.give(copies);
   };
+
+  /** Writes the delayed head, followed by bytes that are valid only during the call. */
+  #writeBorrowed(bytes: Buffer): void {
+    const socket = this.#socket;
+    const head = this.#head;
+    if (head !== null && (socket.writePair?.(head, bytes) ?? null) !== null) {
+      this.#head = null;
+      return;
+    }
+    this.#writeHead();
+    if (socket.writeCopy !== undefined) socket.writeCopy(bytes);
+    else if (!socket.destroyed) socket.write(waitingCopyOf(bytes));
+  }
+
+  #writeHead(): void {
+    const head = this.#head;
+    this.#head = null;
+    if (head !== null && !this.#socket.destroyed) this.#socket.write(head);
+  }
 
   /** Returns the buffer for the next read. Called before the first read and after each one. */
   readonly #nextBuffer = (): Uint8Array | undefined => {

@@ -82,6 +82,11 @@ export interface UpstreamLink {
    */
   write(bytes: Uint8Array): boolean;
   /**
+   * Like `write`, for the head of a request whose body has yet to arrive. The head may wait until the end of
+   * this event-loop iteration, to be sent together with the start of the body.
+   */
+  writeBeforeBody?(head: Uint8Array): void;
+  /**
    * Like `write`, for bytes that may change after the call. Unless `isLast` is set, they may wait until the
    * end of this event-loop iteration, to be sent together with the next ones.
    */

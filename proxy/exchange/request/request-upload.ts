@@ -259,16 +259,23 @@ export class RequestUpload {
     return leftMs > 0;
   }
 
-  /** `record.head` keeps the client's host, because another attempt may go to a gateway. */
   #sendHead(): void {
+    const { connection } = this.#context;
+    const head = this.#headForUpstream();
+    if (this.body.isComplete || connection?.writeBeforeBody === undefined) this.#send(head);
+    else connection.writeBeforeBody(head);
+  }
+
+  /** `record.head` keeps the client's host, because another attempt may go to a gateway. */
+  #headForUpstream(): Uint8Array {
     const { record } = this.#context;
     const { head, headLength, policy, upstream } = record;
     if (upstream?.isGateway === true) {
       const request = markIfPrivate(markIfLost(requestForGateway(this.#context), record), record);
-      return this.#send(record.isDeclinable ? markAsDeclinable(request, record) : request);
+      return record.isDeclinable ? markAsDeclinable(request, record) : request;
     }
     const host = policy.upstreamHost;
-    this.#send(host === "" ? head : Buffer.from(withHost(head, headLength, host).buffer));
+    return host === "" ? head : Buffer.from(withHost(head, headLength, host).buffer);
   }
 
   #send(bytes: Uint8Array): void {

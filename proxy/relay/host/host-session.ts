@@ -10,8 +10,6 @@ import type { StreamHandle } from "../stream-handle.ts";
 /** An edge's request for a service. Its socket is paused. */
 export interface ServiceRequest {
   readonly socket: HandleSocket;
-  /** Whether the socket is a stream of a session. */
-  readonly isStream: boolean;
   /** The text to compare with those of the published services. */
   readonly text: string;
   /** Sends `OK` after the service is connected. */
@@ -49,7 +47,6 @@ export class HostSession {
         stream.pause();
         const request: ServiceRequest = {
           socket: stream,
-          isStream: true,
           text: requestOf(fields),
           accept: (appId) => {
             handle.appId = appId;

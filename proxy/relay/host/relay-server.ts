@@ -300,7 +300,6 @@ export class RelayServer {
         socket.on("end", () => socket.destroy());
         this.#serve({
           socket,
-          isStream: false,
           text,
           accept: () => this.#send(socket, "OK"),
           reject: (status) => {
@@ -332,7 +331,6 @@ export class RelayServer {
     void new SocketPipe(request.socket, {
       sockets,
       place,
-      copiesWrites: request.isStream,
       onConnect: () => {
         metrics.counter("patina_relay_opened_total").add();
         this.#options.onCount?.();

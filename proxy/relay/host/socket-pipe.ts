@@ -8,8 +8,6 @@ import { dial, type UpstreamSocket } from "../../upstream/dial.ts";
 interface PipeOptions {
   readonly sockets: Sockets;
   readonly place: Place;
-  /** Whether the accepted socket copies the bytes of a write immediately, unless that has to queue. */
-  readonly copiesWrites?: boolean;
   /** Called before any byte is copied. */
   readonly onConnect: (service: UpstreamSocket) => void;
   /** Called instead of `onConnect`. The caller must then close the connection. */
@@ -66,9 +64,8 @@ export class SocketPipe {
 
   #copy(bytes: Uint8Array, from: UpstreamSocket, to: UpstreamSocket): true {
     if (to.destroyed) return true;
-    const isCopied = to === this.#edge && this.#options.copiesWrites && to.writableLength === 0;
-    if (to.write(isCopied ? bytes : Buffer.from(bytes)) || to.writableLength === 0)
-      this.#shortcut?.request();
+    const hasRoom = to.writeCopy?.(bytes) ?? to.write(Buffer.from(bytes));
+    if (hasRoom || to.writableLength === 0) this.#shortcut?.request();
     else from.pause();
     return true;
   }

@@ -1,7 +1,7 @@
 /** Runs a replica's periodic tasks. A task that fails is logged, and its next run retries it. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import { every, type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import { BOOTSTRAP_PERIOD_MS, type BootstrapNames, type ResolvedBootstrap } from "./bootstrap.ts";
 import {
   CERTIFICATES_PERIOD_MS,
@@ -41,22 +41,20 @@ export function startPeriodicTasks(parts: TaskParts): Pick<PeriodicTask, "stop">
   const { core, store, certificates, saveMembers, log } = parts;
   const start = (periodMs: number, event: string, task: () => Promise<void>): PeriodicTask =>
     every(periodMs, task, (error) => log.warn?.(event, errorText(error)));
+  const reportMetrics = createMetricsTask(parts);
   const tasks = [
+    logCatchUp(core, log),
+    // These runs overlap, so that the other metrics stay current while the store is busy.
+    repeat(METRICS_PERIOD_MS, () => void logFailure(reportMetrics(), "metrics-failed", log)),
     start(CERTIFICATES_PERIOD_MS, "certificates-failed", async () => certificates?.check()),
     start(MEMBERS_PERIOD_MS, "members-not-saved", saveMembers),
     start(BOOTSTRAP_PERIOD_MS, "bootstrap-failed", () => refreshBootstrap(parts)),
   ];
-  const reportMetrics = createMetricsTask(parts);
-  const timers = [
-    scheduleConsistencyCheck(store, log),
-    logCatchUp(core, log),
-    // These runs overlap, so that the other metrics stay current while the store is busy.
-    setInterval(() => void logFailure(reportMetrics(), "metrics-failed", log), METRICS_PERIOD_MS),
-  ];
+  const consistencyCheck = scheduleConsistencyCheck(store, log);
   return {
     stop() {
       for (const task of tasks) task.stop();
-      for (const timer of timers) clearInterval(timer);
+      clearTimeout(consistencyCheck);
     },
   };
 }

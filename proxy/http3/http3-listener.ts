@@ -6,6 +6,7 @@ import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { Repeats } from "#base/repeats.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { HttpListenerOptions } from "../listeners/http-listener.ts";
 import type { TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { COUNTER, EVENT, type Http3Binding, QUIC_ERROR } from "./binding.ts";
@@ -49,7 +50,7 @@ export class Http3Listener {
   readonly #counts = new Int32Array(new ArrayBuffer(COUNTER.fields * 4));
   readonly #counters: readonly MetricCounter[];
   readonly #gauge: MetricGauge;
-  readonly #timer: NodeJS.Timeout;
+  readonly #timer: PeriodicTask;
   #isFlushDue = false;
   #isStopped = false;
 
@@ -83,7 +84,7 @@ export class Http3Listener {
         this.#isFlushDue = true;
       },
     };
-    this.#timer = setInterval(() => this.collectCounts(), COLLECT_MS).unref();
+    this.#timer = repeat(COLLECT_MS, () => this.collectCounts());
   }
 
   /**
@@ -102,7 +103,7 @@ export class Http3Listener {
 
   /** Closes all connections and stops reading. */
   close(): void {
-    clearInterval(this.#timer);
+    this.#timer.stop();
     this.#endpoint.calls.close();
     this.#event.discard();
     for (const id of this.#connections.keys()) this.#remove(id, 0);

@@ -1,6 +1,8 @@
 /**
  * One data-plane thread's copy of the platform's block list, which it reads from the routing table. A change
  * is parsed one row per event-loop iteration, so that a large import does not stall requests.
+ *
+ * It checks for changes once a second, and before it matches a client against a copy older than `FRESH_MS`.
  */
 import {
   BLOCK_LIST_ROWS,
@@ -10,6 +12,7 @@ import {
 import type { Logger } from "#base/logger.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { addressValue, NetworkSet } from "#base/net/network-set.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import { appRouteOf } from "#routing/table/app-routes.ts";
 import type { Router } from "../upstream/types.ts";
 
@@ -38,7 +41,10 @@ export class BlockList {
     count: 0,
   }));
   #sets: readonly NetworkSet[] = [];
-  #timer: NodeJS.Timeout | undefined;
+  #polling: PeriodicTask | undefined;
+  /** The timer for the next changed row. */
+  #next: NodeJS.Timeout | undefined;
+  #checkedAtMs = Infinity;
 
   constructor(options: BlockListOptions) {
     this.#options = options;
@@ -48,21 +54,26 @@ export class BlockList {
   /** Loads the complete list, and then follows its changes until `stop`. */
   start(): void {
     for (const row of this.#rows) this.#update(row);
-    this.#follow();
+    this.#checkedAtMs = performance.now();
+    this.#polling = repeat(POLL_MS, () => this.#follow());
   }
 
   stop(): void {
-    clearTimeout(this.#timer);
+    this.#polling?.stop();
+    clearTimeout(this.#next);
   }
 
   has(address: string): boolean {
+    if (performance.now() - this.#checkedAtMs > FRESH_MS) this.#follow();
     const value = this.#sets.length === 0 ? null : addressValue(address);
     return value !== null && this.#sets.some((set) => set.hasValue(value));
   }
 
   #follow(): void {
-    const hasChanged = this.#rows.some((row) => this.#update(row));
-    this.#timer = setTimeout(() => this.#follow(), hasChanged ? 0 : POLL_MS).unref();
+    clearTimeout(this.#next);
+    this.#checkedAtMs = performance.now();
+    if (this.#rows.some((row) => this.#update(row)))
+      this.#next = setTimeout(() => this.#follow(), 0).unref();
   }
 
   /** Returns whether the row has changed. A malformed row keeps its previous ranges. */
@@ -95,4 +106,5 @@ export class BlockList {
   }
 }
 
-const POLL_MS = 250;
+const POLL_MS = 1_000;
+const FRESH_MS = 250;

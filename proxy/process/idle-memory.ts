@@ -2,6 +2,7 @@
 import { flushCompileCache } from "node:module";
 import { availableParallelism } from "node:os";
 import { getHeapStatistics } from "node:v8";
+import { repeat } from "#base/periodic-task.ts";
 import { IdleMemoryPolicy, type ThreadWork } from "./core/idle-memory-policy.ts";
 import { sharedAddon } from "./shared-addon.ts";
 
@@ -42,7 +43,7 @@ export function returnMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
     release?.();
     sharedAddon()?.trimAllocator();
   };
-  setInterval(sample, SAMPLE_MS).unref();
+  repeat(SAMPLE_MS, sample);
 }
 
 function processCpuMs(): number {

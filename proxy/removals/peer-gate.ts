@@ -46,7 +46,11 @@ export class PeerGate {
   ) {
     this.#policy = policy;
     this.#removals = new RemovalStore(stateFolder);
-    this.#removals.watch(config, () => this.#closeIf(({ pin }) => this.#removals.wasRemoved(pin)));
+    this.#removals.watch(
+      config,
+      () => this.#closeIf(({ pin }) => this.#removals.wasRemoved(pin)),
+      () => this.#peerByConnection.size === 0,
+    );
     this.#bus = new ThreadBus(config);
     this.#bus.subscribe(PEER_SUPERSEDED, (superseded) => {
       this.#superseded.set(superseded, true);

@@ -18,6 +18,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { LruCache } from "#base/lru-cache.ts";
 import { serialQueue, serialTask } from "#base/serial-task.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import { ThreadBus, eventTopic } from "../threads/thread-bus.ts";
 import { parseRemoval, removalIdOf, statementIdOf, type Removal } from "./removal.ts";
 
@@ -42,7 +43,7 @@ export class RemovalStore {
   /** The IDs that the current round of `checkFiles` has not reached yet. */
   #unchecked: string[] = [];
   readonly #enqueue = serialQueue();
-  #watch: { bus: ThreadBus; timer: NodeJS.Timeout; onChange: () => void } | null = null;
+  #watch: { bus: ThreadBus; timer: PeriodicTask; onChange: () => void } | null = null;
   #pendingChange: NodeJS.Immediate | undefined;
 
   /** Reads the directory, which need not exist. Unreadable files are skipped, and reported to `log`. */
@@ -74,8 +75,15 @@ export class RemovalStore {
     return this.keys.has(pin) || this.#formerKeys.get(pin) === true;
   }
 
-  /** Calls `onChange` after changes, until `close`. It does not keep the thread alive. */
-  watch(config: ConstructorParameters<typeof ThreadBus>[0], onChange: () => void): void {
+  /**
+   * Calls `onChange` after changes, until `close`. It does not keep the thread alive. While `isIdle` returns
+   * true, it checks less often for the files of other processes.
+   */
+  watch(
+    config: ConstructorParameters<typeof ThreadBus>[0],
+    onChange: () => void,
+    isIdle = (): boolean => false,
+  ): void {
     const bus = new ThreadBus(config);
     const poll = serialTask(() => this.#poll());
     // Through the bus, a removal takes effect on all threads even if the disk is full.
@@ -83,11 +91,15 @@ export class RemovalStore {
       const removal = directory === this.#directory ? parseRemoval(text) : null;
       if (removal !== null) this.#insert(removal);
     });
-    this.#watch = { bus, onChange, timer: setInterval(() => void poll(), POLL_MS).unref() };
+    let periods = 0;
+    const timer = repeat(POLL_MS, () => {
+      if (++periods % IDLE_POLL_PERIODS === 0 || !isIdle()) void poll();
+    });
+    this.#watch = { bus, onChange, timer };
   }
 
   close(): void {
-    clearInterval(this.#watch?.timer);
+    this.#watch?.timer.stop();
     clearImmediate(this.#pendingChange);
     this.#watch?.bus.close();
     this.#watch = null;
@@ -141,7 +153,7 @@ export class RemovalStore {
   /** Like `refresh`, but does not block the thread, which may be serving requests. */
   async #poll(): Promise<void> {
     try {
-      const modifiedMs = (await stat(this.#directory, { throwIfNoEntry: false }))?.mtimeMs ?? 0;
+      const modifiedMs = await modifiedMsOf(this.#directory);
       if (modifiedMs === this.#modifiedMs) return;
       const ids = idsOf(modifiedMs === 0 ? [] : await readdir(this.#directory));
       const texts = new Map<string, FileText>();
@@ -278,6 +290,17 @@ export async function storeRemovals(
 }
 
 /** Interval between checks of the directory, each of which costs one `stat`. */
+/** Returns 0 for a missing directory. The stores of one thread poll together, and share this call. */
+function modifiedMsOf(directory: string): Promise<number> {
+  return pendingStats.getOrInsertComputed(directory, () =>
+    stat(directory, { throwIfNoEntry: false })
+      .then((stats) => stats?.mtimeMs ?? 0)
+      .finally(() => pendingStats.delete(directory)),
+  );
+}
+
+const pendingStats = new Map<string, Promise<number>>();
+const IDLE_POLL_PERIODS = 10;
 const POLL_MS = 1_000;
 /** Bounds the work of one `checkFiles`, because a large fleet can have thousands of removals. */
 const FILES_PER_CHECK = 64;

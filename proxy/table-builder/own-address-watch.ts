@@ -1,4 +1,5 @@
 /** Follows the listeners, interface addresses and container bridges of this edge for its routing table. */
+import { repeat } from "#base/periodic-task.ts";
 import type { OwnAddresses, OwnBridge } from "#routing/types.ts";
 import { OwnListeners } from "../listeners/own-listeners.ts";
 import { ContainerBridges } from "../relay/host/container-bridges.ts";
@@ -23,10 +24,10 @@ export class OwnAddressWatch {
   /** Reports changes until `signal` aborts. */
   follow(signal: AbortSignal): void {
     const timers = [
-      setInterval(() => this.listeners.refresh(), HOST_ADDRESSES_PERIOD_MS).unref(),
-      setInterval(() => this.#refreshBridges(), BRIDGES_PERIOD_MS).unref(),
+      repeat(HOST_ADDRESSES_PERIOD_MS, () => this.listeners.refresh()),
+      repeat(BRIDGES_PERIOD_MS, () => this.#refreshBridges()),
     ];
-    signal.addEventListener("abort", () => timers.forEach(clearInterval), { once: true });
+    signal.addEventListener("abort", () => timers.forEach((one) => one.stop()), { once: true });
     this.listeners.followBound(signal);
   }
 

@@ -7,6 +7,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { RunFile } from "./run-file.ts";
 import { DETAIL_FILES, TRAFFIC_FILES, type FileSet } from "./usage-files.ts";
 import type { UsagePlan } from "./usage-layout.ts";
@@ -38,9 +39,15 @@ export class UsageSaver {
   /** Saves periodically. `intervalMs` is checked every second, so it may change. */
   start(intervalMs: () => number): void {
     const schedule = (savedAtMs: number): void => {
-      const leftMs = savedAtMs + intervalMs() - performance.now();
-      if (leftMs > 0) setTimeout(schedule, Math.min(leftMs, CHECK_MS), savedAtMs).unref();
-      else void this.save().then(() => schedule(performance.now()));
+      const check = (): void => {
+        const leftMs = savedAtMs + intervalMs() - performance.now();
+        if (leftMs > CHECK_MS) return;
+        checks.stop();
+        const save = () => void this.save().then(() => schedule(performance.now()));
+        setTimeout(save, Math.max(leftMs, 0)).unref();
+      };
+      const checks = repeat(CHECK_MS, check);
+      check();
     };
     schedule(performance.now());
   }

@@ -4,6 +4,7 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 import { LogLevelCell } from "#base/logger.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { CertificateLookup } from "../../certificates/certificate-lookup.ts";
 import { CertificateCopier } from "../../certificates/certificate-copier.ts";
 import { EdgeKeyFile } from "../../certificates/edge-keys.ts";
@@ -42,7 +43,7 @@ const lookup = new CertificateLookup({ readers, edgeKeys, log });
 bus.serve(FIND_CERTIFICATE, (name) => lookup.find(name));
 bus.serve(IS_PUBLIC_IN_REGION, (name) => regional.isPublic(name));
 if (global !== null) startCopier(global);
-setInterval(() => edgeKeys.refresh(), REFRESH_MS);
+repeat(REFRESH_MS, () => edgeKeys.refresh());
 watchExpiry({
   reader: global ?? regional,
   bus,

@@ -4,6 +4,7 @@ import { createServer, isIP } from "node:net";
 import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { isSocketPlace } from "#model/rows/service-via.ts";
 import type { Place } from "#routing/types.ts";
 import type { PatinaConfig } from "../../config/config.ts";
@@ -111,13 +112,13 @@ export class RelayListener {
     if (this.#links !== undefined) await this.#links.handOver(limitMs / 2);
     const deadlineMs = Math.max(0, untilMs - performance.now());
     this.#closePort();
-    const expiry = setInterval(() => this.#peers.closeExpired(), EXPIRY_MS);
+    const expiry = repeat(EXPIRY_MS, () => this.#peers.closeExpired());
     // WebSockets get a close frame shortly before they would be reset.
     const noticeMs = Math.min(deadlineMs / 2, NOTICE_MS);
     const notify = (): void => void this.#drainRetired(noticeMs, { isStopping: true });
     const notice = setTimeout(notify, deadlineMs - noticeMs);
     await this.#drainRetired(deadlineMs, { isStopping: false });
-    clearInterval(expiry);
+    expiry.stop();
     clearTimeout(notice);
     this.#close();
   }

@@ -8,6 +8,7 @@
  */
 import { clearCondition, raiseCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { Changeset } from "../../types.ts";
 
 interface ApplyWatchOptions {
@@ -28,11 +29,11 @@ export class ApplyWatch {
   #undone: Changeset | undefined;
   #lastBegunMs = 0;
   #isLogged = false;
-  readonly #timer: NodeJS.Timeout;
+  readonly #timer: PeriodicTask;
 
   constructor(options: ApplyWatchOptions) {
     this.#options = options;
-    this.#timer = setInterval(() => this.check(performance.now()), CHECK_PERIOD_MS).unref();
+    this.#timer = repeat(CHECK_PERIOD_MS, () => this.check(performance.now()));
   }
 
   /** Tracks a batch until the store responds, and returns the store's outcomes. */
@@ -47,7 +48,7 @@ export class ApplyWatch {
   }
 
   close(): void {
-    clearInterval(this.#timer);
+    this.#timer.stop();
   }
 
   /** Records that a batch was sent to the store. Returns the ID to pass to `ended`. */

@@ -5,6 +5,7 @@
  */
 import { listCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { ResolvedBootstrap } from "../../bootstrap.ts";
 import { Isolation, type IsolationOutput } from "../../core/isolation.ts";
 import { Rejections } from "../../core/rejections.ts";
@@ -32,7 +33,7 @@ export class IsolationWatch {
   hasReachedPeer = false;
   readonly #isolation: Isolation;
   readonly #refusals = new Rejections();
-  readonly #timer: NodeJS.Timeout;
+  readonly #timer: PeriodicTask;
   /**
    * The last member that announced it was leaving. `#hasLastLeft` is true if that member was also
    * the last one to go down.
@@ -48,7 +49,7 @@ export class IsolationWatch {
   constructor(options: IsolationWatchOptions) {
     this.#options = options;
     this.#isolation = new Isolation(options.limitMs ?? LIMIT_MS);
-    this.#timer = setInterval(() => this.#check(), CHECK_PERIOD_MS).unref();
+    this.#timer = repeat(CHECK_PERIOD_MS, () => this.#check());
   }
 
   /** The start time and cause of the current isolation, or null if a peer accepts this replica. */
@@ -120,7 +121,7 @@ export class IsolationWatch {
   }
 
   close(): void {
-    clearInterval(this.#timer);
+    this.#timer.stop();
   }
 
   get #self(): Actor {

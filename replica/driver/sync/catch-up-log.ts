@@ -1,6 +1,7 @@
 /** Logs a replica's progress while it catches up with its cluster, and when it has finished. */
 import { setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import { lackingVersions } from "../monitors/replica-metrics.ts";
 import { completenessOf } from "../replica-status.ts";
@@ -49,17 +50,17 @@ export class CatchUpLog {
   }
 }
 
-/** Samples the number of missing versions every second until the returned timer is cleared. */
-export function logCatchUp(core: ReplicaCore, log: Logger): NodeJS.Timeout {
+/** Samples the number of missing versions every second until the returned task is stopped. */
+export function logCatchUp(core: ReplicaCore, log: Logger): PeriodicTask {
   const lines = new CatchUpLog(log);
   listIncomplete(core, log);
-  return setInterval(() => {
+  return repeat(SAMPLE_MS, () => {
     listIncomplete(core, log);
     const missing = lackingVersions(core);
     const nowMs = performance.now();
     lines.record(missing, nowMs);
     lines.recordWait(missing === 0 ? completenessOf(core).waitsFor : null, nowMs);
-  }, SAMPLE_MS);
+  });
 }
 
 function listIncomplete(core: ReplicaCore, log: Logger): void {

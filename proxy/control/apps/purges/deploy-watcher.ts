@@ -2,6 +2,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
+import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { isObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { appOfRow } from "#model/rows/app-rows.ts";
@@ -55,7 +56,7 @@ export class DeployWatcher {
   /** The row ID up to which the existing apps have been read, or null if all have been. */
   #scannedTo: bigint | null = 0n;
   #watch: { close(): void } | null = null;
-  #timer: NodeJS.Timeout | undefined;
+  #polling: PeriodicTask | undefined;
   #isStopped = false;
 
   constructor(options: DeployWatcherOptions) {
@@ -68,12 +69,13 @@ export class DeployWatcher {
         for (const [id] of keys) this.#changedRows.add(String(id));
       },
     });
-    this.#pollLater();
+    const report = (error: unknown): void => this.#report(error);
+    if (!this.#isStopped) this.#polling = every(POLL_MS, () => this.poll(), report);
   }
 
   stop(): void {
     this.#isStopped = true;
-    clearTimeout(this.#timer);
+    this.#polling?.stop();
     this.#watch?.close();
   }
 
@@ -125,15 +127,6 @@ export class DeployWatcher {
       if (state !== null && !this.#deployed.has(app)) handled.set(app, state);
     if (!this.#isStopped) await this.#options.file.write(handled);
     this.#isFileOutdated = false;
-  }
-
-  #pollLater(): void {
-    if (this.#isStopped) return;
-    this.#timer = setTimeout(() => {
-      void this.poll()
-        .catch((error: unknown) => this.#report(error))
-        .then(() => this.#pollLater());
-    }, POLL_MS).unref();
   }
 
   async #readSettings(): Promise<void> {

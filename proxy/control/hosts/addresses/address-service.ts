@@ -7,6 +7,7 @@ import { displacementProblem, displacementText } from "#model/rows/displacements
 import type { Displacements } from "#model/rows/displacements.ts";
 import { accessOf, addressBasis, parseGrant, parseIdentity } from "#model/rows/grants.ts";
 import { readStateFile } from "#base/state-file.ts";
+import { adaptively, type AdaptiveTask } from "#base/periodic-task.ts";
 import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import { hasRoutingTable } from "../../../config/host-role.ts";
 import type { CheckRunner } from "../../apps/checks/check-runner.ts";
@@ -54,7 +55,7 @@ export class AddressService {
   /** The IP addresses that this host has moved away from. Null until they have been read. */
   #formerIps: readonly string[] | null = null;
   #watch: { close(): void } | null = null;
-  #timer: NodeJS.Timeout | undefined;
+  #ticks: AdaptiveTask | undefined;
   #hasCheckedArrival = false;
   #isStopped = false;
 
@@ -98,7 +99,7 @@ export class AddressService {
       only: /@grant\/(?:displaced|moved)\//,
       onKeys,
     });
-    void this.#run();
+    if (!this.#isStopped) this.#ticks = adaptively(TICK_MS, () => this.#run());
   }
 
   /** See `AddressOwners.admit`. Returns false after logging a failure. */
@@ -111,15 +112,17 @@ export class AddressService {
 
   stop(): void {
     this.#isStopped = true;
-    clearTimeout(this.#timer);
+    this.#ticks?.stop();
     this.#watch?.close();
     this.#contact.stop();
     if (this.#parts.restricted === null) this.#view.stop();
   }
 
-  async #run(): Promise<void> {
+  /** Returns whether there is any other host, whose failure or addresses need prompt ticks. */
+  async #run(): Promise<boolean> {
     await this.#attempt(() => this.#tick());
-    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#run(), TICK_MS).unref();
+    const hasSettled = this.#hasCheckedArrival && this.#displacements.size === 0;
+    return !hasSettled || this.#upAtMs.size > 1;
   }
 
   async #tick(): Promise<void> {

@@ -4,6 +4,7 @@
  * that request, because `MemberDirectory` does the rest.
  */
 import { errorText } from "#base/errors.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { resolveBootstrap } from "#replica/bootstrap.ts";
 import { ipPort } from "#replica/config-fields.ts";
 import { STANDALONE_ADDRESS } from "#replica/types.ts";
@@ -28,7 +29,7 @@ export class MemberSearch {
   constructor(context: Context, parts: Parts) {
     this.#context = context;
     this.#parts = parts;
-    context.resources.use(setInterval(() => void this.tick(), TICK_MS).unref());
+    context.resources.use(repeat(TICK_MS, () => void this.tick()));
   }
 
   async tick(): Promise<void> {

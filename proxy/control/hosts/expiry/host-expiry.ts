@@ -4,6 +4,7 @@
  */
 import { printDuration } from "#base/text/duration.ts";
 import type { Logger } from "#base/logger.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { Replica } from "#replica/replica.ts";
 import { RETIRED_WRITER } from "#replica/store/write/host-records.ts";
 import type { ActorId } from "#replica/types.ts";
@@ -60,7 +61,7 @@ export class HostExpiry {
   #hosts: readonly KnownHost[] = [];
   #gone: ReadonlySet<ActorId> = new Set();
   #edgeState = "";
-  #timer: NodeJS.Timeout | undefined;
+  #timer: PeriodicTask | undefined;
   #channel: RequestChannel<ExpiryRequest, ExpiryResponse> | undefined;
   #ticks = 0;
   #peerSeenMs = performance.now();
@@ -101,11 +102,11 @@ export class HostExpiry {
       onResponse: ([, ...list]) => this.#absences.adopt(new Map(list.map(([id, ms]) => [id, ms]))),
     });
     if (!replica.store.copyReason) await this.#register();
-    this.#timer = setInterval(() => this.#tick(), tickMs).unref();
+    this.#timer = repeat(tickMs, () => this.#tick());
   }
 
   stop(): void {
-    clearInterval(this.#timer);
+    this.#timer?.stop();
     this.#options.replica.onChangesets(() => undefined);
     this.#channel?.close();
     this.#table.stop();

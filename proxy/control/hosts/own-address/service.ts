@@ -2,6 +2,7 @@
 import { setCondition } from "#model/conditions/conditions.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { lacksAddress } from "#base/net/own-address.ts";
+import { repeat } from "#base/periodic-task.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 
 export const OWN_ADDRESS_SERVICE: ControlService = {
@@ -18,7 +19,7 @@ export const OWN_ADDRESS_SERVICE: ControlService = {
       setCondition(log, "address-missing", isMissing ? text : null, { host });
     };
     void check();
-    resources.use(setInterval(() => void check(), INTERVAL_MS).unref());
+    resources.use(repeat(INTERVAL_MS, () => void check()));
     return {};
   },
 };

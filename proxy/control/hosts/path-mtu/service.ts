@@ -3,6 +3,7 @@ import { createSocket, type Socket } from "node:dgram";
 import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { repeat } from "#base/periodic-task.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { PathProber } from "./path-prober.ts";
 
@@ -34,7 +35,7 @@ class PathWatch {
       },
     });
     resources.defer(() => void this.#socket?.close());
-    resources.adopt(setInterval(() => this.#tick(), TICK_MS).unref(), clearInterval);
+    resources.use(repeat(TICK_MS, () => this.#tick()));
   }
 
   /** Leaves `#socket` null if the host lacks its address, which `bind` reports before it returns. */

@@ -3,6 +3,7 @@
  * for such a machine, so this host cordons it when its address passes to another host.
  */
 import { serialTask } from "#base/serial-task.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import { parseAddress } from "#routing/table/table-rows.ts";
@@ -52,7 +53,7 @@ export async function watchAddressOwners(
   const run = (): void => void review().catch(onError);
   const watch = await watchKeys(context.replica.store, "nodes", { onKeys: run });
   context.resources.defer(() => watch?.close());
-  context.resources.use(setInterval(run, REVIEW_MS).unref());
+  context.resources.use(repeat(REVIEW_MS, run));
 }
 
 async function reviewMachine(

@@ -5,7 +5,7 @@
 import { randomInt, type KeyObject } from "node:crypto";
 import { setCondition } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
-import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import { every, type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import { createPrng } from "#base/prng.ts";
 import { Repeats } from "#base/repeats.ts";
@@ -81,7 +81,7 @@ export class RemovalEnforcer {
       this.#hasSynced = true;
       this.#peerCheck?.stop();
     });
-    resources.use(setInterval(() => this.#tick(), TICK_MS).unref());
+    resources.use(repeat(TICK_MS, () => this.#tick()));
     resources.use(
       every(
         MAINTENANCE_MS,

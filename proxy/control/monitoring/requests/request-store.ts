@@ -3,6 +3,7 @@
  * routine rejections cannot displace them.
  */
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { QueuedRequest, RecordedRequest } from "../../../data-plane/request-types.ts";
 
 interface RequestStoreOptions {
@@ -20,13 +21,13 @@ export class RequestStore {
   readonly #rings: readonly RecordRing[];
   readonly #serverErrors = new RequestPool();
   readonly #others = new RequestPool();
-  readonly #timer: NodeJS.Timeout;
+  readonly #timer: PeriodicTask;
 
   constructor({ rings, slowMs, node }: RequestStoreOptions) {
     this.slowMs = slowMs;
     this.node = node;
     this.#rings = rings.map((memory) => new RecordRing(memory));
-    this.#timer = setInterval(() => this.#collect(), COLLECT_MS).unref();
+    this.#timer = repeat(COLLECT_MS, () => this.#collect());
   }
 
   /** Returns all stored requests, newest first. */
@@ -37,7 +38,7 @@ export class RequestStore {
   }
 
   close(): void {
-    clearInterval(this.#timer);
+    this.#timer.stop();
   }
 
   #collect(): void {

@@ -4,6 +4,7 @@
  */
 import { splitHostPort } from "#base/net/host-port.ts";
 import { failure, type Result, success } from "#base/result.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { parseIdentity } from "#model/rows/grants.ts";
 import type { ActorId } from "#replica/types.ts";
 import type { AutostartMessage } from "#routing/autostart/autostart-message.ts";
@@ -127,7 +128,7 @@ export class RestrictedHosts {
       this.#removedKeys = this.#removals.keys;
       this.#carrier?.removalsChanged();
     });
-    resources.use(setInterval(() => this.#tick(), TICK_MS).unref());
+    resources.use(repeat(TICK_MS, () => this.#tick()));
     const { addr, tls } = config.gossip;
     if (!acceptsRestrictedHosts(config) || tls?.ca_file === undefined) return;
     const { host, port } = splitHostPort(addr);

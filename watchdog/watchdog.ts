@@ -269,6 +269,7 @@ function threadData(options: WatchdogOptions): WatchdogThreadData {
     beatFd: options.beatFd,
     jitterMs: options.jitterMs ?? JITTER_MS,
     startupScale: parseStartupScale(process.env["PATINA_STARTUP_SCALE"]),
+    keepAliveMs: Number(process.env["PATINA_KEEP_ALIVE_MS"]) || KEEP_ALIVE_MS,
     breadcrumbDecoderUrl: options.breadcrumbDecoderUrl,
     configHash: options.configHash,
     stallFilesMax: options.stallFilesMax ?? STALL_FILES_MAX,
@@ -287,6 +288,8 @@ function listenError(
 
 /** The `threadId` of a worker that has exited. */
 const EXITED = -1;
+/** Interval between keep-alives, unless the supervisor requests another one. */
+const KEEP_ALIVE_MS = 200;
 /** Default jitter. It spreads out a fleet's restarts without a noticeable delay. */
 const JITTER_MS = 200;
 /** Default stack capture timeout. A thread that the inspector has not woken by then will not respond. */

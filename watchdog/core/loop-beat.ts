@@ -57,6 +57,7 @@ export class LoopBeat {
     Atomics.store(region.cells, CELL.threadId, thread.threadId);
     Atomics.store(region.cells, CELL.nativeThreadId, thread.nativeThreadId);
     Atomics.store(region.cells, CELL.inProgress, 0);
+    Atomics.store(region.cells, CELL.resting, 0);
     beat.enter("boot");
     Atomics.store(region.cells, CELL.watched, 1);
     return beat;

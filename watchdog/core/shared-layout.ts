@@ -2,7 +2,7 @@
  * Layout of beats (a loop's liveness counter) and breadcrumbs (records of its current work) in
  * shared memory, and the functions that the watchdog uses to read them.
  *
- * Each loop has one region, written only by the thread that runs the loop (`loop-beat.ts`). The
+ * Each loop has one region, written by the thread that runs the loop (`loop-beat.ts`). The
  * reader may read at any time, even while the writer is stuck in the middle of a breadcrumb. Every
  * ring entry is therefore protected by a seqlock: its sequence number is odd during a write and has
  * changed afterwards. The reader skips a torn entry and never waits for it.
@@ -25,6 +25,9 @@ export const BREADCRUMB_BYTES_MAX = 512;
 
 /** Number of breadcrumbs (records of recent work) retained per loop. */
 export const BREADCRUMBS_KEPT = 16;
+
+/** Interval between the beats of a resting loop, and thus the longest time for which it waits for events. */
+export const RESTING_BEAT_MS = 1_000;
 
 /** Loop phases, indexed by the number stored in shared memory. */
 export const PHASES: readonly LoopPhase[] = ["boot", "load", "apply", "steady", "drain"];
@@ -49,6 +52,10 @@ export const CELL = {
   inProgress: 7,
   /** Counts finished units of startup work. It wraps around. */
   startupWork: 8,
+  /** 1 while the loop rests (see `attach-loop.ts`). The watchdog resets it to wake the loop. */
+  resting: 9,
+  /** Number of polls that found the resting loop waiting for events. The watchdog writes it. */
+  idlePolls: 10,
 } as const;
 
 /** Indexes of an event loop's shared-memory Float64 slots. */
@@ -122,13 +129,14 @@ export function allLoopRegions(buffer: SharedArrayBuffer): LoopRegion[] {
   return Array.from({ length }, (_, loop) => loopRegion(buffer, loop));
 }
 
-/** Reads a loop's counters and phase. */
+/** Reads a loop's counters and phase. A poll that found it waiting for events is a beat and progress. */
 export function readLoop({ cells, vitals }: LoopRegion): LoopCells {
+  const idlePolls = Atomics.load(cells, CELL.idlePolls);
   return {
     isWatched: Atomics.load(cells, CELL.watched) === 1,
-    beats: Atomics.load(cells, CELL.beats),
+    beats: (Atomics.load(cells, CELL.beats) + idlePolls) | 0,
     phase: PHASES[Atomics.load(cells, CELL.phase)] ?? "steady",
-    progress: Atomics.load(cells, CELL.progress),
+    progress: (Atomics.load(cells, CELL.progress) + idlePolls) | 0,
     idleMs: vitals[VITAL.idleMs] ?? 0,
     threadId: Atomics.load(cells, CELL.threadId),
     nativeThreadId: Atomics.load(cells, CELL.nativeThreadId),

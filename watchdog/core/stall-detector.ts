@@ -59,6 +59,8 @@ type StallInput =
       readonly kind: "poll";
       readonly wallMs: number;
       readonly loops: readonly LoopReading[];
+      /** The planned time since the previous poll. Default `pollPeriodMs`. */
+      readonly periodMs?: number;
       /** See `SilentInterval`. Default 0. */
       readonly longestWaitMs?: number;
       /** Whether one of V8's helper threads is running or waiting for a CPU. Default false. */
@@ -271,7 +273,7 @@ export class StallDetector implements StateMachine<StallInput, StallOutput> {
     this.#startup = { scale: poll.startupScale ?? 1, isStarting: poll.isStarting ?? false };
     const monotonicMs = time.nowMs - last.nowMs;
     const wallMs = time.wallMs - last.wallMs;
-    const latest = this.#pollPeriodMs + LATE_LIMIT_MS;
+    const latest = (poll.periodMs ?? this.#pollPeriodMs) + LATE_LIMIT_MS;
     const isOverslept = monotonicMs > latest || wallMs > latest || wallMs < -LATE_LIMIT_MS;
     if (isOverslept) this.#outbox.push({ kind: "overslept", monotonicMs, wallMs });
     for (const [loop, silence] of this.#silences.entries()) {

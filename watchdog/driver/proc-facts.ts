@@ -5,7 +5,7 @@
  * Everything here is best effort. If a file is missing (another operating system, hidepid, an
  * exited thread), the value is omitted, because an incomplete report is better than none.
  */
-import { readFileSync, readdirSync, readlinkSync } from "node:fs";
+import { closeSync, openSync, readFileSync, readSync, readdirSync, readlinkSync } from "node:fs";
 import type { ThreadTimes } from "../core/silence-clock.ts";
 import type { ThreadInfo } from "../types.ts";
 
@@ -73,6 +73,42 @@ export function isAsleepWithoutLock(pid: number, threadId: number): boolean {
   if (systemCall === "running") return false;
   if (systemCall !== undefined) return systemCall !== (process.arch === "arm64" ? "98" : "202");
   return waitChannel?.includes("futex") === false;
+}
+
+/** Returns whether the process may read its threads' system calls, which a sandbox can hide. */
+export function showsSystemCalls(): boolean {
+  return /^\d+ 0x/.test(readText("/proc/thread-self/syscall") ?? "");
+}
+
+/**
+ * Shows whether a thread of this process is waiting for events. It keeps the thread's file open, because
+ * opening it costs more than reading it.
+ */
+export class EventWaitProbe {
+  readonly #buffer = Buffer.alloc(256);
+  #threadId = 0;
+  #fd: number | null = null;
+
+  /** Returns the timeout of the thread's `epoll_pwait` call, or Infinity if it has none or is in no such call. */
+  timeoutMs(threadId: number): number {
+    try {
+      if (threadId !== this.#threadId) this.#close();
+      this.#threadId = threadId;
+      this.#fd ??= openSync(`/proc/self/task/${threadId}/syscall`, "r");
+      const length = readSync(this.#fd, this.#buffer, 0, this.#buffer.length, 0);
+      const [call, , , , timeout = ""] = this.#buffer.toString("latin1", 0, length).split(" ");
+      // The argument -1, for no timeout, appears as a large unsigned number.
+      return call === EPOLL_PWAIT ? Number(timeout) : Infinity;
+    } catch (error) {
+      this.#close();
+      return absent(error, Infinity);
+    }
+  }
+
+  #close(): void {
+    if (this.#fd !== null) closeSync(this.#fd);
+    this.#fd = null;
+  }
 }
 
 /**
@@ -198,6 +234,7 @@ const STATUS_FIELDS: readonly (readonly [string, string, number])[] = [
   ["forcedSwitches", "nonvoluntary_ctxt_switches", 1],
 ];
 
+const EPOLL_PWAIT = process.arch === "arm64" ? "22" : "281";
 /** Maximum number of threads in a report. A healthy process has fewer. */
 const THREADS_MAX = 64;
 /** USER_HZ is 100 on every Linux that Node runs on. */

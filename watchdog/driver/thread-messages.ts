@@ -37,6 +37,8 @@ export interface WatchdogThreadData {
   readonly beatFd: number | null;
   readonly jitterMs: number;
   readonly startupScale: number;
+  /** Interval between keep-alives to the supervisor. */
+  readonly keepAliveMs: number;
   readonly breadcrumbDecoderUrl: string | null;
   readonly configHash: string;
   readonly stallFilesMax: number;

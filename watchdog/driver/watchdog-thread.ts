@@ -32,6 +32,7 @@ import { AlertMetrics } from "./alert-file.ts";
 import { CAPTURE_LIMITS_MAX, captureStack } from "./capture-stack.ts";
 import { DiskProbe } from "./disk-probe.ts";
 import { ReportWriter } from "./report-writer.ts";
+import { RestingLoops } from "./resting-loops.ts";
 import { buildStallReport, loopStatus, workInProgress } from "./stall-report.ts";
 import { HealthPort } from "./health-port.ts";
 import { type HealthSource, type ProbeResult, createHealthServer } from "./health-server.ts";
@@ -46,6 +47,7 @@ import { listStallsAsync } from "../stall-files.ts";
 class WatchdogThread implements HealthSource {
   readonly #data: WatchdogThreadData;
   readonly #regions: readonly LoopRegion[];
+  readonly #resting: RestingLoops;
   /** The current stall action of each loop. */
   readonly #actions: StallAction[];
   readonly #detector: StallDetector;
@@ -124,6 +126,7 @@ class WatchdogThread implements HealthSource {
     });
     this.#actions = data.loops.map(({ action }) => action);
     this.#regions = data.loops.map((_loop, at) => loopRegion(data.loopBuffer, at));
+    this.#resting = new RestingLoops(this.#regions);
     this.#startupWork = new StartupWork(data.loops, this.#regions);
     this.#liveness = data.loops.map((loop) => (loop.countsProgress ? new Liveness() : null));
     this.#detector = new StallDetector({
@@ -144,17 +147,7 @@ class WatchdogThread implements HealthSource {
 
   start(): void {
     this.#beatSupervisor();
-    let polls = 0;
-    // A single timer drives all periodic work, because wake-ups are the main cost of an idle
-    // thread.
-    setInterval(() => {
-      this.#poll();
-      this.#probe.tick(POLL_PERIOD_MS);
-      polls += 1;
-      if (polls % POLLS_PER_SUPERVISOR_BEAT === 0) this.#beatSupervisor();
-      if (polls % POLLS_PER_STARTUP_REPORT === 0) this.#reportStartup();
-      if (polls % POLLS_PER_ALERTS_READ === 0) void this.#alertMetrics.read();
-    }, POLL_PERIOD_MS);
+    this.#scheduleTick(0, POLL_PERIOD_MS);
     void this.#alertMetrics.read();
     void this.#loadDecoder();
     if (this.#data.isServing) this.#healthPort.open();
@@ -232,6 +225,23 @@ class WatchdogThread implements HealthSource {
       .filter(({ declaration }) => this.#alertMetrics.isKnown(declaration.name));
   }
 
+  /** A single timer drives all periodic work, because wake-ups are the main cost of an idle thread. */
+  #scheduleTick(clockMs: number, periodMs: number): void {
+    setTimeout(() => {
+      const isDue = (everyMs: number): boolean => (clockMs % everyMs) + periodMs >= everyMs;
+      const areAllResting = this.#resting.check(performance.now());
+      const haveRested = periodMs === RESTING_POLL_PERIOD_MS;
+      if (haveRested && !areAllResting) this.#endRest(periodMs);
+      if (!haveRested || !areAllResting) this.#poll(periodMs);
+      this.#probe.tick(periodMs);
+      if (isDue(this.#data.keepAliveMs)) this.#beatSupervisor();
+      if (isDue(STARTUP_REPORT_MS)) this.#reportStartup();
+      if (isDue(ALERTS_READ_MS)) void this.#alertMetrics.read();
+      const nextMs = areAllResting ? RESTING_POLL_PERIOD_MS : POLL_PERIOD_MS;
+      this.#scheduleTick(clockMs + periodMs, nextMs);
+    }, periodMs);
+  }
+
   #readStartup(): Parameters<StartupProgress["observe"]>[0] {
     return { ...this.#startupWork.read(), figures: this.#figures(this.#data.startupFigures) };
   }
@@ -257,7 +267,21 @@ class WatchdogThread implements HealthSource {
     return Object.fromEntries(figures.map(([name, metric]) => [name, slots?.value(metric) ?? 0]));
   }
 
-  #poll(): void {
+  /** Passes the detector the previous tick, at which all loops were alive. It receives no polls during a rest. */
+  #endRest(ageMs: number): void {
+    const loops = this.#regions.map((region, at) => {
+      const { isWatched, beats, phase } = readLoop(region);
+      // The next poll treats an unwatched loop as alive, as those that still rest are.
+      const hasWoken = isWatched && Atomics.load(region.cells, CELL.resting) === 0;
+      if (hasWoken) this.#lastBeats[at] = beats;
+      return { isWatched: hasWoken, beats, phase, signs: this.#signs(at), thread: null };
+    });
+    const poll = { kind: "poll", wallMs: Date.now() - ageMs, periodMs: Infinity, loops } as const;
+    this.#detector.handle(poll, performance.now() - ageMs);
+  }
+
+  /** `periodMs` is the planned time since the previous poll. */
+  #poll(periodMs = POLL_PERIOD_MS): void {
     this.#startupWork.countBootIo();
     const loops = this.#regions.map((region, at) => {
       const { isWatched, beats, phase, nativeThreadId } = readLoop(region);
@@ -276,6 +300,7 @@ class WatchdogThread implements HealthSource {
     });
     const poll = {
       wallMs: Date.now(),
+      periodMs,
       loops,
       longestWaitMs: this.#longestWaitMs(loops),
       isHelperBusy: this.#isHelperBusy(loops),
@@ -537,6 +562,11 @@ const UNRESPONSIVE_BUDGETS = 2.5;
  * `steady`.
  */
 const POLL_PERIOD_MS = 100;
+/**
+ * Poll period while all loops rest. A stall is then first seen within 200 ms, which is also the sum of a busy
+ * loop's beat period and poll period.
+ */
+const RESTING_POLL_PERIOD_MS = 200;
 /** Poll period while a loop is close to its blocking time limit. */
 const CLOSE_POLL_MS = 20;
 /**
@@ -544,17 +574,9 @@ const CLOSE_POLL_MS = 20;
  * most a poll or two.
  */
 const LATE_MS = 150;
-/**
- * Sends a keep-alive every 200 ms. The supervisor kills the process after 50 missed keep-alives.
- */
-const POLLS_PER_SUPERVISOR_BEAT = 2;
-/** Reports a startup's progress once a second. */
-const POLLS_PER_STARTUP_REPORT = 10;
-/**
- * Reads the alert file every two seconds, so that an alert appears in the metrics by the next
- * scrape.
- */
-const POLLS_PER_ALERTS_READ = 20;
+const STARTUP_REPORT_MS = 1_000;
+/** Interval between reads of the alert file, so that an alert appears in the metrics by the next scrape. */
+const ALERTS_READ_MS = 2_000;
 /** Drain timeout after the supervisor has exited. */
 const ORPHAN_LIMIT_MS = 30_000;
 

@@ -52,7 +52,7 @@ export class StandbyEdge {
    * periodically.
    */
   keep(from: EdgeConfig, nowMs: number): EdgeRun | null {
-    if (!this.#fits(from)) this.#drop();
+    if (!this.fits(from)) this.#drop();
     if (this.#run !== null || nowMs < this.#pausedUntilMs) return null;
     this.#build = this.#options.buildOf(from);
     return (this.#run = this.#options.start(from));
@@ -63,7 +63,7 @@ export class StandbyEdge {
    * standby or it already does so.
    */
   cover(from: EdgeConfig): EdgeRun | null {
-    if (this.#isCovering || !this.#fits(from)) return null;
+    if (this.#isCovering || !this.fits(from)) return null;
     this.#isCovering = true;
     this.#run?.process.send("cover");
     return this.#run;
@@ -106,7 +106,7 @@ export class StandbyEdge {
    */
   take(from: EdgeConfig, nowMs: number): EdgeRun | null {
     const run = this.#run;
-    if (run === null || !this.#fits(from)) {
+    if (run === null || !this.fits(from)) {
       this.#drop();
       return null;
     }
@@ -145,7 +145,8 @@ export class StandbyEdge {
     for (const run of this.#leaving.keys()) run.process.signal("SIGKILL");
   }
 
-  #fits(from: EdgeConfig): boolean {
+  /** Returns whether a standby runs with this config and the current build. */
+  fits(from: EdgeConfig): boolean {
     return this.#run?.from === from && this.#build === this.#options.buildOf(from);
   }
 

@@ -136,6 +136,7 @@ class Supervisor {
   readonly #silence: StallDetector;
   readonly #silenceLimitMs: number;
   readonly #pollPeriodMs: number;
+  readonly #keepAliveMs: number;
   readonly #startupScale = new StartupScale();
   /** The count of the edge's keep-alives at the previous poll. */
   #lastBeats = 0;
@@ -214,6 +215,7 @@ class Supervisor {
     this.#silenceLimitMs = silenceLimitMs;
     const bootSilenceLimitMs = config.bootSilenceLimitMs ?? 30_000;
     this.#pollPeriodMs = Math.min(500, silenceLimitMs / 4);
+    this.#keepAliveMs = Math.min(KEEP_ALIVE_MS_MAX, silenceLimitMs / 10);
     this.#silence = new StallDetector({
       loops: [{ action: "bounce", budgets: silenceBudgets(bootSilenceLimitMs, silenceLimitMs) }],
       pollPeriodMs: this.#pollPeriodMs,
@@ -292,9 +294,19 @@ class Supervisor {
     const http3 =
       from.config.hasHttp3 === true ? this.#parts.http3.lease({ isUpgrade }) : undefined;
     const startupScale = this.#startupScale.factorAt(performance.now());
+    const keepAliveMs = this.#keepAliveMs;
     const isReturning = this.#parts.isReturning && !this.#hasBeenReady;
     const edge: EdgeProcess = startEdge(
-      { from, sockets, isReturning, http3: http3?.grant, awaits, startupScale, logReader },
+      {
+        from,
+        sockets,
+        isReturning,
+        http3: http3?.grant,
+        awaits,
+        startupScale,
+        keepAliveMs,
+        logReader,
+      },
       {
         line: (line) => this.#onLine(run, line),
         forRelay: (body) => this.#relays.forward(edge, body),
@@ -437,7 +449,9 @@ class Supervisor {
     const isBooting = run !== null && run.beats === 0;
     // Include the PID, so that a new process also counts as a sign of life.
     const beats = run === null ? 0 : run.process.pid * 1e9 + run.beats;
-    const isSilent = run !== null && (isBooting || beats === this.#lastBeats);
+    // Reading every thread's times is expensive, so it waits until a keep-alive is overdue.
+    const isDue = this.#silence.unresponsiveMs(0) + this.#pollPeriodMs >= this.#keepAliveMs;
+    const isSilent = run !== null && (isBooting || (beats === this.#lastBeats && isDue));
     this.#lastBeats = beats;
     const reading = {
       isWatched: run !== null,
@@ -464,6 +478,8 @@ class Supervisor {
    */
   readonly #standBy = serialTask(async () => {
     if ((this.#upgrades.activeConfig.config.standbyAfterMs ?? 0) === 0) return;
+    const isKept = this.#standbyEdge.fits(this.#upgrades.activeConfig);
+    if (isKept && this.#build.ageMs < BUILD_CHECK_MS) return;
     await this.#build.refresh();
     const [run, from, nowMs] = [this.#run, this.#upgrades.activeConfig, performance.now()];
     const { standbyAfterMs = 0 } = from.config;
@@ -566,6 +582,8 @@ const EXIT_BLOCKED =
   " serves requests, but the API and health endpoints are down until you restore the storage";
 /** On a healthy disk, a process exits within this time after its last keep-alive. */
 const EXIT_MS = 1000;
+/** Each keep-alive wakes the supervisor. The silence limit counts from the last one, so it is not delayed. */
+const KEEP_ALIVE_MS_MAX = 800;
 /** A second stop signal within this time is treated as a duplicate of the first. */
 const SIGNAL_ECHO_MS = 300;
 /** Maximum time that the supervisor waits for pending alerts before it exits. */
@@ -576,5 +594,7 @@ const ABORTS: readonly string[] = ["SIGABRT", "SIGTRAP", "SIGSEGV", "SIGBUS", "S
 const NOTICE_LIMIT_MS = 1000;
 /** Maximum time that the supervisor waits for its files before it exits. */
 const FILES_LIMIT_MS = 2000;
+/** Interval between checks that the standby's build has not been overwritten. A restart checks it too. */
+const BUILD_CHECK_MS = 5_000;
 /** Maximum time for which a stalled disk delays a restart. */
 const BUILD_LIMIT_MS = 100;

@@ -10,6 +10,7 @@ export class BuildFingerprint {
   current = "";
   /** Updates `current`, after the file operations that are already queued. */
   readonly refresh: () => Promise<void>;
+  #readAtMs = -Infinity;
 
   constructor(files: FileQueue, edgeEntry: () => string) {
     const read = async (): Promise<string> => {
@@ -19,6 +20,12 @@ export class BuildFingerprint {
     this.refresh = serialTask(async () => {
       // After an error, a standby could not load the rest of this build either. The next start reports it.
       this.current = await files.run(read).catch(errorText);
+      this.#readAtMs = performance.now();
     });
+  }
+
+  /** Time since `current` was last updated. */
+  get ageMs(): number {
+    return performance.now() - this.#readAtMs;
   }
 }

@@ -76,6 +76,8 @@ export interface EdgeRequest {
   readonly awaits: "begin" | "takeOver" | null;
   /** Factor for the process's own startup limits. It is passed as `PATINA_STARTUP_SCALE`. */
   readonly startupScale: number;
+  /** Interval between the process's keep-alives. It is passed as `PATINA_KEEP_ALIVE_MS`. */
+  readonly keepAliveMs: number;
   /** Reads the process's standard error, which is otherwise inherited. */
   readonly logReader?: LogReader | undefined;
 }
@@ -131,6 +133,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
     ...config.env,
     PATINA_FDS: JSON.stringify({ ...fds, passed: [...new Set(passed)], isReturning }),
     PATINA_STARTUP_SCALE: String(request.startupScale),
+    PATINA_KEEP_ALIVE_MS: String(request.keepAliveMs),
     ...(request.awaits === null ? {} : { PATINA_AWAITS: request.awaits }),
   };
   let child: ChildProcess;

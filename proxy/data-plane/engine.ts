@@ -3,11 +3,13 @@
  * `listeners/http-listener.ts` accepts, and binds no sockets itself.
  *
  * It works directly on socket bytes. Each head is parsed in one pass and forwarded as byte ranges
- * with edits, and bodies are forwarded unchanged. One coarse timer checks all deadlines.
+ * with edits, and bodies are forwarded unchanged. One coarse timer checks all deadlines. It slows
+ * down while the engine has no connection, and the next one updates the clocks before it reads them.
  */
 
 import { setImmediate } from "node:timers/promises";
 import { withinLimit } from "#base/time-limit.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import type { ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket, Sockets } from "../sockets/types.ts";
 import type {
@@ -98,7 +100,10 @@ export class Engine implements ListenerEngine {
   /** Created on first use, because most edges have no gateway (listener for other regions). */
   #gatewayHttp2: Http2Share | undefined;
   #tcpMetrics: TcpMetrics | undefined;
-  readonly #timer: NodeJS.Timeout;
+  /** Null once the engine is closed. */
+  #timer: PeriodicTask | null = null;
+  /** Number of consecutive ticks without a connection. From `IDLE_TICKS` on, the timer is slow. */
+  #idleTicks = 0;
   readonly #isGone: (upstream: Upstream) => boolean;
   #tickedAtMs = performance.now();
   #whenEmpty: (() => void) | null = null;
@@ -163,8 +168,8 @@ export class Engine implements ListenerEngine {
       parts: this.#parts,
     }));
     this.#parts.deadlines.nowMs = this.#tickedAtMs;
-    this.#timer = setInterval(() => this.tick(performance.now()), TICK_MS);
-    this.#timer.unref();
+    this.#parts.wake = () => this.#wake();
+    this.#startFastTimer();
   }
 
   /** Number of open client connections. */
@@ -211,6 +216,7 @@ export class Engine implements ListenerEngine {
       },
     };
     const take = (socket: ClientSocket, client?: NamedClient, tls?: ClientTls): void => {
+      this.#wake();
       observer.connectionOpened();
       const facts = clientFacts(share, socket, client, tls);
       if (client?.header !== undefined)
@@ -223,6 +229,7 @@ export class Engine implements ListenerEngine {
       if (this.#parts.isClosing) connection.drain();
     };
     const takeTcp: ConnectionSink["takeTcp"] = (socket, { named, ...arrival }) => {
+      this.#wake();
       observer.connectionOpened();
       const client = clientFacts(share, socket, named);
       const connection = this.#openTcp(share, { socket, client, ...arrival });
@@ -317,10 +324,41 @@ export class Engine implements ListenerEngine {
 
   /** Closes all connections immediately. */
   close(): void {
-    clearInterval(this.#timer);
+    this.#timer?.stop();
+    this.#timer = null;
     this.#whenEmpty = null;
     this.#parts.deadlines.each((connection) => connection.destroy());
     this.pool.close();
+  }
+
+  #startFastTimer(): void {
+    this.#idleTicks = 0;
+    this.#timer = repeat(TICK_MS, () => {
+      this.tick(performance.now());
+      this.#idleTicks = this.#isIdle() ? this.#idleTicks + 1 : 0;
+      if (this.#idleTicks < IDLE_TICKS) return;
+      this.#timer?.stop();
+      // The other threads depend on this one's share of the retry budget.
+      this.#timer = repeat(IDLE_TICK_MS, () => (this.#isIdle() ? this.#catchUp() : this.#wake()));
+    });
+  }
+
+  #isIdle(): boolean {
+    return this.connectionCount === 0 && this.pool.isIdle;
+  }
+
+  /** Ends an idle period, if there is one. */
+  #wake(): void {
+    if (this.#idleTicks < IDLE_TICKS || this.#timer === null) return;
+    this.#timer.stop();
+    this.#startFastTimer();
+    this.#catchUp();
+  }
+
+  /** Runs a tick whose distance from the previous one is not lag. */
+  #catchUp(): void {
+    this.#tickedAtMs = performance.now();
+    this.tick(this.#tickedAtMs);
   }
 
   #openTcp(share: ListenerShare, options: Omit<TcpConnectionOptions, "metrics">): TcpConnection {
@@ -348,6 +386,9 @@ export class Engine implements ListenerEngine {
  * one-second connect timeout.
  */
 const TICK_MS = 100;
+const IDLE_TICK_MS = 1_000;
+/** Lets the load shedder and the meters finish with the last requests before the timer slows down. */
+const IDLE_TICKS = 20;
 /**
  * Maximum number of pooled exchanges. This many concurrent requests are common, and a full pool
  * uses about 2 MiB.

@@ -89,6 +89,8 @@ export class EngineParts {
   readonly writer: HeadWriter;
   readonly ids = new RequestIds();
   readonly dates = new DateLines();
+  /** Updates the clocks of an idle engine. Call it before a new connection reads them. */
+  wake: () => void = () => undefined;
   /** Null if the edge does not start traces. */
   readonly traces: TraceIds | null;
   /** Memory for outgoing request heads, which are kept until the upstream responds. */

@@ -66,6 +66,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
 
   constructor(endpoint: Endpoint, { id, remote, local, slots }: Arrival) {
     const { share, tools } = endpoint.sink;
+    share.parts.wake();
     this.id = id;
     this.share = share;
     this.tools = tools;

@@ -75,6 +75,10 @@ export class PathMonitor {
     this.watches.nowMs = performance.now();
   }
 
+  get isProbing(): boolean {
+    return this.#suspectByKey.size > 0;
+  }
+
   tick(nowMs: number): void {
     this.hosts.expire(nowMs);
     this.watches.sweep(nowMs);

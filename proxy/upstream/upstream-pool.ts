@@ -145,6 +145,11 @@ export class UpstreamPool {
     return this.#paths.hosts;
   }
 
+  /** Whether the pool has no connection and probes no upstream. */
+  get isIdle(): boolean {
+    return this.#openByKey.size === 0 && !this.#paths.isProbing;
+  }
+
   get idleCount(): number {
     return this.#idle.count;
   }

@@ -7,7 +7,7 @@ import { setMaxListeners } from "node:events";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { every, type PeriodicTask } from "#base/periodic-task.ts";
+import { adaptively, type AdaptiveTask, every, type PeriodicTask } from "#base/periodic-task.ts";
 import { createPrng } from "#base/prng.ts";
 import type { Replica } from "#replica/replica.ts";
 import { controlsZoneOf } from "../../../certificates/certificate-obstacles.ts";
@@ -24,7 +24,7 @@ import { DnsCheck } from "./dns-check.ts";
 import { DnsChallenges } from "./dns/dns-challenges.ts";
 import { DnsLookup } from "./dns/dns-lookup.ts";
 import { EdgeLink, type Question } from "./edge-link.ts";
-import { allHostnames, readFacts } from "./hostname-facts.ts";
+import { allHostnames, hostnamesBelow, readFacts } from "./hostname-facts.ts";
 import { Issuer } from "./issuer.ts";
 import { RegionConsent } from "./region-consent.ts";
 import { type RowKey, watchKeys } from "#replica/store/thread/table-follower.ts";
@@ -62,6 +62,8 @@ export class AcmeDriver {
   #cleanups: PeriodicTask | undefined;
   /** Hostnames to read again, each with the earliest time at which to do so. */
   readonly #changed = new Map<string, number>();
+  /** Changed wildcards whose names must be read again. */
+  readonly #wildcards = new Set<string>();
   /** Writes that have not succeeded yet. A later one of the same kind replaces an earlier one. */
   readonly #writes = new Map<string, () => Promise<unknown>>();
   /** An open watch keeps the thread alive. */
@@ -74,7 +76,8 @@ export class AcmeDriver {
   #scanAtMs = 0;
   #metricsAtMs = 0;
   #ordersFromMs = Infinity;
-  #timer: NodeJS.Timeout | undefined;
+  #pausedUntilMs = 0;
+  #ticks: AdaptiveTask | undefined;
 
   /** Throws `CERTIFICATE_UNREADABLE` if a `ca_file` cannot be read. */
   constructor(options: AcmeDriverOptions) {
@@ -157,7 +160,10 @@ export class AcmeDriver {
     this.#watches.push(await watchKeys(replica, "hostnames", { onKeys: onHostnames }));
     this.#watches.push(await watchKeys(replica, "nodes", { onKeys: onNodes }));
     // The first seconds are for finding the other edges.
-    void this.#options.synced.then(() => (this.#ordersFromMs = performance.now() + SETTLE_MS));
+    void this.#options.synced.then(() => {
+      this.#ordersFromMs = performance.now() + SETTLE_MS;
+      this.#ticks?.wake();
+    });
     const cleanUp = () => this.#dnsChallenges.removeLeftovers();
     const logFailure = (error: unknown): void => {
       const text = `cannot read the list of TXT records to remove, and will retry: ${errorText(error)}`;
@@ -165,13 +171,13 @@ export class AcmeDriver {
     };
     cleanUp().catch(logFailure);
     this.#cleanups = every(CLEANUP_RETRIES * config.retry_ms, cleanUp, logFailure);
-    void this.#tick();
+    if (!this.#stopping.signal.aborted) this.#ticks = adaptively(TICK_MS, () => this.#tick());
   }
 
   /** Abandons the orders in progress, which another edge then takes over. */
   stop(): void {
     this.#stopping.abort();
-    clearTimeout(this.#timer);
+    this.#ticks?.stop();
     this.#link.close();
     for (const watch of this.#watches) watch?.close();
     this.#cleanups?.stop();
@@ -221,26 +227,29 @@ export class AcmeDriver {
     this.#changed.set(name, Math.max(this.#changed.get(name) ?? 0, performance.now() + delayMs));
     // A wildcard certificate decides whether the names below it need their own.
     const isDefaultAuto = this.#options.config.default_tls === "auto";
-    if (isDefaultAuto && affectsCoverage && name.startsWith("*.")) this.#scanAtMs = 0;
+    if (isDefaultAuto && affectsCoverage && name.startsWith("*.")) this.#wildcards.add(name);
+    this.#ticks?.wake();
   }
 
-  async #tick(): Promise<void> {
-    const { signal } = this.#stopping;
-    let delayMs = TICK_MS;
+  /** Returns whether there is more work within the next second. */
+  async #tick(): Promise<boolean> {
+    if (performance.now() < this.#pausedUntilMs) return false;
     try {
       await this.#updateEdges();
       if (performance.now() >= this.#ordersFromMs) await this.#work();
     } catch (error) {
-      if (signal.aborted) return;
+      if (this.#stopping.signal.aborted) return false;
       if (!(error instanceof PatinaError)) throw error;
-      delayMs = FAILED_TICK_MS;
+      this.#pausedUntilMs = performance.now() + FAILED_TICK_MS;
       // A failed query has ended the scan, or has lost some changed names.
       this.#scan = null;
       this.#scanAtMs = 0;
       const text = `cannot read or write the state of automatic certificates, and will retry: ${errorText(error)}`;
       this.#options.log.warn?.("acme-store-failed", text);
     }
-    if (!signal.aborted) this.#timer = setTimeout(() => void this.#tick(), delayMs);
+    const hasBacklog = this.#scan !== null || this.#changed.size + this.#wildcards.size > 0;
+    const dueMs = hasBacklog ? 0 : Math.min(this.#scanAtMs, this.#schedule.dueMs);
+    return Math.max(dueMs, this.#ordersFromMs) < performance.now() + 1_000;
   }
 
   async #updateEdges(): Promise<void> {
@@ -267,9 +276,14 @@ export class AcmeDriver {
   async #work(): Promise<void> {
     const { config, replica } = this.#options;
     if (this.#clockSteps.hasStepped()) this.#scanAtMs = 0;
-    if (this.#scan === null && performance.now() >= this.#scanAtMs) {
-      this.#scan = allHostnames((statement) => replica.query(statement), config);
-      this.#scanAtMs = performance.now() + SCAN_MS;
+    const isScanDue = performance.now() >= this.#scanAtMs;
+    if (this.#scan === null && (isScanDue || this.#wildcards.size > 0)) {
+      const query: Replica["query"] = (statement) => replica.query(statement);
+      this.#scan = isScanDue
+        ? allHostnames(query, config)
+        : hostnamesBelow(query, [...this.#wildcards]);
+      this.#wildcards.clear();
+      if (isScanDue) this.#scanAtMs = performance.now() + SCAN_MS;
     }
     for (let pages = 0; this.#scan !== null && pages < PAGES_PER_TICK; pages += 1) {
       const page = await this.#scan.next();
@@ -285,7 +299,8 @@ export class AcmeDriver {
     for (const name of names) this.#changed.delete(name);
     await this.#read(names);
     if (this.#stopping.signal.aborted) return;
-    for (const task of this.#schedule.poll(performance.now(), Date.now())) void this.#run(task);
+    for (const task of this.#schedule.poll(performance.now(), Date.now()))
+      void this.#run(task).then(() => this.#ticks?.wake());
     this.#updateMetrics();
     for (const [key, write] of this.#writes) {
       await write();

@@ -3,7 +3,7 @@ import type { SqlValue, Statement } from "#replica/types.ts";
 import { printRecord } from "../../../certificates/records.ts";
 import { memoryCertificateStore } from "../../../certificates/store-fixture.ts";
 import { LETS_ENCRYPT } from "../../../config/acme-section.ts";
-import { allHostnames, readFacts } from "./hostname-facts.ts";
+import { allHostnames, hostnamesBelow, readFacts } from "./hostname-facts.ts";
 
 const STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory";
 
@@ -158,6 +158,15 @@ test("a scan finds every hostname across pages", async () => {
   expect(
     await platformWith(Object.fromEntries(names)).managed({ default_tls: "off" }),
   ).toHaveLength(450);
+});
+
+test("the scan for changed wildcards finds only the names that they cover, across pages", async () => {
+  const below = Array.from({ length: 450 }, (_, at) => `z-${at}.shop.test`);
+  const others = Array.from({ length: 10_000 }, (_, at) => `${at}.other.test`);
+  const names = [...below, ...others, "a.blog.test", "shop.test", "deep.a.shop.test", "localhost"];
+  const { query } = platformWith(Object.fromEntries(names.map((name) => [name, null])));
+  const pages = await Array.fromAsync(hostnamesBelow(query, ["*.shop.test", "*.blog.test"]));
+  expect(pages.flat().toSorted()).toEqual([...below, "a.blog.test"].toSorted());
 });
 
 test("with Let's Encrypt, the default skips reserved domains", async () => {

@@ -30,6 +30,22 @@ export async function* allHostnames(query: Query, policy: Policy): AsyncGenerato
   }
 }
 
+/** Yields, in pages, the published names that one of these wildcards covers. No index has that order. */
+export async function* hostnamesBelow(
+  query: Query,
+  wildcards: readonly string[],
+): AsyncGenerator<string[]> {
+  const suffixes = JSON.stringify(wildcards.map((name) => name.slice(1)));
+  for (let after = ""; ;) {
+    const [[last, found] = []] = await query({ sql: BELOW_PAGE, params: [suffixes, after] });
+    if (typeof last !== "string") return;
+    const names = JSON.parse(String(found)) as string[];
+    do yield names.splice(0, PAGE_NAMES);
+    while (names.length > 0);
+    after = last;
+  }
+}
+
 export async function readFacts(
   query: Query,
   policy: Policy,
@@ -120,10 +136,15 @@ function wildcardOf(hostname: string): string {
   return hostname.replace(/^[^.]*/, "*");
 }
 
+const PAGE_NAMES = 200;
 const RECORD_PAGE = `SELECT DISTINCT name FROM patina_certificates
-  WHERE name > ? AND kind IN ('tls', 'acme', 'status') ORDER BY name LIMIT 200`;
+  WHERE name > ? AND kind IN ('tls', 'acme', 'status') ORDER BY name LIMIT ${PAGE_NAMES}`;
 const HOSTNAME_PAGE = `SELECT hostname FROM patina_hostnames
-  WHERE hostname > ? AND typeof(hostname) = 'text' ORDER BY hostname LIMIT 200`;
+  WHERE hostname > ? AND typeof(hostname) = 'text' ORDER BY hostname LIMIT ${PAGE_NAMES}`;
+const BELOW_PAGE = `SELECT max(hostname), json_group_array(hostname)
+  FILTER (WHERE substr(hostname, instr(hostname, '.')) IN (SELECT value FROM json_each(?)))
+  FROM (SELECT hostname FROM patina_hostnames
+    WHERE hostname > ? AND typeof(hostname) = 'text' ORDER BY hostname LIMIT 10000)`;
 const ROWS = `SELECT name, kind, record FROM patina_certificates
   WHERE name IN (SELECT value FROM json_each(?))
   UNION ALL SELECT hostname, 'app', app_id FROM patina_hostnames

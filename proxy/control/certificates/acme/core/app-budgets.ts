@@ -27,7 +27,11 @@ export class AppBudgets {
 
   /** Returns whether an app must wait for its bucket to refill. */
   isExhausted(app: string, nowMs: number): boolean {
-    return nowMs < (this.#shares.get(app)?.exhaustedUntilMs ?? 0) && !this.hasCredit(app);
+    return nowMs < this.exhaustedUntilMs(app) && !this.hasCredit(app);
+  }
+
+  exhaustedUntilMs(app: string): number {
+    return this.#shares.get(app)?.exhaustedUntilMs ?? 0;
   }
 
   hasCredit(app: string): boolean {

@@ -28,10 +28,10 @@ export class DnsFindings {
     this.#retryMs = retryMs;
   }
 
-  isInspectionDue({ facts, findings: state }: Hostname, nowMs: number): boolean {
+  nextInspectionMs({ facts, findings: state }: Hostname): number {
     const isSuspect = state.isUnresolved || storedFindings(facts).length > 0;
     const retries = isSuspect ? SUSPECT_RETRIES : INSPECTION_RETRIES;
-    return nowMs >= state.inspectedAtMs + retries * this.#retryMs;
+    return state.inspectedAtMs + retries * this.#retryMs;
   }
 
   /** Records an inspection, and returns whether its findings must be written. */

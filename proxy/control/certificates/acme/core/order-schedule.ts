@@ -27,11 +27,13 @@ import {
 } from "./delays.ts";
 import { DnsFindings, hasFailedLookup } from "./dns-findings.ts";
 import { DnsWatch, doubtAbout } from "./dns-watch.ts";
+import { EntryAgenda } from "./entry-agenda.ts";
 import { IDLE, isRunning, type RunningState, type RunningStep } from "./entry-state.ts";
 import { FairSlots } from "./fair-slots.ts";
 import { Rendezvous } from "./rendezvous.ts";
 import {
   createEntry,
+  deadlinesOf,
   type Entry,
   hasUsableCertificate,
   isDue,
@@ -72,6 +74,10 @@ interface OrderScheduleOptions {
 export class OrderSchedule {
   readonly #options: OrderScheduleOptions;
   readonly #entries = new Map<string, Entry>();
+  readonly #agenda = new EntryAgenda();
+  #lastOrder = 0;
+  /** The reason why the entry that is being advanced cannot start its next step, unless that is a time. */
+  #obstacle: "slot" | "block" | null = null;
   readonly #cas: readonly CaBlocks[];
   readonly #slots: Readonly<Record<RunningStep, FairSlots>>;
   readonly #budgets: AppBudgets;
@@ -139,9 +145,13 @@ export class OrderSchedule {
     const rank = candidates.indexOf(this.#options.self);
     const known = this.#entries.get(hostname);
     const isRelevant = rank >= 0 && (isManaged || certificate !== null || status !== null);
-    if (!isRelevant && !isRunning(known?.state ?? IDLE)) return void this.#entries.delete(hostname);
+    if (!isRelevant && !isRunning(known?.state ?? IDLE)) return known && this.#delete(known);
     const entry = known ?? createEntry(facts, this.#options, nowMs, wallMs);
-    if (known === undefined) this.#newest.set(facts.app, entry);
+    if (known === undefined) {
+      entry.order = ++this.#lastOrder;
+      this.#newest.set(facts.app, entry);
+    }
+    this.#agenda.wake(entry);
     const before = entry.facts;
     this.#entries.set(hostname, entry);
     entry.facts = facts;
@@ -159,23 +169,31 @@ export class OrderSchedule {
     }
   }
 
-  /** Returns the work that can start. O(tracked hostnames). */
+  /** The earliest time at which `poll` may return work, unless another method is called first. */
+  get dueMs(): number {
+    return this.#agenda.dueMs;
+  }
+
+  /** Returns the work that can start. It skips the hostnames that only wait for a later time. */
   poll(nowMs: number, wallMs: number): Task[] {
     this.#wallMs = wallMs;
     this.#budgets.prune(nowMs);
     this.#restarts.prune(nowMs);
     const share = new FairSlots(TASKS_PER_POLL_MAX);
-    this.#waitingCount = 0;
+    this.#waitingCount = this.#agenda.tally().waiting;
     const advance = (entry: Entry): void => {
       const { app } = entry.facts;
-      if (isRunning(entry.state) || !share.isAvailable(app)) return;
+      if (isRunning(entry.state)) return this.#agenda.sleep(entry, Infinity);
+      if (!share.isAvailable(app)) return;
       const before = this.#tasks.length;
+      const wasIdle = entry.state.name === "idle";
+      this.#obstacle = null;
       this.#advance(entry, nowMs);
       if (this.#tasks.length > before) share.acquire(app);
+      else if (wasIdle) this.#sleep(entry, nowMs);
     };
     const unchecked: Entry[] = [];
-    for (const entry of this.#entries.values()) {
-      if (entry.attempts.isWaitingForDns || entry.attempts.isFailing) this.#waitingCount += 1;
+    for (const entry of this.#agenda.listDue(nowMs, wallMs)) {
       if (entry.facts.status === null && entry.state.name !== "ready") unchecked.push(entry);
       else advance(entry);
     }
@@ -187,11 +205,8 @@ export class OrderSchedule {
 
   /** Counts the hostnames that this edge has failed to get a certificate for, by where the cause lies. */
   countFailing(): Record<FailureOrigin, number> {
-    const counts = { platform: 0, hostname: 0, app_limit: 0 };
-    for (const { facts, attempts } of this.#entries.values()) {
-      if (facts.isManaged && attempts.failureOrigin !== null) counts[attempts.failureOrigin] += 1;
-    }
-    return counts;
+    const { platform, hostname, app_limit } = this.#agenda.tally();
+    return { platform, hostname, app_limit };
   }
 
   /** Responds to another edge's request for one order of an app: 0 if granted, otherwise the wait. */
@@ -204,6 +219,7 @@ export class OrderSchedule {
     // Every edge may be in this situation, so each one then allows only its fraction of the limit.
     const resultMs = waitMs ?? this.#budgets.withdraw(app, this.#edgeCount, nowMs);
     this.#budgets.finishRequest(app, resultMs, nowMs);
+    this.#agenda.wakeBlocked();
   }
 
   edgesAnswered(hostname: string, isHandled: boolean, nowMs: number): void {
@@ -250,6 +266,7 @@ export class OrderSchedule {
     const { entry, slot, isCharged, replacesAt } = this.#finish(hostname, "ordering");
     const { retryMs, takeoverMs } = this.#options;
     this.#cas[ca]?.record(result, nowMs);
+    this.#agenda.wakeBlocked();
     this.#dnsWatch.record(entry.watch, result);
     const order = result.kind === "failed" ? result.order : "spent";
     if (isCharged && order === "none") this.#budgets.addCredit(slot.app, 1, nowMs);
@@ -273,10 +290,29 @@ export class OrderSchedule {
       renewal.suggestedAtMs = suggestedRenewalMs(certificate, info, entry.position);
   }
 
+  /** Lets an idle entry that has just started nothing sleep until the next time that concerns it. */
+  #sleep(entry: Entry, nowMs: number): void {
+    if (this.#obstacle === "slot") return;
+    const isBlocked = this.#obstacle === "block";
+    const times = deadlinesOf(entry, nowMs, this.#wallMs);
+    times.push(this.#findings.nextInspectionMs(entry));
+    if (isBlocked) {
+      times.push(this.#budgets.exhaustedUntilMs(entry.facts.app));
+      for (const block of this.#blocksOf(entry, nowMs)) times.push(block?.untilMs ?? 0);
+    }
+    const untilMs = Math.min(nowMs + SLEEP_MAX_MS, ...times.filter((atMs) => atMs > nowMs));
+    this.#agenda.sleep(entry, untilMs, { isBlocked });
+  }
+
+  #delete(entry: Entry): void {
+    this.#entries.delete(entry.facts.hostname);
+    this.#agenda.delete(entry);
+  }
+
   #advance(entry: Entry, nowMs: number): void {
     const { facts, ahead, attempts } = entry;
     const { hostname, app } = facts;
-    if (ahead === null) return void this.#entries.delete(hostname);
+    if (ahead === null) return this.#delete(entry);
     if (!facts.isManaged || !isDue(entry, nowMs, this.#wallMs)) {
       entry.state = IDLE;
       attempts.takeoverAtMs = null;
@@ -293,6 +329,8 @@ export class OrderSchedule {
     }
     const blocks = this.#blocksOf(entry, nowMs);
     const ca = blocks.indexOf(null);
+    // From here on, only a block or a lack of slots keeps an idle entry from starting a task.
+    this.#obstacle = "block";
     if (ca < 0) {
       entry.state = IDLE;
       // A hostname that waits for DNS keeps that status, which is the one its owner can act on.
@@ -361,7 +399,7 @@ export class OrderSchedule {
         const state = { name: "fetching", slot: { step: "fetching", app }, renewal } as const;
         if (this.#start(entry, state, { kind: "fetch-renewal-info", hostname })) return;
       }
-      if (status?.state === "active" && this.#findings.isInspectionDue(entry, nowMs))
+      if (status?.state === "active" && nowMs >= this.#findings.nextInspectionMs(entry))
         this.#lookUp(entry, "inspect", nowMs);
       return;
     }
@@ -429,7 +467,7 @@ export class OrderSchedule {
     if (!budgets.hasCredit(app) && budgets.startRequest(app, nowMs)) {
       const { self } = this.#options;
       const [keeper = self] = this.candidatesFor(app);
-      if (keeper === self) budgets.finishRequest(app, budgets.withdraw(app, 1, nowMs), nowMs);
+      if (keeper === self) this.budgetAnswered(app, budgets.withdraw(app, 1, nowMs), nowMs);
       else this.#tasks.push({ kind: "request-budget", hostname, app, keeper });
     }
     return budgets.hasCredit(app);
@@ -510,7 +548,10 @@ export class OrderSchedule {
 
   /** Enters a running state and starts its task, unless its slot is unavailable. */
   #start(entry: Entry, state: RunningState, task: Task): boolean {
-    if (!this.#slots[state.slot.step].acquire(state.slot.app)) return false;
+    if (!this.#slots[state.slot.step].acquire(state.slot.app)) {
+      this.#obstacle = "slot";
+      return false;
+    }
     entry.state = state;
     this.#tasks.push(task);
     return true;
@@ -522,10 +563,10 @@ export class OrderSchedule {
     assert(entry?.state.name === name, "a result belongs to the task that is running");
     const state = entry.state as Extract<RunningState, { name: Name }>;
     this.#slots[state.slot.step].release(state.slot.app);
+    this.#agenda.wake(entry);
     entry.state = IDLE;
     // Moving the entry to the end gives the others the next free slots.
-    this.#entries.delete(hostname);
-    this.#entries.set(hostname, entry);
+    entry.order = ++this.#lastOrder;
     return { ...state, entry };
   }
 
@@ -559,5 +600,7 @@ function originOf({ scope, cause, isOutage }: OrderFailure): FailureOrigin {
 const TASKS_PER_POLL_MAX = 200;
 /** Restarts of one hostname's backoff in three hours. Let's Encrypt also allows a burst of five failures. */
 const RESTARTS_MAX = 5;
+/** Limits the time for which the agenda stores the alarm of an entry that was woken early or deleted. */
+const SLEEP_MAX_MS = 3_600_000;
 /** The timeout of one DNS query. */
 const SLOW_LOOKUP_MS = 2_000;

@@ -22,6 +22,8 @@ export interface Entry {
   /** A random number from 0 to 1, which spreads out the renewals and retries of hostnames. */
   readonly position: number;
   readonly reporter: StatusReporter;
+  /** Entries with a lower value get free slots first. */
+  order: number;
 }
 
 /** Longest wait for a failing hostname that this edge has just taken on, in multiples of `retryMs`. */
@@ -53,6 +55,7 @@ export function createEntry(
     nextLookupStep: hasFailedLookup(status?.problems) ? "rechecking" : null,
     position,
     reporter: new StatusReporter(),
+    order: 0,
   };
   const sinceMs = monotonicTimeOf(status?.at ?? 0, nowMs, wallMs);
   if (status?.state === "waiting-for-dns") attempts.sinceMs.dns = sinceMs;
@@ -101,6 +104,24 @@ export function isDue({ facts, renewal }: Entry, nowMs: number, wallMs: number):
     nowMs >= renewal.earliestAtMs &&
     wallMs >= (renewal.suggestedAtMs ?? defaultRenewalMs(certificate))
   );
+}
+
+/** Returns the monotonic times at which an idle entry may get work without any other event. */
+export function deadlinesOf(entry: Entry, nowMs: number, wallMs: number): number[] {
+  const { attempts, renewal } = entry;
+  const { certificate } = entry.facts;
+  const wallTimes =
+    certificate === null
+      ? []
+      : [renewal.suggestedAtMs ?? defaultRenewalMs(certificate), certificate.notAfterMs];
+  return [
+    attempts.retryAtMs,
+    attempts.watchAtMs,
+    attempts.takeoverAtMs ?? 0,
+    renewal.earliestAtMs,
+    renewal.fetchAtMs,
+    ...wallTimes.map((atMs) => nowMs + (atMs - wallMs)),
+  ];
 }
 
 /** Returns whether a CA's limit on new orders applies. Let's Encrypt exempts renewals from it. */

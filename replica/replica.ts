@@ -135,8 +135,8 @@ export interface Replica {
   stamp(): bigint;
   /** Records and broadcasts a local commit. Commits must be passed in version order. */
   committed(commit: LocalCommit): void;
-  /** Calls `listener` after each transaction that a client has sent to the API. */
-  onTransaction(listener: () => void): void;
+  /** Calls `listener` after each transaction that a client has sent to the API. Null means no change. */
+  onTransaction(listener: (commit: LocalCommit | null) => void): void;
   /** Returns the round-trip time to a member, or null if it has not been measured. */
   rttMs(member: ActorId): number | null;
   /** Writes this host's `nodes` row if it differs. A failure is logged. */
@@ -203,7 +203,7 @@ class RunningReplica implements Replica {
   readonly #metrics: ReplicaMetrics;
   readonly #storeWatch: StoreWatch;
   readonly #lateEvents = new LateEvents();
-  readonly #transactionListeners: (() => void)[] = [];
+  readonly #transactionListeners: ((commit: LocalCommit | null) => void)[] = [];
   #inspect: ((changesets: readonly Changeset[]) => void) | null = null;
   #core: ReplicaCore | null = null;
   #driver: ReplicaDriver | null = null;
@@ -384,7 +384,7 @@ class RunningReplica implements Replica {
     this.#driver?.committed(commit);
   }
 
-  onTransaction(listener: () => void): void {
+  onTransaction(listener: (commit: LocalCommit | null) => void): void {
     this.#transactionListeners.push(listener);
   }
 
@@ -525,8 +525,8 @@ class RunningReplica implements Replica {
     const status = (): unknown => this.status();
     const onQuery: ApiRequest["onQuery"] = (result, seconds) =>
       this.#metrics.queryTime[result].observe(seconds);
-    const onTransaction = (): void => {
-      for (const listener of this.#transactionListeners) listener();
+    const onTransaction = (commit: LocalCommit | null): void => {
+      for (const listener of this.#transactionListeners) listener(commit);
     };
     const parts = { store: this.#store, core, driver, status, onQuery, onTransaction };
     return ReplicaApi.open({ ...this.#options, ...parts });

@@ -8,7 +8,7 @@ import type { ReplicaDriver } from "../driver/replica-driver.ts";
 import { QueryThread } from "../query/query-thread.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import { SubscriptionThread } from "../subscriptions/subscription-thread.ts";
-import type { Address } from "../types.ts";
+import type { Address, LocalCommit } from "../types.ts";
 import { adminTokenOf } from "./api-access.ts";
 import type { ApiBackend, Health } from "./api-types.ts";
 import { REPLICA_ROUTES } from "./routes/replica-routes.ts";
@@ -42,7 +42,7 @@ interface ApiParts extends ApiOptions {
   readonly status: () => unknown;
   readonly onQuery: ApiRequest["onQuery"];
   /** See `StoreBackendOptions`. */
-  readonly onTransaction: () => void;
+  readonly onTransaction: (commit: LocalCommit | null) => void;
 }
 
 export class ReplicaApi {

@@ -22,7 +22,7 @@ export interface StoreBackendOptions {
   /** Called for each commit, in version order. Must not throw. */
   readonly onCommit: (commit: LocalCommit) => void;
   /** Called after each successful transaction, even if it created no version. */
-  readonly onTransaction?: () => void;
+  readonly onTransaction?: (commit: LocalCommit | null) => void;
   /** Returns a new NTP64 timestamp from the replica's hybrid logical clock. */
   readonly stamp: () => bigint;
   /** Returns the JSON-serializable body of `GET /v1/status`. */
@@ -55,7 +55,7 @@ export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
       // I/O is handled.
       process.nextTick(() => {
         if (answer.commit !== null) options.onCommit(answer.commit);
-        options.onTransaction?.();
+        options.onTransaction?.(answer.commit);
       });
       return answer;
     },

@@ -44,7 +44,7 @@ export interface HostDriverOptions {
   /** Null on a host without peers. */
   readonly expiry: GoneHosts | null;
   readonly watchRemovals: (onChange: () => void) => RemovalStore;
-  readonly checks: Pick<CheckRunner, "checkPort" | "refresh">;
+  readonly checks: Pick<CheckRunner, "checkPort" | "machineChanged">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
@@ -230,7 +230,7 @@ export class HostDriver {
     }
     // Do not refresh the health checks while a machine is about to stop. The stop may be cancelled,
     // and the checks must still be passing then.
-    if (state !== "autostopping") checks.refresh({ isUrgent: true });
+    if (state !== "autostopping") checks.machineChanged(machineId);
     await this.#read(machineId, "written");
   }
 

@@ -1,7 +1,9 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
+import { packKey } from "#replica/core/wire/packed-key.ts";
 import { PORT_CHECK } from "#replica/store/write/check-definition.ts";
 import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
+import type { LocalCommit } from "#replica/types.ts";
 import { CheckRunner } from "./check-runner.ts";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -60,6 +62,30 @@ test("writes of many machines during one read cause one reload of all checks", a
   await vi.advanceTimersByTimeAsync(1_000);
   expect(readChecks).toHaveBeenCalledTimes(2);
   expect(readMachineChecks).not.toHaveBeenCalled();
+});
+
+test.each([
+  ["a checked machine", "machines", ["checked"], [[["checked"]]]],
+  ["a service of a checked machine", "services", ["checked", "web"], [[["checked"]]]],
+  ["the status of a check", "checks", ["checked", "web", "up"], [[["checked"]]]],
+  ["a machine without checks", "machines", ["other"], []],
+  ["another table", "apps", ["checked"], []],
+])("a transaction that changes %s reads only the affected checks", async (_, table, key, reads) => {
+  const { runner, readChecks, readMachineChecks } = startRunner();
+  await vi.advanceTimersByTimeAsync(1_000);
+  const changes = [1, 2].map(() => ({ table, pk: packKey(key) }));
+  runner.committed({ changesets: [{ changes }] } as unknown as LocalCommit);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(readMachineChecks.mock.calls).toEqual(reads);
+  expect(readChecks).toHaveBeenCalledTimes(1);
+});
+
+test("a transaction that is too large to list its changes reloads all checks", async () => {
+  const { runner, readChecks } = startRunner();
+  await vi.advanceTimersByTimeAsync(1_000);
+  runner.committed({ version: 1, lastSeq: 0, ts: 0n, changesets: [], rowsInAll: 50_000 });
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(readChecks).toHaveBeenCalledTimes(2);
 });
 
 test("a burst of SQL writes is reloaded without a pause, and a longer stream four times per second", async () => {

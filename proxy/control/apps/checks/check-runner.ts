@@ -21,7 +21,8 @@ import {
   type CheckStatus,
   type KnownCheck,
 } from "./core/check-schedule.ts";
-import type { Statement } from "#replica/types.ts";
+import { unpackKey } from "#replica/core/wire/packed-key.ts";
+import type { LocalCommit, Statement } from "#replica/types.ts";
 import type { DefinedCheck } from "#replica/store/write/check-definitions.ts";
 import type { MachineDocument, ServiceDocument } from "#replica/store/write/objects.ts";
 import { MachineLoop } from "#watchdog/machine-loop.ts";
@@ -84,7 +85,6 @@ export class CheckRunner {
   /** Abort controllers of the scheduled probes in progress, by probe number. */
   readonly #controllerByProbe = new Map<number, AbortController>();
   #isStale = false;
-  #isUrgent = false;
   #isSyncing = false;
   #isReadingAll = false;
   #addressProblemOf: Parameters<CheckRunner["excludeAddresses"]>[0] = () => null;
@@ -98,23 +98,40 @@ export class CheckRunner {
     this.#options = options;
   }
 
-  /**
-   * Schedules a reload of the checks because this host's machines or checks may have changed. Set
-   * `isUrgent` to skip the pause between reloads when requests are waiting for a first check.
-   */
-  refresh({ isUrgent = false } = {}): void {
+  /** Schedules a reload of all checks. */
+  refresh(): void {
     // A reload is already scheduled.
-    if (this.#isStale && !isUrgent) return;
-    this.#isUrgent ||= isUrgent;
+    if (this.#isStale) return;
     this.#isStale = true;
     this.#sync();
   }
 
   /** Reads the checks of one machine again, unless it neither has nor had a check with a definition. */
   machineWritten({ id, checks }: Pick<MachineDocument, "id" | "checks">): void {
-    const hasDefinition = checks.some(({ definition }) => definition !== undefined);
-    // A reload in progress may have read checks that the write has removed.
-    if (!hasDefinition && !this.#isReadingAll && !this.#checkIdsByMachine.has(id)) return;
+    if (checks.some(({ definition }) => definition !== undefined)) this.#readSoon(id);
+    else this.machineChanged(id);
+  }
+
+  /** Reads the checks of one machine again, if it has any. */
+  machineChanged(id: string): void {
+    // A reload in progress may have read rows that the change has replaced.
+    if (this.#isReadingAll || this.#checkIdsByMachine.has(id)) this.#readSoon(id);
+  }
+
+  /** Reads the checks of the machines that a transaction has changed. */
+  committed(commit: LocalCommit | null): void {
+    if (commit === null || (this.#checkIdsByMachine.size === 0 && !this.#isReadingAll)) return;
+    // A large commit does not list all of its changes.
+    if (commit.rowsInAll !== undefined) return this.refresh();
+    const ids = new Set<string>();
+    for (const { table, pk } of commit.changesets.flatMap(({ changes }) => changes)) {
+      const key = MACHINE_TABLES.has(table) ? unpackKey(pk) : null;
+      if (key?.ok === true) ids.add(String(key.value[0]));
+    }
+    for (const id of ids) this.machineChanged(id);
+  }
+
+  #readSoon(id: string): void {
     if (this.#staleMachines.size >= STALE_MACHINES_MAX) return this.refresh();
     this.#staleMachines.add(id);
     this.#sync();
@@ -254,7 +271,7 @@ export class CheckRunner {
   #sync(): void {
     if (this.#isSyncing || this.#isStopped) return;
     const waitMs = this.#nextReadMs - performance.now();
-    const isReloadDue = this.#isStale && (waitMs <= 0 || this.#isUrgent);
+    const isReloadDue = this.#isStale && waitMs <= 0;
     if (this.#unwritten.size === 0 && this.#staleMachines.size === 0 && !isReloadDue) {
       if (this.#isStale) this.#syncLater(waitMs);
       return;
@@ -321,7 +338,6 @@ export class CheckRunner {
 
   async #readAll(): Promise<void> {
     this.#isStale = false;
-    this.#isUrgent = false;
     const all = await this.#options.store.readChecks();
     const readMs = performance.now();
     const dueMs = Math.max(this.#nextReadMs, readMs - (READ_BURST - 1) * READ_PAUSE_MS);
@@ -390,6 +406,8 @@ function probeTcp({ host, port }: CheckProbe, signal: AbortSignal): Promise<stri
   });
 }
 
+/** The tables whose key starts with the ID of a machine. */
+const MACHINE_TABLES = new Set(["machines", "services", "checks"]);
 /** Updates a check's status. It creates no version if the row is deleted or has that status. */
 const UPDATE =
   "UPDATE patina_checks SET status = ?, updated_at = ?" +
@@ -402,7 +420,7 @@ const IF_ADDRESS =
  * the store a few milliseconds.
  */
 const READ_PAUSE_MS = 250;
-/** Number of reloads without a pause, so that machines that SQL starts are checked immediately. */
+/** Number of reloads without a pause, so that machines that a large transaction starts are checked immediately. */
 const READ_BURST = 8;
 /** Beyond this many written machines, all checks are reloaded instead, which the store does in pages. */
 const STALE_MACHINES_MAX = 100;

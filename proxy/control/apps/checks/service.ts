@@ -1,6 +1,7 @@
 /** Runs the health checks of this host's machines, and reports their metrics. */
 import { errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { ownListenersOf } from "../../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../../table-builder/routing-guards.ts";
 import type { ControlService } from "../../service.ts";
@@ -40,10 +41,10 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
     });
     resources.defer(() => runner.stop());
     runner.refresh();
-    replica.onTransaction(() => runner.refresh());
+    replica.onTransaction((commit) => runner.committed(commit));
     // After a restore, this host's rows can also arrive from peers.
     resources.use(setInterval(() => runner.refresh(), RELOAD_PERIOD_MS));
-    resources.use(setInterval(metricsReporter(runner, metrics), METRICS_PERIOD_MS));
+    resources.use(repeat(METRICS_PERIOD_MS, metricsReporter(runner, metrics)));
     return { runner };
   },
 };

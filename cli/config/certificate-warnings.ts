@@ -9,7 +9,6 @@ import {
   internalObstacleOf,
   obstacleOf,
 } from "#proxy/certificates/certificate-obstacles.ts";
-import { openProvider } from "#proxy/control/certificates/acme/dns/open-provider.ts";
 import { printTarget } from "#proxy/control/apps/objects/documents/hostname-target.ts";
 import type { HostnameDocument } from "#replica/store/write/objects.ts";
 
@@ -50,7 +49,9 @@ export function certificateRemarks(
 
 /** Reads each provider's secret, without sending it anywhere. */
 export async function dnsSecretWarnings({ acme }: AdviceConfig): Promise<string[]> {
-  const results = await Promise.allSettled((acme?.dns_providers ?? []).map(openProvider));
+  if (!acme?.dns_providers.length) return [];
+  const { openProvider } = await import("#proxy/control/certificates/acme/dns/open-provider.ts");
+  const results = await Promise.allSettled(acme.dns_providers.map(openProvider));
   return results.flatMap((result, at) =>
     result.status === "rejected" ? `acme.dns_providers.${at}: ${errorText(result.reason)}` : [],
   );

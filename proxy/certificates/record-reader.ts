@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
-import { databaseFileId, stagedPath } from "#replica/database/staged-database.ts";
+import { databaseFileId, stagedPath } from "#replica/database/database-files.ts";
 import { parseRecord, type RecordKind } from "./records.ts";
 
 /** All methods throw if the database or its certificate table does not exist yet. */

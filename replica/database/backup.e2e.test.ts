@@ -8,13 +8,8 @@ import type { Store } from "../store/store.ts";
 import { actor, copyAll, rowsOf, StoreFolder, write } from "../store/store-fixture.ts";
 import { backupDatabase, restoreDatabase, type RestoreSource } from "./backup.ts";
 import { storedActor } from "../store/database.ts";
-import {
-  beginStage,
-  databaseFileId,
-  restorePrevious,
-  stagedPath,
-  activateStaged,
-} from "./staged-database.ts";
+import { databaseFileId, stagedPath } from "./database-files.ts";
+import { beginStage, restorePrevious, activateStaged } from "./staged-database.ts";
 
 const folder = new StoreFolder();
 afterAll(() => folder.remove());

@@ -42,14 +42,8 @@ import type { ActorId } from "../types.ts";
 import { readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
 import { initActor, lockStore, type DatabaseOptions } from "../store/database.ts";
 import { fromCorrosion } from "./from-corrosion.ts";
-import {
-  clearParts,
-  clearStage,
-  moveDatabase,
-  partsOf,
-  stagedPath,
-  swapInStaged,
-} from "./staged-database.ts";
+import { stagedPath } from "./database-files.ts";
+import { clearParts, clearStage, moveDatabase, partsOf, swapInStaged } from "./staged-database.ts";
 import { toCorrosion } from "./to-corrosion.ts";
 
 /** Selects the actor ID of the restored replica. */

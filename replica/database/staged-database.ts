@@ -13,35 +13,18 @@
  * that file exists.
  */
 import * as fs from "node:fs";
-import {
-  existsSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { fsyncPath } from "#base/atomic-file.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import { storeError, toFileError } from "../store/errors.ts";
 import type { ActorId } from "../types.ts";
+import { databaseFileId, replacedPath, stagedPath } from "./database-files.ts";
 import { lockStore, storedActor } from "../store/database.ts";
-
-/** Returns the path at which a replacement for the database at `path` is staged. */
-export function stagedPath(path: string): string {
-  return `${path}.next`;
-}
 
 /** Returns the temporary path at which this process builds a database before staging it. */
 export function stagedPartPath(path: string): string {
   return `${partsOf(stagedPath(path))}${process.pid}`;
-}
-
-/** Returns the path at which the replaced database is retained. */
-export function replacedPath(path: string): string {
-  return `${path}.before`;
 }
 
 /**
@@ -163,14 +146,6 @@ export function moveDatabase(source: string, target: string): void {
   renameSync(source, target);
   moveSidecar("-wal");
   fsyncPath(dirname(target));
-}
-
-/**
- * Returns the inode of the database file at `path`, which changes when the file is replaced.
- * Returns null if there is no file.
- */
-export function databaseFileId(path: string): bigint | null {
-  return statSync(path, { bigint: true, throwIfNoEntry: false })?.ino ?? null;
 }
 
 /**

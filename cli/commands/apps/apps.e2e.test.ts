@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { guardColumn } from "#model/rows/route-guards.ts";
 import { ApiFixture } from "#replica/api/api-fixture.ts";
-import { list, readApp, set, show } from "./apps.ts";
+import { list, show } from "./app-views.ts";
+import { readApp, set } from "./apps.ts";
 
 let api: ApiFixture;
 beforeAll(async () => void (api = await ApiFixture.start()));

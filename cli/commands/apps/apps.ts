@@ -1,4 +1,4 @@
-/** `patina apps`: lists apps, and shows and changes their settings through a replica's API. */
+/** `patina apps set` and `patina apps unset`, which change settings through a replica's API. */
 import { quotableValue } from "#base/text/secrets.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { findRepeatedKey } from "#base/text/key-positions.ts";
@@ -15,90 +15,14 @@ import {
 } from "#model/settings/settings-patch.ts";
 import { usageError } from "../../errors.ts";
 import { callApi, requireSuccess, getIfExists } from "../client/api-client.ts";
-import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
-import { fitColumns } from "../../terminal/fitted-table.ts";
+import { callJson, objectPath } from "../client/objects-client.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
-import { apiTarget, type GlobalOptions } from "../client/targets.ts";
-import { formatListing } from "../../terminal/listing.ts";
+import { apiTarget } from "../client/targets.ts";
 import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { ACCESS_SETTINGS } from "#proxy/filters/unusable-rules.ts";
 import { readFileSync } from "node:fs";
 import { isDeepStrictEqual } from "node:util";
-import { printFirst, rowsMax } from "../../terminal/long-output.ts";
-
-export interface AppsOptions extends GlobalOptions {
-  readonly json?: boolean;
-}
-
-/** An app as returned by the API. Older replicas omit the optional fields. */
-interface App {
-  readonly id: string;
-  readonly name: string;
-  readonly node: string;
-  readonly suspended?: boolean;
-  readonly default_service?: string | null;
-  readonly settings?: Readonly<Record<string, unknown>>;
-  readonly unreadable_settings?: readonly string[];
-}
-
-export async function list(options: AppsOptions): Promise<void> {
-  const apps = await listObjects<App>(apiTarget(options), "apps", {}, rowsMax(options));
-  if (options.json === true) return printJson({ apps });
-  if (apps.length === 0)
-    return remark(
-      'no apps are defined; create one with "patina apps set --create" or "patina publish". Apps that have' +
-        ' only machines are listed by "patina machines list"',
-    );
-  const hasState = apps.some((app) => stateOf(app) !== "-");
-  const head = ["app", "name", "owner", ...(hasState ? ["state"] : []), "settings"];
-  const rows = apps.map((app) => [
-    app.id,
-    app.name || "-",
-    app.node || "-",
-    ...(hasState ? [stateOf(app)] : []),
-    [...Object.keys(app.settings ?? {}), ...unusableRulesOf(app)].join(", ") || "-",
-  ]);
-  printFirst(rows, (shown) => print(fitColumns([head, ...shown])));
-}
-
-function stateOf(app: App): string {
-  if (app.suspended === true) return "suspended";
-  return unusableRulesOf(app).length > 0 ? "closed" : "-";
-}
-
-/** Returns the access rules that have no valid value, as after concurrent edits. Each one closes the app. */
-function unusableRulesOf({ unreadable_settings: names = [] }: App): string[] {
-  return names.filter((name) => APP_SETTINGS.isAccessRule(name));
-}
-
-export async function show(id: string, options: AppsOptions): Promise<void> {
-  const api = apiTarget(options);
-  const path = objectPath("apps", id);
-  const state = await getIfExists<{ suspended: boolean }>(api, `${path}/suspension`);
-  if (state?.suspended === true) remark(`${id} is suspended; "patina apps resume ${id}" ends that`);
-  const app = await callJson<App>(api, { method: "GET", path });
-  const rules = unusableRulesOf(app);
-  if (rules.length > 0)
-    remark(
-      `${id} is closed, because it has no usable value for ${rules.join(" and ")}; "patina status" shows why,` +
-        ` and "patina apps set ${id} ${rules.map((rule) => `${rule}=...`).join(" ")}" on its owner sets one`,
-    );
-  if (options.json === true) return printJson(app);
-  const settings = Object.entries(app.settings ?? {}).map(([name, value]) => [
-    name,
-    JSON.stringify(value),
-  ]);
-  print(
-    formatListing([
-      ["app", app.id],
-      ["name", app.name || "-"],
-      ["owner", app.node || "-"],
-      ["default_service", app.default_service ?? "-"],
-      ...settings,
-      ...(app.unreadable_settings ?? []).map((name) => [name, "(no usable value)"]),
-    ]),
-  );
-}
+import type { App, AppsOptions } from "./app-views.ts";
 
 /**
  * Atomically applies any number of settings, each given as `NAME=VALUE` or `NAME VALUE`. The name

@@ -3,7 +3,8 @@ import { usageError } from "../../errors.ts";
 import type { SplitSetting } from "#routing/rules/rule-settings.ts";
 import { print, printJson } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
-import { type AppsOptions, patchApp, readApp } from "./apps.ts";
+import type { AppsOptions } from "./app-views.ts";
+import { patchApp, readApp } from "./apps.ts";
 import { canaryOf, nameOf, promoted, withCanary } from "./rollout-split.ts";
 
 interface SetOptions extends AppsOptions {

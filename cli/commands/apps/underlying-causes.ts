@@ -1,6 +1,6 @@
 /** Replaces the fix of a failing step if the operator has made a change that has not reached the edge. */
 import { existsSync, statSync } from "node:fs";
-import { replacedPath } from "#replica/database/staged-database.ts";
+import { replacedPath } from "#replica/database/database-files.ts";
 import type { Step } from "#proxy/control/monitoring/diagnosis/steps.ts";
 import type { UnappliedConfig } from "../monitor/unapplied-config.ts";
 

@@ -260,9 +260,9 @@ function addRegionCommands(patina: Command): void {
 }
 
 function addAppCommands(patina: Command): void {
-  const load = () => import("../apps/apps.ts");
+  const loadViews = () => import("../apps/app-views.ts");
   const list = async (_options: unknown, command: Command) =>
-    (await load()).list(command.optsWithGlobals());
+    (await loadViews()).list(command.optsWithGlobals());
   const apps = patina
     .command("apps")
     .description("list, change, suspend and remove apps")
@@ -275,7 +275,7 @@ function addAppCommands(patina: Command): void {
     .description("print an app and its settings")
     .argument("<app>", "the app's ID")
     .action(async (app: string, _options, command: Command) =>
-      (await load()).show(app, command.optsWithGlobals()),
+      (await loadViews()).show(app, command.optsWithGlobals()),
     );
   addTakeOverCommand(apps, "apps");
   addAppLifecycleCommands(apps);
@@ -298,7 +298,7 @@ function addAppCommands(patina: Command): void {
       .argument("<app>", "the app's ID")
       .argument("<settings...>", `for example: ${example}`)
       .action(async (app: string, words: string[], _options, command: Command) =>
-        (await load())[verb](app, words, command.optsWithGlobals()),
+        (await import("../apps/apps.ts"))[verb](app, words, command.optsWithGlobals()),
       );
     if (verb === "set") change.option("--create", "create the app if it does not exist");
   }

@@ -18,7 +18,8 @@ import {
 } from "#replica/database/backup.ts";
 import { isJoining } from "#replica/database/join-files.ts";
 import { enableCorrosionDialect } from "#replica/database/sql-dialect.ts";
-import { dropSubscriptions, replacedPath, stagedPath } from "#replica/database/staged-database.ts";
+import { replacedPath, stagedPath } from "#replica/database/database-files.ts";
+import { dropSubscriptions } from "#replica/database/staged-database.ts";
 import { adminError } from "#replica/admin/errors.ts";
 import { asFolder } from "#replica/checkpoints/checkpoint-target.ts";
 import {

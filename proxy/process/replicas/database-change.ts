@@ -6,12 +6,11 @@
 import { dirname, join } from "node:path";
 import type { Logger } from "#base/logger.ts";
 import { cancelCollection } from "#replica/database/tombstone-collection.ts";
+import { databaseFileId, replacedPath } from "#replica/database/database-files.ts";
 import {
-  databaseFileId,
   dropSubscriptions,
   isStagedFor,
   restorePrevious,
-  replacedPath,
   activateStaged,
 } from "#replica/database/staged-database.ts";
 import type { EffectiveConfig } from "../effective-config.ts";

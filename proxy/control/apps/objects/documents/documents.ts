@@ -66,7 +66,9 @@ export function readDocument<Kind extends ObjectKind>(
     return failure([`id: found ${printShort(id)}; allowed: ${ID_FORMS[kind] ?? ID_FORM}`]);
   }
   const schema = SCHEMAS[kind];
-  const parsed = PARSERS[kind].safeParse(body, { reportInput: true });
+  const parsed = (kind === "machines" ? machineParser() : schema).safeParse(body, {
+    reportInput: true,
+  });
   const unknown = unknownFields(schema, body).filter(({ path, isPrinted }) =>
     path === "id" ? (body as { id: unknown }).id !== id : !(isPrinted && acceptsPrinted),
   );
@@ -236,8 +238,19 @@ export const SCHEMAS = {
     .superRefine(rejectMissingTargets),
 } as const;
 
-/** Machines change far more often than other objects, so Zod generates a faster parser for them. */
-const PARSERS = { ...SCHEMAS, machines: z.compile(SCHEMAS.machines) } as const;
+/**
+ * Machines change far more often than other objects, so Zod generates a faster parser for them. That takes
+ * longer than a command needs for a few sites, so it happens only after several machines.
+ */
+function machineParser(): typeof SCHEMAS.machines {
+  parsedMachines += 1;
+  if (parsedMachines <= UNCOMPILED_MAX) return SCHEMAS.machines;
+  return (compiledMachines ??= z.compile(SCHEMAS.machines));
+}
+
+let parsedMachines = 0;
+let compiledMachines: typeof SCHEMAS.machines | undefined;
+const UNCOMPILED_MAX = 20;
 
 /**
  * Unlike documents, patches reject unknown fields. Otherwise a partly ignored patch would appear to

@@ -195,6 +195,8 @@ export class Components {
   async createDataPlane(): Promise<void> {
     const { effective, log, fds, shared } = this.#options;
     this.#quarantine = this.#readQuarantine();
+    // The first handshake waits for this thread, so it loads its code while this one does.
+    const certificates = this.#startCertificateThread();
     const { DataPlane } = await import("../data-plane/data-plane.ts");
     await this.#startTable();
     await this.#startUsageSaver();
@@ -216,7 +218,7 @@ export class Components {
     this.#plane = plane;
     markWhileBusy(effective, shared.metrics, log);
     shared.outputs.start(shared.metrics.writer(0), log, shared.logLevel);
-    this.#startCertificateThread()?.activate();
+    certificates?.activate();
   }
 
   /** Starts HTTP/3 on the main thread, if it is enabled. A failure is only logged. See `DataPlane`. */

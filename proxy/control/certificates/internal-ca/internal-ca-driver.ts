@@ -6,7 +6,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RenewalClock } from "#base/net/renewal-rule.ts";
-import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import type { Replica } from "#replica/replica.ts";
 import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import type { CertificateService } from "../../../certificates/certificate-service.ts";
@@ -36,7 +35,10 @@ export class InternalCaDriver {
   #reviewAtMs = 0;
   #pausedUntilMs = 0;
   #watch: { close(): void } | null = null;
-  #ticks: PeriodicTask | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  /** True while a change may start the next round immediately. */
+  #isIdle = false;
+  #hasWritten = false;
   #isStopped = false;
 
   constructor(options: InternalCaDriverOptions) {
@@ -58,26 +60,51 @@ export class InternalCaDriver {
     certificates.onChange((name, kind) => {
       if (name.startsWith(INTERNAL_CA_PREFIX)) this.#reviewAtMs = 0;
       else if (kind === "tls" || this.#known.has(name)) this.#changed.add(name);
+      this.#wake();
     });
     this.#watch = await watchKeys(replica, "hostnames", {
       onKeys: (keys) => {
         for (const [name] of keys)
           if (this.#known.has(String(name))) this.#changed.add(String(name));
+        this.#wake();
       },
     });
-    void synced.then(() => {
-      if (!this.#isStopped) this.#ticks = every(TICK_MS, () => this.#tick(), this.#pause);
-    });
+    void synced.then(() => this.#run());
   }
 
   stop(): void {
     this.#isStopped = true;
-    this.#ticks?.stop();
+    clearTimeout(this.#timer);
     this.#watch?.close();
   }
 
-  async #tick(): Promise<void> {
-    if (performance.now() < this.#pausedUntilMs) return;
+  #wake(): void {
+    if (this.#isIdle && (this.#changed.size > 0 || this.#reviewAtMs === 0)) void this.#run();
+  }
+
+  /** Runs one round, and schedules the next. A change starts a round early, except during a pause. */
+  async #run(): Promise<void> {
+    this.#isIdle = false;
+    clearTimeout(this.#timer);
+    if (this.#isStopped) return;
+    this.#hasWritten = false;
+    await this.#work().catch(this.#pause);
+    if (this.#isStopped) return;
+    const nowMs = performance.now();
+    const isBusy =
+      this.#hasWritten || this.#cursor !== null || this.#changed.size >= NAMES_PER_ROUND;
+    const pauseMs = Math.max(this.#pausedUntilMs - nowMs, isBusy ? PAUSE_MS : 0);
+    const [dueMs = Infinity] = this.#due.values();
+    const nextMs = Math.min(dueMs, this.#reviewAtMs, nowMs + CLOCK_CHECK_MS);
+    this.#timer = setTimeout(
+      () => void this.#run(),
+      pauseMs || Math.max(nextMs - nowMs, 0),
+    ).unref();
+    this.#isIdle = pauseMs === 0;
+    this.#wake();
+  }
+
+  async #work(): Promise<void> {
     await this.#scan();
     if (this.#clockSteps.hasStepped() || performance.now() >= this.#reviewAtMs) {
       this.#reviewAtMs = performance.now() + REVIEW_MS;
@@ -87,6 +114,7 @@ export class InternalCaDriver {
     for (const [name, atMs] of this.#due) {
       if (this.#isStopped || atMs > performance.now()) return;
       this.#due.delete(name);
+      this.#hasWritten = true;
       await this.#ca.maintain(name).catch((error: unknown) => {
         this.#changed.add(name);
         // One hostname that cannot be stored must not block the others.
@@ -99,7 +127,7 @@ export class InternalCaDriver {
   }
 
   async #scan(): Promise<void> {
-    for (let pages = 0; this.#cursor !== null && pages < PAGES_PER_TICK; pages += 1) {
+    for (let pages = 0; this.#cursor !== null && pages < PAGES_PER_ROUND; pages += 1) {
       const rows = await this.#options.replica.query({ sql: PAGE, params: [this.#cursor] });
       for (const [name, isInternal] of rows)
         if (Number(isInternal) > 0) this.#changed.add(String(name));
@@ -108,7 +136,7 @@ export class InternalCaDriver {
   }
 
   async #inspectChanged(): Promise<void> {
-    const names = this.#changed.values().take(NAMES_PER_TICK).toArray();
+    const names = this.#changed.values().take(NAMES_PER_ROUND).toArray();
     if (names.length === 0) return;
     for (const name of names) {
       this.#changed.delete(name);
@@ -140,6 +168,7 @@ export class InternalCaDriver {
   }
 
   readonly #pause = (error: unknown): void => {
+    if (this.#isStopped) return;
     this.#pausedUntilMs = performance.now() + RETRY_MS;
     const text = `the internal CA cannot issue a certificate, and will retry: ${errorText(error)}`;
     this.#options.log.warn?.("internal-ca-failed", text);
@@ -150,9 +179,12 @@ const EDGES = "SELECT actor_id FROM patina_nodes WHERE kind = 'edge'";
 const PAGE = `SELECT name, max(instr(record, '"mode":"internal"') OR instr(record, '"ca":"${INTERNAL_CA_PREFIX}'))
   FROM patina_certificates WHERE name > ? AND typeof(name) = 'text' AND kind IN ('tls', 'acme')
   GROUP BY name ORDER BY name LIMIT 200`;
-const TICK_MS = 250;
-const PAGES_PER_TICK = 10;
-const NAMES_PER_TICK = 500;
+/** Pause after a round that has written or left a backlog. It limits the rate of both. */
+const PAUSE_MS = 250;
+/** Interval of the checks for a step of the wall clock, which causes no event. */
+const CLOCK_CHECK_MS = 5_000;
+const PAGES_PER_ROUND = 10;
+const NAMES_PER_ROUND = 500;
 /** Time in which the first edge usually finishes, and its result arrives. */
 const TURN_MS = 3_000;
 const RETRY_MS = 10_000;

@@ -60,7 +60,7 @@ test.each([
     await edgeWith(["office.org"]).maintain("first.lan");
     const { name, certificate } = (await store.getInternalRoot())!;
     const { key } = (await store.getAccount(name))!;
-    const leaf = await signLeaf({ certificate, key }, hostname, Date.now());
+    const leaf = signLeaf({ certificate, key }, hostname, Date.now());
     expect(await verify(leaf, certificate, hostname)).toBe(error);
   },
 );
@@ -82,7 +82,7 @@ test("an existing certificate of *.home.arpa is renewed", async () => {
   await edgeWith().maintain("first.lan");
   const { name, certificate } = (await store.getInternalRoot())!;
   const { key } = (await store.getAccount(name))!;
-  const leaf = await signLeaf({ certificate, key }, "*.home.arpa", Date.now() - 80 * 86_400_000);
+  const leaf = signLeaf({ certificate, key }, "*.home.arpa", Date.now() - 80 * 86_400_000);
   await store.putCertificate("*.home.arpa", "acme", leaf, { ca: name });
   expect(await edgeWith().inspect(["*.home.arpa"])).toMatchObject([{ action: "issue" }]);
 });
@@ -126,7 +126,7 @@ test("after a partition, the older root replaces the newer one", async () => {
     zones: ["lan"],
     createdAtMs: Date.now() - DAY_MS,
   };
-  const certificate = await signRoot(older, older.createdAtMs);
+  const certificate = signRoot(older, older.createdAtMs);
   const { zones, createdAtMs } = older;
   await store.putInternalRoot(
     { name: "internal:ffffffff", certificate, zones, createdAtMs },

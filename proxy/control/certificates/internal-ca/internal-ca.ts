@@ -84,7 +84,7 @@ export class InternalCa {
     if (plan?.action === "remove") await store.removeInternalCertificate(hostname);
     if (plan?.action !== "issue") return;
     const { name, certificate, key } = await this.#obtainRoot();
-    const leaf = await signLeaf({ certificate, key }, hostname, Date.now());
+    const leaf = signLeaf({ certificate, key }, hostname, Date.now());
     await store.putCertificate(hostname, "acme", leaf, { ca: name });
     await store.clearRenewal(hostname);
     const text = `issued a certificate for ${hostname} from the internal CA`;
@@ -106,7 +106,7 @@ export class InternalCa {
     const zones = [...new Set([...(current?.zones ?? []), ...PRIVATE_ZONES, ...configured])];
     // A clock that has been reset must not make this root older than one that clients trust.
     const createdAtMs = current?.createdAtMs ?? Math.max(Date.now(), RELEASED_AT_MS);
-    const certificate = await signRoot({ id, key, zones }, Date.now());
+    const certificate = signRoot({ id, key, zones }, Date.now());
     const root = { name: INTERNAL_CA_PREFIX + id, certificate, zones, createdAtMs };
     await store.putInternalRoot(root, key);
     const text =

@@ -10,20 +10,18 @@ import type {
   SettingsSchema,
 } from "#model/settings/settings-schema.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
-import { splitHostPort } from "#base/net/host-port.ts";
+import { HOST_PORT, PORT_MAX, splitHostPort } from "#base/net/host-port.ts";
 import { SECRET, redactUrlAndPath, redactUrl } from "#base/text/secrets.ts";
 import { canonicalAddress } from "./core/swim/address.ts";
 import type { Address } from "./types.ts";
 
 const showingByField = new WeakMap<z.ZodType, (text: string) => string>();
 
-const HOST_PORT = /^(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):\d{1,5}$/;
-
 /** `192.0.2.1:8787`, `[::1]:8787` or `name:8787`. Port 0 lets the operating system choose. */
 export const hostPort = z
   .string()
   .regex(HOST_PORT, "host:port, with an IPv6 host in brackets")
-  .refine((text) => Number(text.slice(text.lastIndexOf(":") + 1)) <= 65_535, "a port up to 65535");
+  .refine((text) => splitHostPort(text).port <= PORT_MAX, "a port up to 65535");
 
 /**
  * An IP address and port that identifies a replica, in canonical form. Hostnames are rejected

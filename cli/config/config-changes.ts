@@ -5,7 +5,7 @@ import type { EffectiveConfig } from "#proxy/process/effective-config.ts";
 import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
 import { withSavedAdminToken } from "./admin-token.ts";
 import { type LoadedConfig, loadConfig } from "./config-file.ts";
-import { isTable, valueAt } from "./config-values.ts";
+import { isTable, valueAt } from "./tables.ts";
 import { memoryLimitOf } from "./memory-limit.ts";
 import { redactedConfig } from "./redacted-config.ts";
 import { withMissingDefaults } from "#proxy/config/missing-defaults.ts";

@@ -8,12 +8,10 @@
  * resolved against the config file's directory.
  */
 import { createHash } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { basename, dirname, extname, resolve } from "node:path";
-import { parse as parseToml, TomlError } from "smol-toml";
 import type { z } from "zod";
-import { errorText, PatinaError } from "#base/errors.ts";
-import { decodeUserText } from "#base/text/user-text.ts";
+import { PatinaError } from "#base/errors.ts";
 import { agentConfigFile, configFile, type PatinaConfig } from "#proxy/config/config.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
 import type { Mode } from "#proxy/config/host-role.ts";
@@ -27,7 +25,7 @@ import {
   translateForms,
   translateNames,
 } from "./corrosion-config.ts";
-import { isTable, valueAt } from "./config-values.ts";
+import { isTable, valueAt } from "./tables.ts";
 import { withExplicitLimits } from "./explicit-limits.ts";
 import { rejectSharedFiles, withDefaultGlobalPath } from "./global-files.ts";
 import { type MemoryBudget, withMemoryBudget } from "./memory-budget.ts";
@@ -41,6 +39,7 @@ import {
   retentionWarnings,
   unitWarnings,
 } from "./config-problems.ts";
+import { hashInput, readToml } from "./toml-file.ts";
 import { withCanonicalValues } from "./typed-values.ts";
 
 /** A validated config, with its source file, hash and warnings. */
@@ -50,6 +49,8 @@ export interface LoadedConfig {
   readonly file: string;
   /** SHA-256 of the effective config, in hexadecimal. */
   readonly hash: string;
+  /** See `hashInput`. */
+  readonly inputHash: string;
   /**
    * One line for each ignored Corrosion key, unexpanded path, doubtful unit or syntax, or
    * unprotected API address.
@@ -93,6 +94,7 @@ export function loadConfig(options: {
     ...(options.overrides ?? []),
   ];
   const { raw, text: fileText } = readToml(file);
+  const inputHash = hashInput(file, raw, overrides);
   // Translate Corrosion's key names first, so that an override applies whichever name the file
   // uses.
   const twice = translateNames(raw).map((text) => `${file}: ${text}`);
@@ -183,6 +185,7 @@ export function loadConfig(options: {
     config,
     file,
     hash,
+    inputHash,
     warnings,
     hasNewNodeName: knownNode === null,
     isSet: (key) => valueAt(raw, key.split(".")) !== undefined,
@@ -228,33 +231,6 @@ function isOfOtherDatabase(effectiveFile: string, path: string): boolean {
     // The file is missing, unreadable or damaged. Startup reports that if it matters.
     if (error instanceof Error) return false;
     throw error;
-  }
-}
-
-function readToml(file: string): { raw: Record<string, unknown>; text: string } {
-  let bytes: Uint8Array;
-  try {
-    bytes = readFileSync(file);
-  } catch (error) {
-    const isForbidden = (error as NodeJS.ErrnoException).code === "EACCES";
-    const fix = isForbidden
-      ? "run the command with sudo, or let this user read the file"
-      : "create it with patina init or patina join, or specify the config file with --config";
-    throw new PatinaError(
-      "CONFIG_UNREADABLE",
-      `${file}: cannot be read: ${errorText(error)}; ${fix}`,
-      { cause: error },
-    );
-  }
-  try {
-    const text = decodeUserText(bytes);
-    return { raw: parseToml(text), text };
-  } catch (error) {
-    const invalid = (text: string): PatinaError =>
-      new PatinaError("CONFIG_INVALID", `${file}${text}`, { cause: error });
-    if (!(error instanceof TomlError)) throw invalid(`: ${errorText(error)}`);
-    const reason = error.message.split("\n")[0] ?? "";
-    throw invalid(`:${error.line}:${error.column}: not valid TOML: ${reason}`);
   }
 }
 

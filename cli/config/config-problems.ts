@@ -8,7 +8,8 @@ import { CONFIG_SYNTAX } from "#proxy/config/config-syntax.ts";
 import { configFile } from "#proxy/config/config.ts";
 import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { isDurationKey } from "./config-units.ts";
-import { fieldsOf, schemaAt, unwrapped, valueAt } from "./config-values.ts";
+import { fieldsOf, schemaAt, unwrapped } from "./config-values.ts";
+import { valueAt } from "./tables.ts";
 import { redactedConfig } from "./redacted-config.ts";
 import { findProbableSeconds, isListenKey, unitOfKey } from "./typed-values.ts";
 

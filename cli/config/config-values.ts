@@ -2,6 +2,7 @@
  * Walks a config together with its schema, so that code can handle keys by type instead of by name.
  */
 import { z } from "zod";
+import { isTable } from "./tables.ts";
 
 /** A config value and its schema. The schema is undefined for an unknown key. */
 export interface ConfigValue {
@@ -55,12 +56,6 @@ export function isMisplaced({ schema, value }: ConfigValue): boolean {
   return schema instanceof z.ZodObject && !isTable(value);
 }
 
-export function isTable(value: unknown): value is Record<string, unknown> {
-  return (
-    typeof value === "object" && value !== null && !Array.isArray(value) && !(value instanceof Date)
-  );
-}
-
 /** Returns the schema inside any optional and default wrappers. */
 export function unwrapped(schema: unknown): unknown {
   return isWrapper(schema) ? unwrapped(schema.unwrap()) : schema;
@@ -85,16 +80,6 @@ export function schemaAt(root: unknown, path: readonly PropertyKey[]): unknown {
     const inner = unwrapped(schema);
     return inner instanceof z.ZodArray ? inner.element : fieldsOf(inner).get(String(key));
   }, root);
-}
-
-/** Returns the value of a nested key, or undefined if it is not set. */
-export function valueAt(raw: unknown, path: readonly PropertyKey[]): unknown {
-  let value = raw;
-  for (const key of path) {
-    if (typeof value !== "object" || value === null) return undefined;
-    value = (value as Record<PropertyKey, unknown>)[key];
-  }
-  return value;
 }
 
 function isWrapper(schema: unknown): schema is z.ZodOptional | z.ZodDefault | z.ZodPrefault {

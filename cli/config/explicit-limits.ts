@@ -1,6 +1,6 @@
 /** Makes the limits that an operator has set in `[proxy]` override the default `limit_profile` of sites. */
 import type { PatinaConfig } from "#proxy/config/config.ts";
-import { valueAt } from "./config-values.ts";
+import { valueAt } from "./tables.ts";
 
 /**
  * Copies each limit that `raw` sets to `proxy.app_defaults`, which has priority over a profile. The edge must

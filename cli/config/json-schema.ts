@@ -6,7 +6,8 @@ import { z } from "zod";
 import { configFile } from "#proxy/config/config.ts";
 import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { DURATION_PATTERN } from "./config-units.ts";
-import { defaultOf, fieldsOf, isTable, unwrapped } from "./config-values.ts";
+import { defaultOf, fieldsOf, unwrapped } from "./config-values.ts";
+import { isTable } from "./tables.ts";
 import { isListenKey, unitOfKey } from "./typed-values.ts";
 
 type JsonSchema = Readonly<Record<string, unknown>>;

@@ -6,7 +6,8 @@ import { SECRET } from "#base/text/secrets.ts";
 import { configFile } from "#proxy/config/config.ts";
 import { redactorOf } from "#replica/config-fields.ts";
 import { redactSettings } from "#proxy/filters/redacted-settings.ts";
-import { isMisplaced, isTable, mapConfig, someField } from "./config-values.ts";
+import { isMisplaced, mapConfig, someField } from "./config-values.ts";
+import { isTable } from "./tables.ts";
 
 /**
  * Returns a copy of the config with secrets replaced by `[secret]`. The config does not have to be

@@ -6,7 +6,8 @@ import { z } from "zod";
 import { configFile } from "#proxy/config/config.ts";
 import { configKeys } from "#tests/repository/document-tables.ts";
 import { type LoadedConfig, loadConfig } from "./config-file.ts";
-import { schemaAt, unwrapped, valueAt } from "./config-values.ts";
+import { schemaAt, unwrapped } from "./config-values.ts";
+import { valueAt } from "./tables.ts";
 import { overridesFromFlags } from "./overrides.ts";
 import { unitOfKey } from "./typed-values.ts";
 

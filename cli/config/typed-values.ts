@@ -6,14 +6,8 @@
 import { z } from "zod";
 import { configFile } from "#proxy/config/config.ts";
 import { MILLISECONDS, type Unit, unitOf } from "./config-units.ts";
-import {
-  type ConfigValue,
-  defaultOf,
-  isTable,
-  mapConfig,
-  schemaAt,
-  unwrapped,
-} from "./config-values.ts";
+import { type ConfigValue, defaultOf, mapConfig, schemaAt, unwrapped } from "./config-values.ts";
+import { isTable } from "./tables.ts";
 
 /** Returns a copy of a parsed config file with all values in their canonical form. */
 export function withCanonicalValues(raw: unknown): unknown {

@@ -34,6 +34,8 @@ export interface EffectiveConfig {
   readonly hash: string;
   /** Path of the operator's config file. */
   readonly file: string;
+  /** Identifies the contents of `file` and the overrides. Earlier versions do not write it. */
+  readonly inputHash?: string;
   readonly stateFolder: string;
   readonly extensionPath: string;
   readonly deadlinePath: string;
@@ -298,7 +300,7 @@ export async function loadEffectiveConfig(path: string): Promise<EffectiveConfig
 }
 
 /** Returns the last time that a file was added to or replaced in a directory of the config schema. */
-function installedAt(): number {
+export function installedAt(): number {
   const changedAt = (path: string): number => statSync(join(import.meta.dirname, path)).ctimeMs;
   return Math.max(changedAt("../config"), changedAt("../../replica"));
 }

@@ -5,19 +5,24 @@
 import { dirname, join, resolve } from "node:path";
 import { readStrictPem } from "#base/net/pem.ts";
 import { errorText } from "#base/errors.ts";
-import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
+import {
+  HOST_PORT,
+  isLoopbackHost,
+  joinHostPort,
+  PORT_MAX,
+  splitHostPort,
+} from "#base/net/host-port.ts";
 import { usageError } from "../../errors.ts";
-import { adminPathOf } from "#proxy/process/effective-config.ts";
-import { globalReplicaConfig } from "#proxy/process/replicas/global-replica-config.ts";
+import { adminPathOf, type EffectiveConfig } from "#proxy/process/effective-config.ts";
 import type { PatinaConfig } from "#proxy/config/config.ts";
-import { sitesSection } from "#proxy/config/sites-section.ts";
 import { isClusterSecret } from "#proxy/control/token-info.ts";
 import { isApiOpen } from "#replica/api/api-access.ts";
-import { checkpointsSection, type CheckpointsConfig, openApiSection } from "#replica/config.ts";
+import type { CheckpointsConfig } from "#replica/config.ts";
 import type { ApiOptions } from "./api-client.ts";
 import { findAdminToken } from "../../config/admin-token.ts";
-import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
+import { configSchemas } from "../../config/lazy-schemas.ts";
 import type { Override } from "../../config/overrides.ts";
+import { findValidatedConfig } from "../../config/validated-config.ts";
 import { defaultConfigFile, hasDefaultConfig } from "../../config/system-host.ts";
 
 export interface GlobalOptions {
@@ -63,7 +68,7 @@ export function apiTarget(options: GlobalOptions & { readonly token?: string }):
   const [, scheme, typed = DEFAULT_API] = /^(https?:\/\/)?(.+?)\/?$/.exec(apiAddr ?? "") ?? [];
   // The URL of a site with `backends: api` usually has no port.
   const address = scheme === "https://" && !/:\d*$/.test(typed) ? `${typed}:443` : typed;
-  if (!openApiSection.shape.addr.safeParse(address).success) {
+  if (!HOST_PORT.test(address) || splitHostPort(address).port > PORT_MAX) {
     throw usageError(`--api-addr ${apiAddr}: expected host:port`);
   }
   const known = token ?? ownTokenFor(address, options);
@@ -101,10 +106,10 @@ export function globalApiTarget(options: GlobalOptions & { readonly token?: stri
 /** Returns the configured or generated admin token, if there is one. Throws like `findAdminToken`. */
 export function adminTokenTarget(
   options: GlobalOptions,
-  config = configOf(options),
+  config = hostOf(options).config,
 ): string | undefined {
   // The global replica uses the token that is stored next to the regional database.
-  const regional = options.global === true ? configOf({ ...options, global: false }) : config;
+  const regional = options.global === true ? hostOf({ ...options, global: false }).config : config;
   return config.api.authz?.["bearer-token"] ?? findAdminToken(regional);
 }
 
@@ -112,11 +117,11 @@ export function adminTokenTarget(
 export function hasGlobalReplica(options: GlobalOptions): boolean {
   if (options.global === true || options.adminPath !== undefined || !hasConfig(options))
     return false;
-  return configOf(options).global !== undefined;
+  return hostOf(options).config.global !== undefined;
 }
 
 function configuredApi(options: GlobalOptions, token: string | undefined): ApiOptions {
-  const config = configOf(options);
+  const { config } = hostOf(options);
   const { api } = config;
   const known = token ?? (isApiOpen(api) ? undefined : adminTokenTarget(options, config));
   const [addr = DEFAULT_API] = [api.addr].flat();
@@ -131,7 +136,7 @@ function configuredApi(options: GlobalOptions, token: string | undefined): ApiOp
 function ownTokenFor(address: string, options: GlobalOptions): string | undefined {
   if (!hasConfig(options)) return undefined;
   const { host, port } = splitHostPort(address);
-  const config = configOf(options);
+  const { config } = hostOf(options);
   const isOwn = [config.api.addr].flat().some((one) => {
     const own = splitHostPort(dialable(one));
     const isSameHost = own.host === host || (host === "localhost" && isLoopbackHost(own.host));
@@ -158,19 +163,18 @@ function caOptionOf(
 /** Returns the path of the admin socket, from `--admin-path` or the config file. */
 export function adminTarget(options: GlobalOptions): string {
   if (options.adminPath !== undefined) return resolve(options.adminPath);
-  const config = configOf(options);
-  return adminPathOf({ config, stateFolder: stateFolderOf(config) });
+  return adminPathOf(hostOf(options));
 }
 
 /** Returns the state directory, or null if the command does not address the host of a config file. */
 export function stateFolderTarget(options: GlobalOptions): string | null {
   const isOfConfig = options.adminPath === undefined && hasConfig(options);
-  return isOfConfig ? stateFolderOf(configOf(options)) : null;
+  return isOfConfig ? hostOf(options).stateFolder : null;
 }
 
 /** Returns the path of the database, from `--db-path` or the config file. */
 export function databaseTarget(options: GlobalOptions): string {
-  return options.dbPath === undefined ? configOf(options).db.path : resolve(options.dbPath);
+  return options.dbPath === undefined ? hostOf(options).config.db.path : resolve(options.dbPath);
 }
 
 /**
@@ -191,18 +195,18 @@ export function clusterIdTarget(options: GlobalOptions): number | null {
 /** Returns the ID of this host's row in `nodes`, or null if the host does not publish one. */
 export function nodeTarget(options: GlobalOptions): string | null {
   if (!hasConfig(options)) return null;
-  const { node, publish_node: hasRow } = configOf(options).replica;
+  const { node, publish_node: hasRow } = hostOf(options).config.replica;
   return hasRow === false ? null : node;
 }
 
 /** Returns the `[sites]` section, which is empty if there is no config file. */
 export function siteDefaultsTarget(options: GlobalOptions): PatinaConfig["sites"] {
-  return hasConfig(options) ? configOf(options).sites : sitesSection.parse({});
+  return hasConfig(options) ? hostOf(options).config.sites : configSchemas().sitesSection.parse({});
 }
 
 /** Returns the `[gossip]` section of the config file. */
 export function gossipTarget(options: GlobalOptions): PatinaConfig["gossip"] {
-  return configOf(options).gossip;
+  return hostOf(options).config.gossip;
 }
 
 /** Returns the `[consul]` section, the node name and the log level. */
@@ -219,7 +223,12 @@ export function consulTarget(options: GlobalOptions): {
 export function configWarningsAbout(key: string, options: GlobalOptions): string[] {
   if (options.adminPath !== undefined || !hasConfig(options)) return [];
   const file = configFileOf(options);
-  const { warnings } = loadConfig({ file, environment: process.env, mode: "agent" });
+  if (findValidatedConfig(file)?.isSet(key) === false) return [];
+  const { warnings } = configSchemas().loadConfig({
+    file,
+    environment: process.env,
+    mode: "agent",
+  });
   return warnings.filter((line) => line.includes(` ${key}: `));
 }
 
@@ -231,7 +240,9 @@ export function checkpointsTarget(
   text: string | undefined,
   options: GlobalOptions,
 ): { readonly place: string; readonly config: CheckpointsConfig } {
-  const config = hasConfig(options) ? configOf(options).checkpoints : checkpointsSection.parse({});
+  const config = hasConfig(options)
+    ? configOf(options).checkpoints
+    : configSchemas().checkpointsSection.parse({});
   const place = text ?? config.target;
   if (place !== undefined) return { place, config };
   const key = options.global === true ? "global.checkpoints.target" : "checkpoints.target";
@@ -249,7 +260,16 @@ function hasConfig(options: GlobalOptions): boolean {
   return options.config !== undefined || options.global === true || hasDefaultConfig();
 }
 
+/** Returns the config and the state directory. It validates the file only if the host has not done so. */
+function hostOf(options: GlobalOptions): Pick<EffectiveConfig, "config" | "stateFolder"> {
+  const validated = options.global === true ? null : findValidatedConfig(configFileOf(options));
+  if (validated !== null) return validated;
+  const config = configOf(options);
+  return { config, stateFolder: configSchemas().stateFolderOf(config) };
+}
+
 export function configOf(options: GlobalOptions): PatinaConfig {
+  const { loadConfig, globalReplicaConfig, stateFolderOf } = configSchemas();
   const file = configFileOf(options);
   const { config } = loadConfig({ file, environment: process.env, mode: "agent" });
   if (options.global !== true) return config;

@@ -9,7 +9,6 @@ import { findListeningProcess } from "#proxy/control/monitoring/diagnosis/local-
 import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
 import { isNotRunning } from "#replica/admin/admin-client.ts";
 import { runningSupervisor } from "#watchdog/supervisor/state-folder.ts";
-import { loadConfig } from "../../config/config-file.ts";
 import { configFileOf, type GlobalOptions, stateFolderTarget } from "../client/targets.ts";
 
 /** Rethrows the error of an admin request. If Patina is not running, the message also lists the obstacles. */
@@ -34,6 +33,7 @@ async function findObstacles(options: GlobalOptions): Promise<string[]> {
   const path = effectiveConfigFile(stateFolder);
   const previous = existsSync(path) ? readEffectiveConfig(path) : null;
   if (previous?.mode === "agent") return [];
+  const { loadConfig } = await import("../../config/config-file.ts");
   try {
     const file = configFileOf(options);
     const overrides = previous?.overrides ?? [];

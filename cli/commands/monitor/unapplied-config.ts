@@ -3,7 +3,7 @@ import { statSync } from "node:fs";
 import { firstItems } from "#model/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "#proxy/process/effective-config.ts";
-import { planReload } from "../../config/config-changes.ts";
+import { configSchemas } from "../../config/lazy-schemas.ts";
 
 export interface UnappliedConfig {
   readonly text: string;
@@ -19,7 +19,7 @@ export function unappliedConfig(stateFolder: string): UnappliedConfig | null {
     // A time in the future predates a correction of the clock, and would hide every edit.
     const appliedMs = statSync(effectiveConfigFile(stateFolder)).mtimeMs;
     if (statSync(active.file).mtimeMs <= appliedMs && appliedMs <= Date.now()) return null;
-    const { applied, needsRestart } = planReload(active);
+    const { applied, needsRestart } = configSchemas().planReload(active);
     const keys = [...applied, ...needsRestart].map(({ key }) => key);
     if (keys.length === 0) return null;
     const fix = needsRestart.length > 0 ? "restart Patina" : "run patina reload";

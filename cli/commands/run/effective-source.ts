@@ -12,11 +12,13 @@ import {
  * Returns the fields that come from the config file and from this build's native components. It
  * generates the admin token if necessary, and throws like `withAdminToken`.
  */
-export function effectiveSourceOf({ config, file, hash, memory, isSet }: LoadedConfig) {
+export function effectiveSourceOf(loaded: LoadedConfig) {
+  const { config, file, hash, inputHash, memory, isSet } = loaded;
   return {
     config: withAdminToken(config),
     file,
     hash,
+    inputHash,
     memoryLimitBytes: memory?.limitBytes,
     drainingMax: memory?.drainingMax,
     // The default of this key does not apply to a replaced relay.

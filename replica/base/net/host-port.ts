@@ -2,6 +2,9 @@
  * Helpers for `host:port` strings such as `192.0.2.1:8787`, `[2001:db8::1]:8787` and `name:8787`.
  */
 
+export const HOST_PORT = /^(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):\d{1,5}$/;
+export const PORT_MAX = 65_535;
+
 /**
  * Splits an already validated address into host and port, removing the brackets of an IPv6 host.
  */

@@ -5,7 +5,6 @@
  *
  * Setup also uses this module, so it must run without npm packages.
  */
-import { createHash } from "node:crypto";
 import { existsSync, readFileSync, readdirSync } from "node:fs";
 import { homedir } from "node:os";
 import { join, resolve } from "node:path";
@@ -146,7 +145,8 @@ const HTTP3_LIBRARIES_RECIPE = ["http3-sources.js", "http3-patches.js", "http3-l
 
 /** @param {readonly string[]} recipe File names, relative to scripts/setup/. */
 function hashRecipe(recipe) {
-  const hash = createHash("sha256");
+  // The launcher usually hashes nothing, and loading this module would take a fifth of its time.
+  const hash = process.getBuiltinModule("node:crypto").createHash("sha256");
   for (const file of recipe) hash.update(readFileSync(join(rootFolder, "scripts", "setup", file)));
   return hash.digest("hex").slice(0, 12);
 }

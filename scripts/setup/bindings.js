@@ -58,6 +58,10 @@ export async function verifyQuiche({ nodePath }) {
   );
 }
 
+export function sqliteBindingFile() {
+  return fileOf(SQLITE);
+}
+
 /** Loads SQLite's binding into this process, which must run on the pinned Node. Throws SetupError. */
 export async function requireBindings() {
   const fault = await loadBinding(SQLITE.name);
@@ -94,18 +98,23 @@ function describeFault(name, fault) {
  * @param {Binding} binding
  * @param {string} nodePath
  */
-async function testBinding({ name, file: [npmPackage, path] }, nodePath) {
+async function testBinding(binding, nodePath) {
   const script = `
     const fault = await (await import(process.argv[1])).loadBinding(process.argv[2]);
     if (fault !== null) console.log(fault), process.exit(1);`;
-  const args = ["--input-type=module", "-e", script, import.meta.url, name];
+  const args = ["--input-type=module", "-e", script, import.meta.url, binding.name];
   const prove = async () => {
     const tried = await runCommand(nodePath, args, { cwd: rootFolder, timeoutMs: PROOF_MS_MAX });
     return tried.isOk ? null : tried.output || "the test process crashed";
   };
-  const folder = packageFolder(npmPackage);
-  const file = folder === null ? "" : join(folder, path);
+  const file = fileOf(binding);
   return existsSync(file) ? await testOnce(file, prove) : await prove();
+}
+
+/** Returns the binding's usual path, or an empty string if its package is missing. @param {Binding} binding */
+function fileOf({ file: [npmPackage, path] }) {
+  const folder = packageFolder(npmPackage);
+  return folder === null ? "" : join(folder, path);
 }
 
 /** Timeout for the test, which normally takes a tenth of a second. */

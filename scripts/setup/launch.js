@@ -3,20 +3,22 @@
  * The launcher behind bin/patina. It runs setup, and then replaces itself with the entry point on the
  * pinned Node. Where that is impossible, it runs the entry point as a child, forwards signals to it,
  * and exits with its status.
+ *
+ * Every command pays for the static imports of this file, so the rest of setup is loaded only if it must run.
  */
-import { accessSync, constants } from "node:fs";
+import { accessSync, constants, statSync } from "node:fs";
+import { enableCompileCache } from "node:module";
 import { join } from "node:path";
-import { exitAs, runForeground } from "./child.js";
-import { compileCacheFolder, rootFolder } from "./paths.js";
+import { PINNED_NODE, compileCacheFolder, isPacked, rootFolder } from "./paths.js";
 import { EXIT_SETUP_FAILED, SetupError, printFailure } from "./report.js";
-import { ensureSetup } from "./setup.js";
+import { readSetupRecord } from "./setup-record.js";
 
 /**
  * @param {readonly string[]} args The arguments after `patina`.
  * @param {{ staysResident?: boolean }} [options] `staysResident` keeps the caller's process running.
  */
 export async function launch(args, options = {}) {
-  await runAfterSetup([join(rootFolder, "cli/cli.ts"), ...args], options);
+  await runAfterSetup([CLI, ...args], options);
 }
 
 /**
@@ -26,9 +28,8 @@ export async function launch(args, options = {}) {
  */
 export async function runAfterSetup(nodeArgs, { isDev = false, staysResident = false }) {
   try {
-    const { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon } = await ensureSetup({
-      isDev,
-    });
+    const { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon } =
+      readSetupRecord() ?? (await (await import("./setup.js")).ensureSetup({ isDev }));
     const env = {
       ...process.env,
       PATINA_CRSQLITE: crsqlite,
@@ -39,9 +40,12 @@ export async function runAfterSetup(nodeArgs, { isDev = false, staysResident = f
     };
     // Node marks inherited sockets as close-on-exec.
     if (!staysResident && socketCount(env) === 0 && isExecutable(nodePath)) {
+      if (isPacked && nodeArgs[0] === CLI && isCurrentNode(nodePath))
+        return await runHere(nodePath, nodeArgs, env);
       // Node declares `execve` as optional only because Windows lacks it.
       process.execve?.(nodePath, [nodePath, ...nodeArgs], env);
     }
+    const { exitAs } = await import("./child.js");
     exitAs(await startEntry(nodePath, nodeArgs, env));
   } catch (error) {
     if (!(error instanceof SetupError)) throw error;
@@ -56,14 +60,36 @@ export async function runAfterSetup(nodeArgs, { isDev = false, staysResident = f
  * @param {readonly string[]} args
  * @param {NodeJS.ProcessEnv} env
  */
-export function startEntry(nodePath, args, env) {
+export async function startEntry(nodePath, args, env) {
+  const { runForeground } = await import("./child.js");
   const sockets = socketCount(env);
   const names = ["LISTEN_PID", "WATCHDOG_PID"].filter((name) => Number(env[name]) === process.pid);
-  if (names.length === 0) return runForeground(nodePath, args, { env });
+  if (names.length === 0) return await runForeground(nodePath, args, { env });
   // These variables must have the PID of the process that uses them. The shell sets them to its own
   // PID, which `exec` preserves.
   const script = `${names.map((name) => `${name}=$$`).join(" ")} exec "$@"`;
-  return runForeground("/bin/sh", ["-c", script, "sh", nodePath, ...args], { env, sockets });
+  return await runForeground("/bin/sh", ["-c", script, "sh", nodePath, ...args], { env, sockets });
+}
+
+/** Returns whether this process runs a copy of the pinned Node. @param {string} nodePath */
+function isCurrentNode(nodePath) {
+  const isSameSize = statSync(nodePath).size === statSync(process.execPath).size;
+  return isSameSize && process.versions.node === PINNED_NODE;
+}
+
+/**
+ * Runs the command line in this process, as if it had been executed. That saves the startup of a second Node.
+ * @param {string} nodePath
+ * @param {readonly string[]} args
+ * @param {NodeJS.ProcessEnv} env
+ */
+async function runHere(nodePath, args, env) {
+  Object.assign(process.env, env);
+  // A host must keep starting the pinned Node after the system's has been upgraded.
+  process.execPath = nodePath;
+  process.argv = [nodePath, ...args];
+  enableCompileCache();
+  await import(new URL("../../cli/cli.ts", import.meta.url).href);
 }
 
 /** Returns the number of sockets that systemd passed to this process. @param {NodeJS.ProcessEnv} env */
@@ -81,3 +107,5 @@ function isExecutable(path) {
     return false;
   }
 }
+
+const CLI = join(rootFolder, "cli/cli.ts");

@@ -5,7 +5,7 @@
  */
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { verifyBindings, verifyQuiche } from "./bindings.js";
+import { sqliteBindingFile, verifyBindings, verifyQuiche } from "./bindings.js";
 import { killCommands } from "./command.js";
 import { fillCompileCache } from "./compile-cache.js";
 import { CRSQLITE_BUILD, ensureCrsqlite } from "./crsqlite.js";
@@ -25,8 +25,10 @@ import {
   sqlDeadlinePath,
 } from "./paths.js";
 import { SetupError } from "./report.js";
+import { describeSetup, setupRecordFile } from "./setup-record.js";
 import { ensureSocketsAddon } from "./sockets-addon.js";
 import { SQL_DEADLINE_BUILD, ensureSqlDeadline } from "./sql-deadline.js";
+import { writeAtomically } from "./stamps.js";
 import { requireTools } from "./tools.js";
 
 /** The oldest Node that can run setup. It matches `engines` in package.json. */
@@ -36,8 +38,7 @@ const NODE_MIN = "26";
  * Runs any missing setup steps and returns the paths of Node and the native libraries. Throws
  * SetupError.
  * @param {{ root?: string, isDev?: boolean }} [options]
- * @returns {Promise<{ nodePath: string, crsqlite: string, sqlDeadline: string, socketsAddon: string,
- * http3Addon: string }>}
+ * @returns {Promise<import("./setup-record.js").SetupResult>}
  */
 export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
   const { node } = process.versions;
@@ -65,9 +66,25 @@ export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
     const http3Addon = await ensureHttp3Addon({ nodePath });
     if (http3Addon === ADDON_OFF) await verifyQuiche({ nodePath });
     await fillCompileCache({ nodePath, isDev });
-    return { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon };
+    const result = { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon };
+    recordSetup(result);
+    return result;
   } finally {
     stopListening();
+  }
+}
+
+/**
+ * Saves a complete result. Without an addon, setup must repeat its attempt and its warning.
+ * @param {import("./setup-record.js").SetupResult} result
+ */
+function recordSetup(result) {
+  const file = setupRecordFile();
+  if (file === null || Object.values(result).includes(ADDON_OFF)) return;
+  try {
+    writeAtomically(file, describeSetup(result, [sqliteBindingFile()]));
+  } catch {
+    // Without a writable cache directory, setup runs before every command.
   }
 }
 

@@ -190,6 +190,7 @@ export const REVIEWED_READS = {
   /** The value only has to differ from an earlier one, as in the fingerprint of a file. */
   identifiers: {
     "scripts/setup/compile-cache.js": 1,
+    "scripts/setup/setup-record.js": 4,
     "scripts/setup/stamps.js": 1,
     "proxy/certificates/directory-files.ts": 4,
     "proxy/control/sources/files/directory-fingerprint.ts": 1,

@@ -16,11 +16,15 @@ export interface HostProcess {
 
 /** Returns a supervisor and the processes that it has started. The list is empty on a system without /proc. */
 export function listHostProcesses(supervisorPid: number): HostProcess[] {
-  const versionByFile = new Map<string, string | null>([
-    [unlessUnavailable(() => fileIdOf("self")) ?? "", process.versions.node],
-  ]);
+  // The two files differ if the launcher runs this command on a copy of the pinned Node.
+  const versionByFile = new Map<string, string | null>(
+    ["/proc/self/exe", process.execPath].map((path) => [
+      unlessUnavailable(() => fileIdOf(path)) ?? "",
+      process.versions.node,
+    ]),
+  );
   const nodeOf = (pid: number): string | null => {
-    const file = fileIdOf(pid);
+    const file = fileIdOf(`/proc/${pid}/exe`);
     if (!versionByFile.has(file)) versionByFile.set(file, readNodeVersion(`/proc/${pid}/exe`));
     return versionByFile.get(file) ?? null;
   };
@@ -64,8 +68,8 @@ function roleOf(pid: number, supervisorPid: number): HostProcess["role"] | null 
 }
 
 /** Identifies a process's executable, even if the file has been deleted or replaced. */
-function fileIdOf(pid: number | "self"): string {
-  const { dev, ino } = statSync(`/proc/${pid}/exe`, { bigint: true });
+function fileIdOf(path: string): string {
+  const { dev, ino } = statSync(path, { bigint: true });
   return `${dev} ${ino}`;
 }
 

@@ -59,6 +59,13 @@ test.each([
   },
 );
 
+test("on a small host, one client may use only half of the connections, unless the limit is set", () => {
+  const { proxy } = load("", 512).config;
+  expect(proxy.connections_per_client_max).toBe(proxy.connections_max / 2);
+  const explicit = load("proxy.connections_per_client_max = 5000", 512);
+  expect(explicit.config.proxy.connections_per_client_max).toBe(5_000);
+});
+
 test("an edge with a relay fits into 512 MiB, including both relays and what stalled connections hold", () => {
   const usual = usualConfig(4);
   const secure = { ...usual, relay: { ...usual.relay, mode: "on" as const } };

@@ -72,6 +72,10 @@ export function withMemoryBudget(
   const sizes = grown(pools, growth, demand);
   const queueOf = (key: "queued_max" | "wake_queued_max"): number =>
     proxy[key] * (isSet(`proxy.${key}`) ? 1 : growth);
+  // One client must not be able to occupy all connections of a small host.
+  const isClientLimitSet =
+    isSet("proxy.connections_per_client_max") || isSet("proxy.connections_max");
+  const clientShare = isClientLimitSet ? Infinity : sizes["proxy.connections_max"] / 2;
   const fitted = {
     ...config,
     proxy: {
@@ -79,6 +83,7 @@ export function withMemoryBudget(
       threads: sizes["proxy.threads"],
       warm_up: sizes["proxy.warm_up"] === 0 ? ("never" as const) : proxy.warm_up,
       connections_max: sizes["proxy.connections_max"],
+      connections_per_client_max: Math.min(proxy.connections_per_client_max, clientShare),
       queued_max: queueOf("queued_max"),
       wake_queued_max: queueOf("wake_queued_max"),
       buffers_bytes_max: sizes["proxy.buffers_bytes_max"],

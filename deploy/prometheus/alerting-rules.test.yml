@@ -312,7 +312,7 @@ tests:
     alert_rule_test:
       - alertname: PatinaHighErrorRate
         eval_time: 20m
-        exp_alerts:
+        exp_alerts: &high-error-rate
           - exp_labels: { severity: critical, instance: "edge-1:9090", job: "patina" }
             exp_annotations:
               summary: "More than 5% of the responses of edge-1:9090 have a 5xx status."
@@ -328,6 +328,107 @@ tests:
       - { alertname: PatinaHighErrorRate, eval_time: 5m }
       - { alertname: PatinaHighErrorRate, eval_time: 7m }
       - { alertname: PatinaHighErrorRate, eval_time: 20m }
+  - name: PatinaHighErrorRate does not fire for a dead app that has most of the traffic
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 1x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 1x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="host-down"}
+        values: 0x25
+      - series: patina_http_errors_total{instance="edge-1:9090",job="patina",code="UPSTREAM_CONNECT"}
+        values: 0+900x25
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m }
+  - name: PatinaHighErrorRate does not fire for a few dead apps among many
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 100x5 2x20
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 10x25
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m }
+  - name: PatinaHighErrorRate does not fire for a visitor's invalid requests
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 0x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 0x25
+      - series: patina_http_errors_total{instance="edge-1:9090",job="patina",code="REQUEST_VERSION"}
+        values: 0+900x25
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m }
+  - name: PatinaHighErrorRate fires if most apps fail
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 100x5 2x20
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 0x5 70x20
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m, exp_alerts: *high-error-rate }
+  - name: PatinaHighErrorRate fires if no app has responded since the edge started
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 0x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 3x25
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m, exp_alerts: *high-error-rate }
+  - name: PatinaHighErrorRate fires if a host is down
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 100x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 1x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="host-down"}
+        values: 1x25
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m, exp_alerts: *high-error-rate }
+  - name: PatinaHighErrorRate fires if the edge has no routing table
+    interval: 1m
+    input_series:
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="2xx"}
+        values: 0+100x25
+      - series: patina_http_requests_total{instance="edge-1:9090",job="patina",code_class="5xx"}
+        values: 0+900x25
+      - series: patina_responding_apps{instance="edge-1:9090",job="patina"}
+        values: 0x25
+      - series: patina_conditions{instance="edge-1:9090",job="patina",code="app-failing"}
+        values: 0x25
+      - series: patina_http_errors_total{instance="edge-1:9090",job="patina",code="ROUTE_NOT_READY"}
+        values: 0+900x25
+    alert_rule_test:
+      - { alertname: PatinaHighErrorRate, eval_time: 20m, exp_alerts: *high-error-rate }
 
   - name: PatinaConnectionsRefused fires
     interval: 1m
@@ -378,6 +479,65 @@ tests:
       - { alertname: PatinaAppErrors, eval_time: 5m }
       - { alertname: PatinaAppErrors, eval_time: 7m }
       - { alertname: PatinaAppErrors, eval_time: 20m }
+
+  - name: PatinaAppLatency fires for an app that has slowed down from 20 to 200 ms, until that is usual
+    interval: 1m
+    input_series:
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="shop",le="0.01"}
+        values: 0x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="shop",le="0.025"}
+        values: 0+60x60 3600x340
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="shop",le="0.1"}
+        values: 0+60x60 3600x340
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="shop",le="0.25"}
+        values: 0+60x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="shop",le="+Inf"}
+        values: 0+60x400
+    alert_rule_test:
+      - { alertname: PatinaAppLatency, eval_time: 65m }
+      - alertname: PatinaAppLatency
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { severity: info, app: "shop" }
+            exp_annotations:
+              summary: "The app shop responds more than five times more slowly than usual."
+              runbook_url: docs/operations/runbook.md#patinaapplatency
+      - { alertname: PatinaAppLatency, eval_time: 150m }
+  - name: PatinaAppLatency does not fire for an app that is always slow, has few requests, or has some long ones
+    interval: 1m
+    input_series:
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="always",le="0.01"}
+        values: 0x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="always",le="0.025"}
+        values: 0x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="always",le="0.1"}
+        values: 0x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="always",le="0.25"}
+        values: 0+60x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="always",le="+Inf"}
+        values: 0+60x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="rare",le="0.01"}
+        values: 0x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="rare",le="0.025"}
+        values: 0+5x60 300x340
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="rare",le="0.1"}
+        values: 0+5x60 300x340
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="rare",le="0.25"}
+        values: 0+5x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="rare",le="+Inf"}
+        values: 0+5x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="polls",le="0.01"}
+        values: 0x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="polls",le="0.025"}
+        values: 0+60x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="polls",le="0.1"}
+        values: 0+60x400
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="polls",le="0.25"}
+        values: 0+60x60 3700+100x340
+      - series: patina_app_request_duration_seconds_bucket{instance="edge-1:8081",app="polls",le="+Inf"}
+        values: 0+60x60 3700+100x340
+    alert_rule_test:
+      - { alertname: PatinaAppLatency, eval_time: 80m }
 
   - name: PatinaAppMetricsDown fires
     interval: 1m

@@ -109,9 +109,11 @@ groups:
   - name: patina-traffic
     rules:
       - alert: PatinaHighErrorRate
+        # An edge that does not export patina_responding_apps cannot attribute its errors, so all of them count.
         expr: |
           instance:patina_http_requests_5xx:ratio_rate5m > 0.05
           and instance:patina_http_requests:rate5m > 1
+          unless instance:patina_platform_faults:evidence == 0
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -135,6 +137,18 @@ groups:
         annotations:
           summary: "More than 10% of the responses of the app {{ $labels.app }} have a 5xx status."
           runbook_url: docs/operations/runbook.md#patinaapperrors
+
+      - alert: PatinaAppLatency
+        # The usual latency is the app's median of the last six hours, so a lasting change ends the alert.
+        expr: |
+          app:patina_app_request_duration_seconds:p50_rate5m{app!="other"} > 0.05
+            > 5 * quantile_over_time(0.5, app:patina_app_request_duration_seconds:p50_rate5m[6h] offset 15m)
+          and sum by (app) (rate(patina_app_request_duration_seconds_bucket{le="+Inf"}[5m])) > 0.5
+        for: 10m
+        labels: { severity: info }
+        annotations:
+          summary: "The app {{ $labels.app }} responds more than five times more slowly than usual."
+          runbook_url: docs/operations/runbook.md#patinaapplatency
 
       - alert: PatinaAppMetricsDown
         expr: up{job="patina-apps"} == 0

@@ -123,7 +123,8 @@ export const limits = {
     .describe(
       "Maximum number of connections from one client, meaning an IPv4 address or an IPv6" +
         " /64. Further connections get 503, or are closed if they use TLS. 0 means no limit." +
-        " Trusted proxies are exempt. A low value can reject users who share an address.",
+        " Trusted proxies are exempt. A low value can reject users who share an address." +
+        " The default is at most half of the default `proxy.connections_max`.",
     ),
   requests_per_connection_max: z
     .int()

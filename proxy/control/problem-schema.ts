@@ -9,5 +9,6 @@ export const FleetProblem = z.object({
   message: z.string().describe("A complete sentence."),
   code: z.string().optional().describe("The code of a host's condition, as in the runbook."),
   remedy: z.string().optional(),
+  app: z.string().optional().describe("The app of an edge's condition that concerns only one."),
 });
 export type FleetProblem = Readonly<z.infer<typeof FleetProblem>>;

@@ -3,7 +3,7 @@ import type { FleetProblem } from "./problem-schema.ts";
 
 /** A problem of a source is `critical` if something is not published, and a `warning` otherwise. */
 export interface Problem extends FleetProblem {
-  /** The only app that the problem concerns, if that is known. The views do not receive it. */
+  /** The only app that the problem concerns, if that is known. The views receive it only in an edge's report. */
   readonly app?: string | undefined;
 }
 

@@ -10,6 +10,7 @@ import { CERTIFICATES_DECLARATIONS } from "./certificates/stored/declarations.ts
 import { CHECKS_DECLARATIONS } from "./apps/checks/declarations.ts";
 import { CORROSION_DECLARATIONS } from "./sources/corrosion/declarations.ts";
 import { DEPLOYS_DECLARATIONS } from "./deploys/declarations.ts";
+import { DIAGNOSIS_DECLARATIONS } from "./monitoring/diagnosis/declarations.ts";
 import { EDGES_DECLARATIONS } from "./monitoring/edges/declarations.ts";
 import { ENROLLMENT_DECLARATIONS } from "./hosts/enrollment/declarations.ts";
 import { GRANTS_DECLARATIONS } from "./hosts/grants/declarations.ts";
@@ -91,7 +92,10 @@ export const SERVICES: readonly ServiceEntry[] = [
   { load: async () => (await import("./apps/apply/service.ts")).APPLY_SERVICE },
   { load: async () => (await import("./apps/regions/service.ts")).REGIONS_SERVICE },
   { load: async () => (await import("./monitoring/problems/service.ts")).PROBLEMS_SERVICE },
-  { load: async () => (await import("./monitoring/diagnosis/service.ts")).DIAGNOSIS_SERVICE },
+  {
+    ...DIAGNOSIS_DECLARATIONS,
+    load: async () => (await import("./monitoring/diagnosis/service.ts")).DIAGNOSIS_SERVICE,
+  },
   { load: async () => (await import("./monitoring/dashboard/service.ts")).DASHBOARD_SERVICE },
   { load: async () => (await import("./openapi/service.ts")).OPENAPI_SERVICE },
   { load: async () => (await import("./hosts/removals/service.ts")).REMOVALS_SERVICE },

@@ -46,6 +46,9 @@ import type { UsageBank } from "../usage/usage-layout.ts";
 import { UsageRecorder } from "../usage/usage-recorder.ts";
 import { OUTDATED_ROUTES, type PlaneUpdate } from "./updates.ts";
 import { Tracer, type TracerOptions } from "../tracing/tracer.ts";
+import { probeConnect } from "../upstream/connect-probe.ts";
+import { FailingBackends } from "./failing-backends.ts";
+import { APP_LATENCIES, LatencySampler } from "./latency-sampler.ts";
 import { RequestRecorder } from "./request-recorder.ts";
 import { engineConfigOf, limitTexts, processMaximaOf } from "./engine-config.ts";
 import { challengeLookup } from "./challenge-lookup.ts";
@@ -120,6 +123,7 @@ export class DataPlane {
   readonly #router: TableRouter;
   readonly #waker: WakingPicker;
   readonly #usage: UsageRecorder | undefined;
+  readonly #backends: FailingBackends;
   readonly #own: OwnListeners;
   readonly #bus: ThreadBus;
   readonly #blockList: BlockList;
@@ -158,7 +162,9 @@ export class DataPlane {
     this.#own = new OwnListeners({ config, log: null, onChange: () => undefined });
     const table = (this.#table = attachReader(options.table));
     const usage = (this.#usage = options.usage && new UsageRecorder(options.usage, options.log));
-    const health = routerHealthOf(config.proxy, { ...options, usage });
+    const backends = (this.#backends = this.#watchBackends());
+    const latencies = new LatencySampler((samples) => this.#bus.publish(APP_LATENCIES, samples));
+    const health = routerHealthOf(config.proxy, { ...options, usage, backends, latencies });
     this.#router = new TableRouter({ table, nowMs: sharedNowMs, onHostMoved, onAppUsed, health });
     this.#blockList = new BlockList({ router: this.#router, metrics, log: options.log });
     this.#accessLog = openAccessLog(options);
@@ -357,6 +363,7 @@ export class DataPlane {
       () => this.#limits.connections.count === 0 || performance.now() >= endMs,
     );
     this.#blockList.stop();
+    this.#backends.stop();
     this.#gatewayPeers?.close();
     this.#relays?.close();
     this.#machineTls?.close();
@@ -427,6 +434,19 @@ export class DataPlane {
     const update = { kind: "bound", name: "TCP", places: this.#tcpListeners.places } as const;
     this.#own.bound(update);
     onBound(update);
+  }
+
+  #watchBackends(): FailingBackends {
+    const { config, log } = this.#options;
+    const tcpConnectAs = config.local_services.tcp_connect_as;
+    return new FailingBackends({
+      log,
+      nowMs: sharedNowMs,
+      isInService: (backend) => !this.#router.isGone(backend) && !this.#router.isHostDown(backend),
+      isUnreachable: (backend) => this.#router.isUnreachable(backend),
+      probe: (backend) =>
+        probeConnect(backend, { sockets: this.#engine.sockets, hosts: this.#relays, tcpConnectAs }),
+    });
   }
 
   #createEngine(): Engine {

@@ -211,7 +211,7 @@ test("an app that has used up its share leaves connections for another app", asy
   const results: string[] = [];
   while (results.length < 40) results.push((await open()).result);
   expect(results.at(-1)).toBe("RELAY_FULL");
-  expect(conditions.codes()).toContain("relay-full");
+  expect(conditions.codes()).toEqual(["relay-share-full"]);
   publish("b", "blog");
   expect((await open({ appId: "blog" })).result).toBe("connected");
 });

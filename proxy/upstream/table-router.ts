@@ -39,6 +39,7 @@ export interface RouterHealth extends TrackerOptions {
   readonly healthyShareMin: number;
   readonly failsInPanic: boolean;
   readonly onPanic: () => void;
+  readonly onConnectFailed?: (upstream: Upstream, code: string) => void;
 }
 
 /** Routes requests according to a routing table. */
@@ -325,8 +326,14 @@ export class TableRouter implements Router {
     return isAppRoute(route) && !this.#table.hasApp(route) ? "" : this.#table.appOf(route);
   }
 
-  connectFailed(upstream: Upstream, _code: string): void {
+  connectFailed(upstream: Upstream, code: string): void {
     this.#table.connectFailed(upstream as Candidate, this.#nowMs());
+    this.#health?.onConnectFailed?.(upstream, code);
+  }
+
+  /** Returns whether the latest connect to an upstream has failed, on any thread. */
+  isUnreachable(upstream: Upstream): boolean {
+    return this.#table.cells.isUnreachable((upstream as Candidate).cell);
   }
 
   /**

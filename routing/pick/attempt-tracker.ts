@@ -15,6 +15,8 @@ import { ResponseRecorder } from "./response-recorder.ts";
 export interface TrackerOptions {
   readonly outliers: OutlierRules;
   readonly onOutlier: (candidate: Candidate, verdict: OutlierVerdict) => void;
+  /** Receives the latency of each successful response that shows how fast its app works. */
+  readonly latencies?: { add(appId: string, facts: Readonly<AttemptFacts>): void } | undefined;
 }
 
 /** Each thread needs its own instance. */
@@ -23,12 +25,14 @@ export class AttemptTracker {
   readonly #recorder: ResponseRecorder;
   readonly #detector: OutlierDetector;
   readonly #onOutlier: TrackerOptions["onOutlier"];
+  readonly #latencies: TrackerOptions["latencies"];
 
-  constructor(table: TableReader, { outliers, onOutlier }: TrackerOptions) {
+  constructor(table: TableReader, { outliers, onOutlier, latencies }: TrackerOptions) {
     this.#table = table;
     this.#recorder = new ResponseRecorder(table);
     this.#detector = new OutlierDetector(table, outliers);
     this.#onOutlier = onOutlier;
+    this.#latencies = latencies;
   }
 
   /** Records the start of an attempt that `TableReader.started` has counted. */
@@ -110,10 +114,19 @@ export class AttemptTracker {
 
   #recordLatency(at: number, facts: AttemptFacts, nowMs: number): void {
     const { health } = this.#table;
-    if (facts.evidence !== "success" || facts.latencyMs < 0 || facts.isPinned) return;
-    if (nowMs - health.time(at, TIME.timed) < SAMPLE_GAP_MS) return;
+    if (facts.evidence !== "success" || facts.latencyMs < 0) return;
+    this.#sampleLatency(at, facts);
+    if (facts.isPinned || nowMs - health.time(at, TIME.timed) < SAMPLE_GAP_MS) return;
     facts.latencyMs = Math.max(0, facts.latencyMs - health.average(at, AVERAGE.rttMs));
     this.#recorder.recordLatency(at, facts, nowMs);
+  }
+
+  /** Omits redirects, event streams and long polls. Another region's machines are sampled by its own edges. */
+  #sampleLatency(at: number, facts: AttemptFacts): void {
+    const { appId, isRegion } = facts.subject as Candidate;
+    if (isRegion || facts.isRedirect || (facts.open !== "" && facts.isEndless)) return;
+    if (facts.latencyMs >= POLL_WAIT_MS && this.#recorder.isPolled(at, facts)) return;
+    this.#latencies?.add(appId, facts);
   }
 
   /** Returns the record that the pick has created, or 0 if another service has replaced it. */
@@ -124,3 +137,5 @@ export class AttemptTracker {
 
 /** More than 1,000 latencies per second and machine would cost CPU time without improving the estimate. */
 const SAMPLE_GAP_MS = 1;
+/** A client that awaits each response of a slow app resembles a poller, so shorter waits are always sampled. */
+const POLL_WAIT_MS = 2_500;

@@ -64,6 +64,12 @@ export class ResponseRecorder {
     return Math.ceil(usualMs + this.#health.average(at, AVERAGE.rttMs)) + NOTICEABLE_MS;
   }
 
+  /** Returns whether the recent requests for this endpoint have waited like long polls. */
+  isPolled(at: number, { endpoint }: Readonly<AttemptFacts>): boolean {
+    const entry = this.#endpoints.find(this.#health.words[at + HEALTH.appHash] as number, endpoint);
+    return entry !== 0 && isPolled(this.#endpoints, entry);
+  }
+
   /** Records the latency of a successful response, from which the caller has subtracted the RTT. */
   recordLatency(at: number, facts: Readonly<AttemptFacts>, nowMs: number): void {
     const health = this.#health;

@@ -20,3 +20,10 @@ export function problemLines(problems: readonly FleetProblem[] = []): string[] {
     problems.map((one) => ({ ...one, label: one.severity === "critical" ? "PROBLEM" : "WARNING" })),
   );
 }
+
+/** Formats the command's own warnings. One that lists the mistakes in a config file has several lines. */
+export function warningLines(warnings: readonly string[]): string[] {
+  return warnings.flatMap((text) =>
+    text.split("\n").map((line, at) => `${(at === 0 ? "WARNING" : "").padEnd(8)} ${line}`),
+  );
+}

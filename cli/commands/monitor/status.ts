@@ -20,7 +20,7 @@ import { RemovalStore } from "#proxy/removals/removal-store.ts";
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
 import { goneHostsText } from "./gone-hosts.ts";
-import { conditionLines, problemLines } from "./problem-lines.ts";
+import { conditionLines, problemLines, warningLines } from "./problem-lines.ts";
 import { replicaLines } from "./replica-lines.ts";
 import { restrictedText, uplinkText } from "./restricted-lines.ts";
 import { outdatedLines, supervisorStatus, versionText } from "./build-status.ts";
@@ -61,7 +61,7 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
     ...(await statusText(value, options)),
     versionText(value.build),
     ...outdatedLines(supervisor, { activeNode: value.build.node, installation }),
-    ...warnings.map((line) => `WARNING  ${line}`),
+    ...warningLines(warnings),
   ]);
   if (global === undefined) return;
   const lines =

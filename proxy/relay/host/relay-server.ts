@@ -326,7 +326,7 @@ export class RelayServer {
     const { appId } = service;
     // An app may have only as many connections as remain free, so it always leaves some for the others.
     if ((this.#countByApp.get(appId) ?? 0) > connectionsMax - this.#authenticated)
-      return this.#reject(request, this.#reportFull(`the app ${appId}`));
+      return this.#reject(request, this.#reportFull(`the app ${appId}`, appId));
     this.#count(request.socket, appId);
     void new SocketPipe(request.socket, {
       sockets,
@@ -359,10 +359,10 @@ export class RelayServer {
     });
   }
 
-  #reportFull(subject: string): "RELAY_FULL" {
+  #reportFull(subject: string, app?: string): "RELAY_FULL" {
     const { log, connectionsMax } = this.#options;
     const text = `the relay rejects new connections for ${subject}; ${this.#authenticated} of ${connectionsMax} are in use`;
-    setCondition(log, "relay-full", text);
+    setCondition(log, app === undefined ? "relay-full" : "relay-share-full", text, { app });
     return "RELAY_FULL";
   }
 

@@ -6,7 +6,8 @@ const FILE_REMEDY =
 
 export const CERTIFICATE_DECLARATIONS = {
   "certificate-missing": {
-    severity: "problem",
+    severity: "warning",
+    isAppFault: true,
     label: "TLS",
     kind: "certificate",
     meaning: "Handshakes fail because a published hostname has no certificate",
@@ -14,7 +15,8 @@ export const CERTIFICATE_DECLARATIONS = {
       "Run `patina explain https://HOSTNAME/` for the cause, or upload a certificate with `patina certs add`",
   },
   "stored-certificates-expired": {
-    severity: "problem",
+    severity: "warning",
+    isAppFault: true,
     label: "EXPIRED",
     kind: "certificate",
     meaning: "Stored certificates have expired",
@@ -30,7 +32,8 @@ export const CERTIFICATE_DECLARATIONS = {
       "Run `patina explain https://HOSTNAME/` for the state of the order, or upload a new certificate with `patina certs add`",
   },
   "stored-certificates-early": {
-    severity: "problem",
+    severity: "warning",
+    isAppFault: true,
     label: "EARLY",
     kind: "certificate",
     meaning: "Stored certificates are not valid yet",

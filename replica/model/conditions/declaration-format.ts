@@ -3,7 +3,7 @@ import type { PROBLEM_KINDS } from "./problem-kinds.ts";
 
 /**
  * Severities, the highest first. Every condition is listed, and only the first two raise an alert. A
- * `problem` can affect visitors, but is a single customer's or is covered by another alert.
+ * `problem` is a fault of the platform that another alert covers.
  */
 export const SEVERITIES = ["critical", "error", "problem", "warning"] as const;
 export type Severity = (typeof SEVERITIES)[number];
@@ -21,6 +21,11 @@ export interface ConditionDeclaration {
   readonly subject?: string;
   /** Whether the subject is another host, which all edges of the cluster report in the same words. */
   readonly isShared?: true;
+  /**
+   * Set if one app or its visitors can cause the condition, while the platform works. The dashboard and other
+   * hosts then show it as a warning. Unlike other warnings, it is listed on every member.
+   */
+  readonly isAppFault?: true;
   /** The time after which the report of a past event expires. A condition with a lasting cause has none. */
   readonly lastsMs?: number;
 }

@@ -11,11 +11,30 @@ export const RECENT_MS = 15 * 60_000;
 const DECLARATIONS = {
   // Traffic
   "app-failing": {
-    severity: "problem",
+    severity: "warning",
+    isAppFault: true,
     label: "FAILING",
     kind: "traffic",
     meaning: "Requests for an app fail with server errors",
     remedy: "Run `patina explain URL --probe` on that edge to find the step that fails",
+  },
+  "backend-failing": {
+    severity: "warning",
+    isAppFault: true,
+    label: "BACKEND",
+    kind: "traffic",
+    meaning: "A backend of an app does not accept connections, or was ejected",
+    remedy: "Start or repair the backend, or remove it from its app",
+    subject: "app",
+  },
+  "app-slow": {
+    severity: "warning",
+    isAppFault: true,
+    label: "SLOW",
+    kind: "traffic",
+    meaning: "An app responds much more slowly than usual",
+    remedy: "Check the app's load, its dependencies and its latest deploy",
+    subject: "app",
   },
   "relay-unreachable": {
     severity: "problem",
@@ -64,8 +83,18 @@ const DECLARATIONS = {
     severity: "problem",
     label: "RELAY",
     kind: "traffic",
-    meaning: "The relay rejects connections, because an app or the host has reached its limit",
+    meaning: "The relay rejects connections, because the host has reached its limit",
+    remedy: "Raise the open file limit of that host, or spread its apps over more hosts",
+    lastsMs: 60_000,
+  },
+  "relay-share-full": {
+    severity: "warning",
+    isAppFault: true,
+    label: "RELAY",
+    kind: "traffic",
+    meaning: "The relay rejects one app's connections, because the app has used up its share",
     remedy: "Raise the open file limit of that host, or spread the app over more hosts",
+    subject: "app",
     lastsMs: 60_000,
   },
   "proxy-header-missing": {
@@ -79,6 +108,7 @@ const DECLARATIONS = {
   },
   "machine-address-reused": {
     severity: "error",
+    isAppFault: true,
     label: "ADDRESS",
     kind: "traffic",
     meaning: "A machine was cordoned, because another host or app has taken its address",
@@ -149,6 +179,7 @@ const DECLARATIONS = {
   },
   "name-claimed": {
     severity: "error",
+    isAppFault: true,
     label: "CONFLICT",
     kind: "setting",
     meaning: "Another region defines a hostname or an app differently",
@@ -157,6 +188,7 @@ const DECLARATIONS = {
   },
   "port-conflict": {
     severity: "error",
+    isAppFault: true,
     label: "CONFLICT",
     kind: "setting",
     meaning: "Two apps have claimed the same TCP port",
@@ -166,6 +198,7 @@ const DECLARATIONS = {
   },
   "access-rule-conflict": {
     severity: "error",
+    isAppFault: true,
     label: "CLOSED",
     kind: "setting",
     meaning: "Concurrent writes disagree about an app's access rules, so edges deny its requests",

@@ -61,7 +61,9 @@ test("an app that refuses connections is in the status of every host, the dashbo
     .poll(() => patina(nrt, "status"), PATIENT)
     .toMatch(/^FAILING .* shop .*shop-1.*ECONNREFUSED.*\n +fix: /m);
   for (const host of [worker, ams])
-    await expect.poll(() => patina(host, "status"), PATIENT).toMatch(/^PROBLEM +On nrt: .* shop /m);
+    await expect
+      .poll(() => patina(host, "status"), PATIENT)
+      .toMatch(/^WARNING +On nrt: requests fail .* shop /m);
   await expect
     .poll(async () => (await nrt.api("GET", "/v1/fleet")).text, PATIENT)
     .toContain("app-failing");
@@ -76,8 +78,13 @@ test("patina explain --probe tests a machine of its own region, and the gateway 
   await expect.poll(() => probe(ams), PATIENT).toMatch(/ok +gateway +gateway\/nrt/);
 });
 
-test("a published hostname without a certificate is in the status and in both explanations", async () => {
-  for (const servername of ["invented.test", "localhost"])
+test("a published hostname without a certificate or tls: off is in the status and in both explanations", async () => {
+  await worker.put("/v1/hostnames/plain.test", { app: "shop", tls: "off" });
+  await worker.put("/v1/hostnames/*.plain.test", { app: "shop", tls: "off" });
+  await nrt.refuses("any.plain.test", 502);
+  const names = "SELECT name FROM patina_certificates WHERE kind = 'tls'";
+  await expect.poll(() => patina(nrt, "query", "--global", names), PATIENT).toContain("*.plain");
+  for (const servername of ["invented.test", "plain.test", "any.plain.test", "localhost"])
     await once(connect({ host: "127.0.0.1", port: httpsPort, servername }), "error");
   await expect
     .poll(() => patina(nrt, "status"), PATIENT)
@@ -133,6 +140,15 @@ test("a change of the config file that is not in effect is in the status", async
   const text = readFileSync(nrt.configFile, "utf8");
   writeFileSync(nrt.configFile, `${text}\n[usage]\nmetrics_apps_max = 7\n`);
   expect(await patina(nrt, "status")).toMatch(/not in effect .*usage\.metrics_apps_max/);
+});
+
+test("the status lists the mistakes of an edited config file on separate lines", async () => {
+  const text = readFileSync(nrt.configFile, "utf8");
+  writeFileSync(nrt.configFile, `${text}\n[dns]\nno_such_key = 1\nnor_this = 2\n`);
+  const status = await patina(nrt, "status");
+  writeFileSync(nrt.configFile, text);
+  expect(status).toMatch(/^WARNING +the config file cannot be compared.*\n {9}.*no_such_key/m);
+  expect(status).not.toContain("\\n");
 });
 
 test("a worker host that stops is in the edge's status", async () => {

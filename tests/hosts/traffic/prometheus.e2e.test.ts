@@ -27,6 +27,8 @@ import { Traffic } from "../../support/traffic-fixture.ts";
  */
 const PENDING_IN_UPGRADE = /^Patina(?:Down|NotReady|ReplicaDown|MembersLost|AppMetricsDown)$/;
 
+const PLATFORM_FAULTS = "instance:patina_platform_faults:evidence";
+
 let cluster: Cluster;
 let edge: TestHost;
 let worker: TestHost;
@@ -112,10 +114,21 @@ describe("a scraped cluster", needs("prometheus"), () => {
     await expect.poll(panelsWithoutData, { timeout: LIMIT_MS, interval: 500 }).toEqual([]);
   });
 
-  test("notices a host that stops", async () => {
+  test("attributes the errors of a dead app to that app", async () => {
+    await expect
+      .poll(() => query('patina_conditions{code="app-failing"} > 0'), { timeout: LIMIT_MS })
+      .toHaveLength(1);
+    await rulesHaveRun();
+    expect(await query(`${PLATFORM_FAULTS}{instance=~".*:${edge.metricsPort}"} == 0`)).toHaveLength(
+      1,
+    );
+  });
+
+  test("notices a host that stops, and attributes errors to the platform", async () => {
     await worker.end();
     const alert = `ALERTS{alertname="PatinaDown", instance="127.0.0.1:${worker.metricsPort}"}`;
     await expect.poll(() => query(alert), { timeout: LIMIT_MS }).toHaveLength(1);
+    await expect.poll(() => query(`${PLATFORM_FAULTS} > 0`), { timeout: LIMIT_MS }).toHaveLength(1);
   });
 });
 

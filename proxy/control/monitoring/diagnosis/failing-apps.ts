@@ -40,8 +40,13 @@ export class FailingApps {
   }
 
   add(request: RecordedRequest, nowMs: number): void {
-    for (const { isGateway, outcome, machine, region, cause } of request.attempts) {
-      if (!isGateway || !outcome.startsWith("connect-")) continue;
+    let isReplayed = false;
+    for (const attempt of request.attempts) {
+      const { isGateway, outcome, machine, region, cause } = attempt;
+      isReplayed ||= attempt.isReplay;
+      // An app can give its replay a timeout that is too short for any connection.
+      const isCutShort = isReplayed && outcome === "connect-timeout";
+      if (!isGateway || !outcome.startsWith("connect-") || isCutShort) continue;
       const text = `this edge cannot connect to ${machine} in the region ${region}: ${cause ?? outcome}`;
       raiseCondition(this.#log, "gateway-unreachable", text, { region });
     }
@@ -65,12 +70,16 @@ export class FailingApps {
     evictOldest(this.#apps, APPS_MAX);
   }
 
+  get isIdle(): boolean {
+    return this.#apps.size === 0;
+  }
+
   isFailing(app: string): boolean {
     const { errors = 0, successes = 0, sampled = 0 } = this.#apps.get(app) ?? {};
     return errors + sampled > (errors + sampled + successes) * FAILING_SHARE;
   }
 
-  /** Call it about once a second. */
+  /** Call it about once a second, unless `isIdle` is true. */
   update(nowMs: number): void {
     for (const [app, tracked] of this.#apps) {
       advance(tracked, this.#totalsOf(app), nowMs);

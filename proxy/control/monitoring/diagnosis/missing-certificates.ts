@@ -4,10 +4,12 @@
  */
 import { firstItems, setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
+import { parseRecord } from "../../../certificates/records.ts";
+import type { DiagnosedEdge } from "./steps.ts";
 
 interface MissingCertificatesOptions {
   readonly log: Logger;
-  /** Returns for each name the hostname or wildcard that publishes it, or null. */
+  /** Returns for each name the hostname or wildcard that publishes it, or null if it needs no certificate. */
   readonly publishersOf: (names: readonly string[]) => Promise<readonly (string | null)[]>;
   readonly findChain: (name: string) => Promise<string | null>;
 }
@@ -32,7 +34,11 @@ export class MissingCertificates {
     if (this.#reported.length < HOSTNAMES_MAX) this.#reported.push(name);
   }
 
-  /** Call it about once a second. */
+  get isIdle(): boolean {
+    return this.#reported.length + this.#byHostname.size === 0;
+  }
+
+  /** Call it about once a second, unless `isIdle` is true. */
   async update(nowMs: number): Promise<void> {
     const { log, publishersOf, findChain } = this.#options;
     const missing = this.#byHostname;
@@ -62,6 +68,23 @@ export class MissingCertificates {
   }
 }
 
+/** Replaces each hostname that has `tls: off` with null, because its handshakes are meant to fail. */
+export async function withoutTlsOff(
+  hostnames: readonly (string | null)[],
+  query: DiagnosedEdge["queryCertificates"],
+): Promise<readonly (string | null)[]> {
+  if (hostnames.every((one) => one === null)) return hostnames;
+  const rows = await query({ sql: TLS_RECORDS, params: [JSON.stringify(hostnames)] });
+  const off = new Set(
+    rows.flatMap(([name, text]) =>
+      parseRecord("tls", String(text))?.mode === "off" ? String(name) : [],
+    ),
+  );
+  return hostnames.map((one) => (one !== null && off.has(one) ? null : one));
+}
+
+const TLS_RECORDS = `SELECT name, record FROM patina_certificates
+  WHERE name IN (SELECT value FROM json_each(?)) AND kind = 'tls'`;
 const HOSTNAMES_MAX = 5_000;
 /** Number of hostnames that each update checks for a new certificate. */
 const CHECKED_MAX = 5;

@@ -77,6 +77,17 @@ test("a gateway that times out is listed even if another one has served the requ
   expect(host.messages()).toEqual([expect.stringContaining("gateway/n1 in the region nrt")]);
 });
 
+test("a gateway is not listed because of a timeout that an app has set for its replay", () => {
+  const { host, apps } = watchApps();
+  const attempts = [
+    { isGateway: false, outcome: "answered" },
+    { isGateway: true, outcome: "connect-timeout", isReplay: true },
+    { isGateway: true, outcome: "connect-timeout", isReplay: false },
+  ];
+  apps.add(failure("shop", { kind: "slow", attempts }), 0);
+  expect(host.codes()).toEqual([]);
+});
+
 test("missing certificates are listed only by their published names, until they are added", async () => {
   const host = new ConditionsFixture();
   let chain: string | null = null;

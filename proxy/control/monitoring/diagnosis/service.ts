@@ -2,12 +2,14 @@
 import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import { every } from "#base/periodic-task.ts";
+import { TaskOnDemand } from "#base/task-on-demand.ts";
 import type { DiagnosisQuery } from "#replica/admin/admin-commands.ts";
 import {
   FIND_HTTPS_STATE,
   FIND_SERVED_CHAIN,
   NAME_UNMATCHED,
 } from "../../../data-plane/certificate-reports.ts";
+import { APP_LATENCIES } from "../../../data-plane/latency-sampler.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { ThreadBus } from "../../../threads/thread-bus.ts";
@@ -19,7 +21,8 @@ import type { ControlContext, ControlService } from "../../service.ts";
 import { ClockWatch } from "./clock-watch.ts";
 import { DownHosts, isTracked } from "./down-hosts.ts";
 import { FailingApps, hasOnlyStatus, responseCountsOf } from "./failing-apps.ts";
-import { MissingCertificates } from "./missing-certificates.ts";
+import { MissingCertificates, withoutTlsOff } from "./missing-certificates.ts";
+import { SlowApps } from "./slow-apps.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
 import type { DiagnosedEdge, Step } from "./steps.ts";
 
@@ -71,27 +74,39 @@ class Diagnosis {
     const bus = this.#context.resources.use(new ThreadBus(config));
     const findChain = bus.caller(FIND_SERVED_CHAIN, CALL_TIMEOUT_MS);
     const usage = shared.usage && new UsageReader(shared.usage);
+    const queryCertificates: DiagnosedEdge["queryCertificates"] = config.global
+      ? bus.caller(QUERY_GLOBAL, CALL_TIMEOUT_MS)
+      : (statement) => replica.query(statement);
     const apps = new FailingApps(log, (app) => responseCountsOf(usage, app));
+    const appUpdates = this.#updateOnDemand(TRAFFIC_PERIOD_MS, apps);
     const store = find(REQUESTS_SERVICE)?.store;
-    if (store) store.onRequest = (request) => apps.add(request, performance.now());
+    if (store)
+      store.onRequest = (request) => {
+        apps.add(request, performance.now());
+        if (!apps.isIdle) appUpdates.start();
+      };
     const certificates = new MissingCertificates({
       log,
       findChain,
-      publishersOf: async (names) => (await queryEdge({ kind: "publishedNames", names })) ?? [],
+      publishersOf: async (names) =>
+        withoutTlsOff(
+          (await queryEdge({ kind: "publishedNames", names })) ?? [],
+          queryCertificates,
+        ),
     });
-    bus.subscribe(NAME_UNMATCHED, (name) => certificates.add(name));
-    this.#repeat(TRAFFIC_PERIOD_MS, () => apps.update(performance.now()));
-    if (config.proxy.tls.addr !== undefined)
-      this.#repeat(TRAFFIC_PERIOD_MS, () => certificates.update(performance.now()));
+    const certificateUpdates = this.#updateOnDemand(TRAFFIC_PERIOD_MS, certificates);
+    bus.subscribe(NAME_UNMATCHED, (name) => {
+      certificates.add(name);
+      certificateUpdates.start();
+    });
+    this.#watchLatencies(bus);
     return {
       config,
       stateFolder: this.#context.stateFolder,
       log,
       findChain,
       httpsStateOf: bus.caller(FIND_HTTPS_STATE, CALL_TIMEOUT_MS),
-      queryCertificates: config.global
-        ? bus.caller(QUERY_GLOBAL, CALL_TIMEOUT_MS)
-        : (statement) => replica.query(statement),
+      queryCertificates,
       recentRequests: () => store?.list() ?? [],
       isFailing: (app) => apps.isFailing(app),
       hasOnlyRedirected: (app) => hasOnlyStatus(usage, app, "3xx"),
@@ -99,6 +114,16 @@ class Diagnosis {
       rejectedProxyHeaders: () => shared.metrics.value("patina_http_proxy_headers_refused_total"),
       routeOf: (host) => queryEdge({ kind: "explain", host }),
     };
+  }
+
+  #watchLatencies(bus: ThreadBus): void {
+    const { log, metrics } = this.#context;
+    const apps = new SlowApps(log, metrics.gauge("patina_responding_apps"));
+    const updates = this.#updateOnDemand(LATENCY_PERIOD_MS, apps);
+    bus.subscribe(APP_LATENCIES, (samples) => {
+      apps.add(samples, performance.now());
+      updates.start();
+    });
   }
 
   #watchHosts(): void {
@@ -117,16 +142,36 @@ class Diagnosis {
 
   /** Runs a task periodically until the service stops. */
   #repeat(periodMs: number, task: () => Promise<void> | void): void {
-    const { log } = this.#context;
-    const repeated = every(periodMs, task, (error) => {
-      // A thread that does not respond is reported by the watchdog.
-      log.debug?.("diagnosis-failed", `a condition was not updated: ${errorText(error)}`);
-    });
-    this.#context.resources.use(repeated);
+    this.#context.resources.use(every(periodMs, task, this.#logFailure));
   }
+
+  /** Returns a task that, after each `start`, updates a monitor periodically until it is idle. */
+  #updateOnDemand(periodMs: number, monitor: Monitor): TaskOnDemand {
+    return this.#context.resources.use(
+      new TaskOnDemand({
+        periodMs,
+        run: () => monitor.update(performance.now()),
+        hasWork: () => !monitor.isIdle,
+        logFailure: this.#logFailure,
+      }),
+    );
+  }
+
+  /** A thread that does not respond is reported by the watchdog. */
+  readonly #logFailure = (error: unknown): void =>
+    this.#context.log.debug?.(
+      "diagnosis-failed",
+      `a condition was not updated: ${errorText(error)}`,
+    );
+}
+
+interface Monitor {
+  readonly isIdle: boolean;
+  update(nowMs: number): Promise<void> | void;
 }
 
 const TRAFFIC_PERIOD_MS = 1_000;
+const LATENCY_PERIOD_MS = 15_000;
 const HOSTS_PERIOD_MS = 5_000;
 const CLOCK_PERIOD_MS = 10_000;
 const CALL_TIMEOUT_MS = 3_000;

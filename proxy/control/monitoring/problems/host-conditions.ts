@@ -20,12 +20,13 @@ export function hostConditions(): ConditionView[] {
 
 export function conditionProblem(view: ConditionView, node: string): Problem {
   const { code, cluster, subject, message, remedy } = view;
-  const { kind, isShared } = CONDITIONS[code];
+  const { kind, isShared, isAppFault, subject: field } = CONDITIONS[code];
   const common = {
     kind,
-    severity: view.severity === "warning" ? "warning" : "critical",
+    severity: view.severity === "warning" || isAppFault ? "warning" : "critical",
     code,
     remedy,
+    ...(field === "app" && { app: subject }),
   } as const;
   if (isShared) return { ...common, subject, message };
   const place = cluster === "global" ? `${node} (global cluster)` : node;
@@ -34,7 +35,9 @@ export function conditionProblem(view: ConditionView, node: string): Problem {
 
 /** Replaces a condition that many hosts report with one problem, because a broken app fails on every edge. */
 export function groupByCondition(problems: readonly Problem[]): Problem[] {
-  const groups = Map.groupBy(problems, (one) => one.code ?? one);
+  const groups = Map.groupBy(problems, (one) =>
+    one.code === undefined ? one : `${one.code} ${one.app ?? ""}`,
+  );
   return [...groups.values()].flatMap((group) => {
     const [first] = group;
     const [, ...others] = new Set(group.map(({ subject }) => subject));

@@ -3,6 +3,7 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { withinLimit } from "#base/time-limit.ts";
+import { CONDITIONS } from "#model/conditions/declarations.ts";
 import type { ActorId, DirectMessages } from "#replica/types.ts";
 import {
   countOfOtherApps,
@@ -152,7 +153,10 @@ export class ProblemBoard {
     );
     // The explanation has the route's own certificate and failures.
     const ofEdge = this.#conditions().filter(
-      ({ code }) => code !== "app-failing" && code !== "certificate-missing",
+      (one) =>
+        one.code !== "app-failing" &&
+        one.code !== "certificate-missing" &&
+        (one.app ?? app) === app,
     );
     const all = criticalFirst([...this.#own(), ...ofOthers, ...ofEdge]);
     const names = [host, app ?? host.split(".", 1)[0] ?? host];
@@ -180,9 +184,11 @@ export class ProblemBoard {
     this.#stopListening();
   }
 
-  /** Omits warnings, because thousands of worker hosts may have one, and would announce it to every edge. */
+  /** Omits the host's own warnings, because thousands of worker hosts would announce them to every edge. */
   #conditions(): Problem[] {
-    const serious = hostConditions().filter(({ severity }) => severity !== "warning");
+    const serious = hostConditions().filter(
+      ({ code, severity }) => severity !== "warning" || CONDITIONS[code].isAppFault,
+    );
     return serious.map((one) => conditionProblem(one, this.#options.node));
   }
 

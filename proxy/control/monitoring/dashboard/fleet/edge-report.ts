@@ -26,11 +26,11 @@ const problem = z.object({
   message: text,
   code: text.optional(),
   remedy: text.optional().catch(undefined),
+  app: text.optional().catch(undefined),
 });
 const declaredProblem = problem.extend({
   kind: z.enum(PROBLEM_KINDS).catch("source"),
   message: z.string().max(DECLARED_LENGTH_MAX),
-  app: text.optional().catch(undefined),
 });
 const point = z.object({
   step: amount,

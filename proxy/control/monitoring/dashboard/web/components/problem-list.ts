@@ -14,7 +14,7 @@ export function problemList(problems: readonly FleetProblem[], node: string): Co
 }
 
 function problem(
-  { kind, severity, subject, message, remedy }: FleetProblem,
+  { kind, severity, subject, message, remedy, code, app }: FleetProblem,
   node: string,
 ): ComponentChild {
   // Only the edge that stalled has the report.
@@ -23,13 +23,19 @@ function problem(
     "li",
     { class: severity },
     icon(severity),
-    h("b", null, h("span", { class: "unseen" }, `${severity}: `), PROBLEM_TITLES[kind]),
+    h(
+      "b",
+      null,
+      h("span", { class: "unseen" }, `${severity}: `),
+      CONDITION_TITLES.get(code) ?? PROBLEM_TITLES[kind],
+    ),
     h(
       "span",
       null,
       message,
       " ",
       hasReport && h("a", { href: hrefOf(["stalls"]) }, "Show report"),
+      app !== undefined && h("a", { href: hrefOf(["apps", app]) }, `Show ${app}`),
       remedy !== undefined && [
         h("br", null),
         ...`${remedy}.`.split("`").map((part, at) => (at % 2 === 0 ? part : h("code", null, part))),
@@ -38,6 +44,11 @@ function problem(
   );
 }
 
+/** Titles that are more specific than that of the condition's kind. */
+const CONDITION_TITLES: ReadonlyMap<string | undefined, string> = new Map([
+  ["backend-failing", "Failing backend"],
+  ["app-slow", "Slow app"],
+]);
 const PROBLEM_TITLES: Readonly<Record<FleetProblem["kind"], string>> = {
   "edge-stale": "Stale edge",
   "edge-silent": "Unresponsive edge",

@@ -286,6 +286,7 @@ const GAUGE_UNITS: readonly string[] = [
   "requests",
   "alerts",
   "connections",
+  "apps",
   "machines",
   "hostnames",
   "certificates",

@@ -147,7 +147,9 @@ test("the status lists the mistakes of an edited config file on separate lines",
   writeFileSync(nrt.configFile, `${text}\n[dns]\nno_such_key = 1\nnor_this = 2\n`);
   const status = await patina(nrt, "status");
   writeFileSync(nrt.configFile, text);
-  expect(status).toMatch(/^WARNING +the config file cannot be compared.*\n {9}.*no_such_key/m);
+  expect(status).toMatch(
+    /^WARNING +the config file cannot be compared.*no_such_key.*\n {9}.*nor_this/m,
+  );
   expect(status).not.toContain("\\n");
 });
 

@@ -9,6 +9,8 @@ import type { FleetProblem } from "#proxy/control/problem-schema.ts";
 import { RelayHosts, WAIT_MS } from "../../support/relay-hosts-fixture.ts";
 import { send, until } from "../../support/request-fixture.ts";
 
+/** Long enough that a loaded computer does not multiply it. */
+const USUAL_MS = 60;
 let hosts: RelayHosts;
 let edgePort = 0;
 const servers: Server[] = [];
@@ -52,17 +54,18 @@ test.concurrent.each(["first", "worker", "outbound"])(
 );
 
 test.concurrent("only the app that has become ten times slower is a warning, until it recovers", async () => {
-  const delays = { slow: 50, other: 0 };
+  const delays = { slow: USUAL_MS, other: 0 };
   const apps: Record<string, RequestListener> = {
     slow: (_request, response) => void setTimeout(() => response.end(), delays.slow),
-    poll: (_request, response) => void setTimeout(() => response.end(), delays.other * 6),
+    poll: (_request, response) =>
+      void setTimeout(() => response.end(), USUAL_MS + delays.other * 6),
     download(_request, response) {
-      response.write("start");
-      setTimeout(() => response.end(), delays.other);
+      setTimeout(() => response.write("start"), USUAL_MS);
+      setTimeout(() => response.end(), USUAL_MS + delays.other);
     },
     events(_request, response) {
       response.writeHead(200, { "content-type": "text/event-stream" }).flushHeaders();
-      setTimeout(() => response.end("data: 1\n\n"), delays.other);
+      setTimeout(() => response.end("data: 1\n\n"), USUAL_MS + delays.other);
     },
   };
   for (const [app, listener] of Object.entries(apps)) await publish("worker", app, [listener]);
@@ -75,7 +78,7 @@ test.concurrent("only the app that has become ten times slower is a warning, unt
     );
   await Promise.all(visitAll(25));
 
-  Object.assign(delays, { slow: 500, other: 500 });
+  Object.assign(delays, { slow: 10 * USUAL_MS, other: 10 * USUAL_MS });
   let isDone = false;
   const visitors = visitAll(Infinity, () => isDone);
   const slowApps = async () => (await overview()).filter(({ code }) => code === "app-slow");
@@ -85,7 +88,7 @@ test.concurrent("only the app that has become ten times slower is a warning, unt
     // The long polls need this time for the number of responses that would raise a warning.
     await sleep(6_000);
     expect(await slowApps()).toMatchObject([{ app: "slow", severity: "warning" }]);
-    delays.slow = 50;
+    delays.slow = USUAL_MS;
     await until("no app is slow", async () => (await slowApps()).length === 0, WAIT_MS);
   } finally {
     isDone = true;

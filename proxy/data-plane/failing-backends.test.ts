@@ -27,6 +27,7 @@ function watchBackends() {
     isUnreachable: () => state.isUnreachable,
     probe,
   });
+  onTestFinished(() => backends.stop());
   const messagesAfter = async (ms: number) => {
     await vi.advanceTimersByTimeAsync(ms);
     return host.messages();

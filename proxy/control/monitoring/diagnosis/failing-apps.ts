@@ -74,6 +74,10 @@ export class FailingApps {
     return this.#apps.size === 0;
   }
 
+  list(): string[] {
+    return [...this.#apps.keys()].filter((app) => this.isFailing(app));
+  }
+
   isFailing(app: string): boolean {
     const { errors = 0, successes = 0, sampled = 0 } = this.#apps.get(app) ?? {};
     return errors + sampled > (errors + sampled + successes) * FAILING_SHARE;

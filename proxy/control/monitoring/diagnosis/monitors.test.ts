@@ -39,7 +39,7 @@ test("a failing app stays listed without traffic, and is cleared once it respond
   const { host, totals, apps } = watchApps();
   apps.add(failure("shop"), 0);
   for (const nowMs of [1_000, 60_000]) apps.update(nowMs);
-  expect(host.codes()).toEqual(["app-failing"]);
+  expect([host.codes(), apps.list()]).toEqual([["app-failing"], ["shop"]]);
   totals.set("shop", { errors: 0, successes: 1 });
   apps.update(61_000);
   expect(host.codes()).toEqual([]);

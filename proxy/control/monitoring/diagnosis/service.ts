@@ -38,6 +38,7 @@ class Diagnosis {
   readonly #context: ControlContext;
   /** Null on a worker host, and for the global replica. */
   readonly #edge: DiagnosedEdge | null;
+  #failing: FailingApps | undefined;
   readonly #clock: ClockWatch | undefined;
 
   constructor(context: ControlContext) {
@@ -65,6 +66,11 @@ class Diagnosis {
     return steps.find(({ step }) => step === "certificate");
   }
 
+  /** Returns the apps that have the condition `app-failing` on this edge. */
+  failingApps(): readonly string[] {
+    return this.#failing?.list() ?? [];
+  }
+
   /** Returns whether a reachable member's clock differs from this host's. */
   readonly isClockDisputed = async (): Promise<boolean> =>
     (await this.#clock?.isDisputed()) === true;
@@ -77,7 +83,7 @@ class Diagnosis {
     const queryCertificates: DiagnosedEdge["queryCertificates"] = config.global
       ? bus.caller(QUERY_GLOBAL, CALL_TIMEOUT_MS)
       : (statement) => replica.query(statement);
-    const apps = new FailingApps(log, (app) => responseCountsOf(usage, app));
+    const apps = (this.#failing = new FailingApps(log, (app) => responseCountsOf(usage, app)));
     const appUpdates = this.#updateOnDemand(TRAFFIC_PERIOD_MS, apps);
     const store = find(REQUESTS_SERVICE)?.store;
     if (store)

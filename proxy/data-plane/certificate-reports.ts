@@ -2,17 +2,13 @@
  * Lets the control plane see which certificate the HTTPS listener would serve for a name, and notifies it of
  * the routed names that clients have requested in vain.
  */
-import type { HttpsState } from "#base/net/https-state.ts";
 import { callTopic, eventTopic, type ThreadBus } from "../threads/thread-bus.ts";
-import type { Pending } from "../tls/pending.ts";
 import type { TlsAcceptorOptions } from "../tls/tls-acceptor.ts";
 
 /** No certificate has matched a server name for which the routing table has an app. */
 export const NAME_UNMATCHED = eventTopic<string>("name-unmatched");
 /** Returns the PEM chain that matches a server name, or null if none does. */
 export const FIND_SERVED_CHAIN = callTopic<string, string | null>("served-chain");
-/** Returns the state on which the redirect to HTTPS depends for a host. */
-export const FIND_HTTPS_STATE = callTopic<string, HttpsState>("https-state");
 
 export class CertificateReports {
   readonly #bus: ThreadBus;
@@ -26,12 +22,8 @@ export class CertificateReports {
     this.#appOf = appOf;
   }
 
-  /** Responds to `FIND_SERVED_CHAIN` and `FIND_HTTPS_STATE`. One thread of the process calls this. */
-  serve(
-    { certificates, stored }: Pick<TlsAcceptorOptions, "certificates" | "stored">,
-    httpsStateOf: (host: string) => Pending<HttpsState>,
-  ): void {
-    this.#bus.serve(FIND_HTTPS_STATE, httpsStateOf);
+  /** Responds to `FIND_SERVED_CHAIN`. One thread of the process calls this. */
+  serve({ certificates, stored }: Pick<TlsAcceptorOptions, "certificates" | "stored">): void {
     this.#bus.serve(FIND_SERVED_CHAIN, async (name) => {
       const found = certificates.choiceFor(name) ?? (await stored?.find(name));
       return found?.[0]?.chain ?? null;

@@ -4,6 +4,7 @@
  */
 import type { HttpsState } from "#base/net/https-state.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
+import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
@@ -55,6 +56,8 @@ import { challengeLookup } from "./challenge-lookup.ts";
 import { Http3Service, type Http3Socket } from "./http3-service.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
 import { CertificateReports } from "./certificate-reports.ts";
+import { PLAN_REQUEST, type PlanQuery, type RequestPlan } from "./dry-run/request-plan.ts";
+import type { RequestPlanner } from "./dry-run/request-planner.ts";
 import { socketBytesOf, socketMemory } from "../sockets/socket-memory.ts";
 import { RelayDialer } from "../relay/edge/relay-dialer.ts";
 
@@ -117,6 +120,8 @@ export interface ListenFds {
   readonly http3?: Http3Socket | null;
 }
 
+const loadPlanner = lazyImport(() => import("./dry-run/request-planner.ts"));
+
 export class DataPlane {
   readonly #options: DataPlaneOptions;
   readonly #table: TableReader;
@@ -149,6 +154,7 @@ export class DataPlane {
   #http3Socket: Http3Socket | null = null;
   #tcpListeners: TcpListeners | null = null;
   #tcpFds: readonly number[] = [];
+  #planner: RequestPlanner | undefined;
   /** The listener options that `prepare` has computed for `listen`. */
   #prepared: ReturnType<typeof listenerOptionsOf> | null = null;
 
@@ -236,8 +242,10 @@ export class DataPlane {
       onHandshakeStep: () => this.#options.beat.finishStep(),
     });
     const https = this.#prepared.find(({ tls, isGateway }) => tls && isGateway !== true)?.tls;
-    if (https && this.#options.loop === "main")
-      reports.serve(https, (host) => this.#httpsStateOf(host));
+    if (this.#options.loop === "main") {
+      if (https) reports.serve(https);
+      this.#bus.serve(PLAN_REQUEST, (query) => this.planRequest(query));
+    }
     const hasFallback =
       config.proxy.tls.certificates.length > 0 || https?.defaultName !== undefined;
     this.#onlyCertificates = hasFallback ? undefined : https?.stored;
@@ -294,6 +302,22 @@ export class DataPlane {
     const port = listener?.address.port ?? 0;
     const options = { ...https, ...socket, port, engine, acceptor, log, metrics, refuses };
     await this.#http3?.start(options, steer);
+  }
+
+  /** Predicts what this data plane would do with a request, without any effect on real ones. */
+  async planRequest(query: PlanQuery): Promise<RequestPlan> {
+    const { RequestPlanner } = await loadPlanner();
+    this.#planner ??= new RequestPlanner({
+      config: this.#options.config,
+      engine: this.#engine,
+      table: this.#table,
+      waker: this.#waker,
+      blockList: this.#blockList,
+      listeners: this.#listeners,
+      tcpPlaces: () => this.#tcpListeners?.places ?? [],
+      httpsStateOf: (host) => this.#httpsStateOf(host),
+    });
+    return await this.#planner.plan(query);
   }
 
   /** Applies an update from another thread. */

@@ -5,7 +5,7 @@
  */
 import type { WakeRequest } from "#routing/autostart/autostart-client.ts";
 import type { TableReader } from "#routing/table/table-reader.ts";
-import type { DormantMachine } from "#routing/types.ts";
+import type { Candidate, DormantMachine } from "#routing/types.ts";
 import { chooseToWake, isFirstChoice, weighAgainst } from "#routing/autostart/wake-choice.ts";
 import { ALL_FULL } from "../upstream/pick-upstream.ts";
 import type { Pick, PickRequest, Router, Upstream, Waker } from "../upstream/types.ts";
@@ -54,6 +54,14 @@ export class WakingPicker implements Waker {
     const pick = this.#pick(request);
     if (pick === WAKING) this.#watch(seen);
     return pick;
+  }
+
+  /** Returns the machine that a request would wait for instead of using `pick`, without starting it. */
+  findAwaited(request: PickRequest, pick: Pick): Candidate | null {
+    if (this.#isStopped) return null;
+    const { nowMs, table } = this.#options;
+    const machine = chooseToWake(table.dormantMachines(request.route, nowMs()), request);
+    return machine && verdictOn(machine, pick, request) === "wait" ? machine.candidate : null;
   }
 
   pickBehind(request: PickRequest): Pick {
@@ -106,8 +114,7 @@ export class WakingPicker implements Waker {
     // pick nor listed as stopped.
     const pick = first.kind === "none" ? router.pick(request) : first;
     if (machine === null) return pick;
-    const verdict =
-      pick.kind === "none" ? "wait" : weighAgainst(machine.candidate, pick, request.steering);
+    const verdict = verdictOn(machine, pick, request);
     if (verdict !== "ignore") this.#requestWake(machine);
     if (verdict !== "wait") return pick;
     // The row of a machine that has exited may still say `started`, and the request must not use up
@@ -134,6 +141,10 @@ export class WakingPicker implements Waker {
       },
     );
   }
+}
+
+function verdictOn({ candidate }: DormantMachine, pick: Pick, { steering }: PickRequest) {
+  return pick.kind === "none" ? "wait" : weighAgainst(candidate, pick, steering);
 }
 
 const WAKING: Pick = { kind: "none", code: "ROUTE_WAKING" };

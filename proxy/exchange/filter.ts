@@ -18,7 +18,8 @@ import type { ProxyError } from "../http/proxy-error.ts";
 import type { CaBundle } from "../sockets/core/client-tls.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import type { UpstreamOverrides } from "#routing/rules/rule-effects.ts";
-import type { Arrival, RequestFacts } from "#routing/rules/rule-request.ts";
+import type { Arrival } from "#routing/rules/rule-request.ts";
+import type { Destination } from "#routing/rules/split.ts";
 
 /**
  * The hook result that passes the request or response to the next filter. Other results come from
@@ -65,18 +66,17 @@ export interface FilterDefinition<Readers extends SettingReaders, Config = unkno
     thread: FilterThread<Config>,
     source?: StoredSettings,
   ): Filter | null;
+  /** The filter's rules choose the route, so `patina explain` obeys them even when it looks past a rejection. */
+  readonly choosesRoute?: true;
   /**
-   * Describes the effect on a request for `patina explain`, or returns null if there is none. It runs
-   * only for an app that has one of the filter's settings. The client's address is "" if the user has
-   * not given one.
+   * Returns the text that `patina explain` shows after `onRequest` has run, or null for none. `status` is that
+   * of the filter's own response, or null if the request continues. It must not decide anything itself.
    */
-  explain?(settings: SettingsOf<Readers>, request: RequestFacts): string | null;
-  /** Replaces the result of `explain` with a description that needs the state of the data-plane threads. */
-  inspect?(
-    explained: { readonly app: string; readonly effect: string },
-    request: RequestFacts,
-    config: Config,
-  ): Promise<string>;
+  describe?(
+    settings: SettingsOf<Readers>,
+    request: RequestView,
+    status: number | null,
+  ): string | null;
 }
 
 /** The services of the data-plane thread that a filter runs on. */
@@ -130,6 +130,34 @@ export interface Filter {
   onDone?(request: RequestView): void;
 }
 
+/** Names something that can give a real request another outcome than a dry run has predicted. */
+export type AssumptionSubject =
+  | "auth_server"
+  | "password"
+  | "client_certificate"
+  | "client_address"
+  | "load"
+  | "health"
+  | "chance"
+  | "pause"
+  | "other_region";
+
+/** Collects the findings of the filters while `patina explain` runs a request through them. */
+export interface DryRun {
+  /** The user has given no client address, so the request has an arbitrary one. */
+  readonly isClientAssumed: boolean;
+  /** Records the effect of the running filter. It must not contain a secret. */
+  note(effect: string): void;
+  /** Records what the outcome depends on. `client_address` is ignored if the user has given one. */
+  assume(subject: AssumptionSubject, message: string): void;
+  /** Shows the value of a header in the running filter's reply. All other values are hidden. */
+  reveal(header: string): void;
+  /** Replaces a random choice, and returns an index in `shares`, which must be in descending order. */
+  choose(shares: readonly number[]): number;
+  recordRule(index: number, name: string | null): void;
+  recordDestination(destination: Destination, isForbidden: boolean): void;
+}
+
 /** Reads a received head, and edits the head that is sent on. Names are in lower case. */
 export interface HeadView {
   /** Returns the received values of a header, regardless of any edits. */
@@ -158,6 +186,8 @@ export interface RequestView extends HeadView {
   readonly target: string;
   /** The path and query that the upstream receives, which `setTarget` changes. */
   readonly upstreamTarget: string;
+  /** Set if `patina explain` is running the request. A filter must then change no state outside the request. */
+  readonly dryRun: DryRun | null;
   /** The request was sent by a filter, on this edge or on the edge of another region. */
   readonly isSubrequest: boolean;
   /** The direct peer, which may be a trusted proxy or an edge of another region. */

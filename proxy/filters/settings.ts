@@ -2,17 +2,12 @@
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import type { SettingDefinitions, SettingPolicy } from "#model/settings/setting-definition.ts";
 import { isObject } from "#model/settings/setting-values.ts";
-import {
-  SettingsSchema,
-  type AppSettings,
-  type SettingReaders,
-} from "#model/settings/settings-schema.ts";
+import { SettingsSchema, type AppSettings } from "#model/settings/settings-schema.ts";
 import { ENGINE_SETTINGS } from "../exchange/app-policy.ts";
 import { PROXY_ERRORS } from "../exchange/errors.ts";
 import type { FilterDefinition } from "../exchange/filter.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import { FILTERS } from "./chain.ts";
-import type { RequestFacts } from "#routing/rules/rule-request.ts";
 
 type Definition = (typeof FILTERS)[number];
 type Intersection<Union> = (Union extends unknown ? (one: Union) => void : never) extends (
@@ -74,38 +69,3 @@ export const REQUEST_ERRORS: Readonly<Record<string, ProxyError>> = Object.assig
 export const FILTER_METRICS: readonly MetricDeclaration[] = FILTERS.flatMap(
   ({ metrics = [] }) => metrics,
 );
-
-/** Lists the filters that an app's settings configure, with their effect on a request or TCP connection. */
-export function describeFilters(
-  settings: AppSettings,
-  request: RequestFacts,
-  isTcp = false,
-): { name: string; effect: string }[] {
-  return FILTERS.flatMap((filter: FilterDefinition<SettingReaders>) => {
-    if (isTcp && filter.deniesTcp?.(settings) === true)
-      return { name: filter.name, effect: "denies all TCP connections, because it needs HTTP" };
-    if (isTcp && filter.filtersTcp !== true) return [];
-    if (!Object.keys(filter.settings).some((name) => name in settings)) return [];
-    const effect = filter.explain === undefined ? "" : filter.explain(settings, request);
-    return effect === null ? [] : { name: filter.name, effect };
-  });
-}
-
-/** Completes the results of `describeFilters` for the filters that have state on the data-plane threads. */
-export function inspectFilters(
-  described: readonly { readonly app: string; readonly name: string; readonly effect: string }[],
-  request: RequestFacts,
-  config: FilterConfig,
-): Promise<typeof described> {
-  const definitions: readonly FilterDefinition<SettingReaders>[] = FILTERS;
-  return Promise.all(
-    described.map(async ({ app, name, effect }) => {
-      const definition = definitions.find((one) => one.name === name);
-      return {
-        app,
-        name,
-        effect: (await definition?.inspect?.({ app, effect }, request, config)) ?? effect,
-      };
-    }),
-  );
-}

@@ -6,7 +6,6 @@ import { BLOCK_LIST_ROWS, changeColumns } from "#model/rows/block-list.ts";
 import { tableRowsOf } from "#routing/regions/global-rows.ts";
 import { rowOf, rowsEvent } from "#routing/rows-fixture.ts";
 import { listRegionProblems } from "../control/monitoring/problems/region-problems.ts";
-import { explainRoute } from "../table-builder/admin-answers.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";
 import { TestStack } from "../testing/test-stack.ts";
@@ -73,12 +72,9 @@ test.each(["a.test", ":5432"])(
     await edge.machine("m", (_request, response) => response.end());
     edge.apply([claimRow(":5432")]);
     block(edge, ["198.51.100.0/24"]);
-    const explain = (clientAddress: string): unknown => {
-      const request = { method: "GET", scheme: "http", target: "/", clientAddress, headers: [] };
-      return explainRoute(edge.table, { kind: "explain", host, request }, 0);
-    };
-    expect(explain("198.51.100.7")).toMatchObject({ plan: { filters: [{ name: "block list" }] } });
-    expect(explain("198.51.101.7")).toMatchObject({ plan: { filters: [] } });
+    const explain = async (client: string) => (await edge.explain(host, { client })).filters;
+    await expect.poll(() => explain("198.51.100.7"), POLL).toMatchObject([{ name: "block list" }]);
+    expect(await explain("198.51.101.7")).toEqual([]);
   },
 );
 

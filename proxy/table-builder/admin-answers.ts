@@ -11,6 +11,9 @@ import type { EdgeResults, GlobalClaims, QueryOf } from "./edge-query.ts";
 import type { ExplainedRoute, RouteLine, RoutePage } from "./route-views.ts";
 import { explainShares } from "./views/traffic-shares.ts";
 import { isUsable } from "#routing/pick/explanation.ts";
+import { admitsVersion } from "#routing/pick/steering.ts";
+import type { Destination } from "#routing/rules/split.ts";
+import { appRouteOf } from "#routing/table/app-routes.ts";
 import type { RoutingTable } from "#routing/routing-table.ts";
 import type { Explanation } from "#routing/types.ts";
 import {
@@ -21,7 +24,6 @@ import {
   withSettings,
 } from "./settings-view.ts";
 import { hostRulesIn } from "#routing/rules/rule-settings.ts";
-import { explainDestination, planRequest } from "./request-explanation.ts";
 
 /** The destination shared by all hostnames with the same route. */
 type RouteTarget = Omit<RouteLine, "hostname">;
@@ -65,11 +67,12 @@ export function lookUp(
 
 export function explainRoute(
   table: RoutingTable,
-  { host, request }: QueryOf<"explain">,
+  { host: typedHost, plan }: QueryOf<"explain">,
   nowMs: number,
   defaults: AppSettings = {},
 ): ExplainedRoute {
-  const plan = request === undefined ? null : planRequest(table, { host, request }, defaults);
+  const host = plan?.host ?? typedHost;
+  const owner = table.appOf(host);
   const destination = plan?.destinations[0];
   const plain = destination
     ? explainDestination(table, { host, destination }, nowMs)
@@ -77,7 +80,7 @@ export function explainRoute(
   return {
     ...explanationView(table, withSettings(plain, table, defaults)),
     ...(plan && { plan }),
-    owner: hostOwnerOf(table, host, defaults),
+    owner: owner === null ? null : { app: owner },
   };
 }
 
@@ -130,11 +133,23 @@ function ownerOf(table: RoutingTable, hostname: string, claimant: string): strin
   return table.appOf(CATCH_ALL) === claimant ? claimant : null;
 }
 
-function hostOwnerOf(table: RoutingTable, host: string, defaults: AppSettings) {
-  const app = table.appOf(host);
-  if (app === null) return null;
-  const own = storedSettingsOf(table, app).settings.redirect_https;
-  return { app, redirectsHttps: own ?? (defaults["redirect_https"] as typeof own) };
+/** Lists the machines of one destination of a request for `host`. */
+function explainDestination(
+  table: RoutingTable,
+  { host, destination }: { readonly host: string; readonly destination: Destination },
+  nowMs: number,
+): Explanation {
+  const { app, service } = destination;
+  const isHostRoute = app === table.appOf(host) && service === "";
+  const all = table.explain(isHostRoute ? host : appRouteOf(app, service), nowMs);
+  const excluded = [...all.excluded];
+  const candidates = all.candidates.filter(({ candidate }) => {
+    const { isRegion, machineId, serviceName, version = "" } = candidate;
+    if (isRegion || admitsVersion(destination, version)) return true;
+    excluded.push({ machineId, serviceName, reason: `its version is "${version}"` });
+    return false;
+  });
+  return { ...all, host, candidates, excluded };
 }
 
 function publisherOf({ inspector }: RoutingTable, name: string): string | null {

@@ -1,6 +1,6 @@
 /** The queries that the replica thread sends to the edge's routing table and quarantine, and their results. */
 import type { AdminEdgeQuery, Http3Status } from "#replica/admin/admin-commands.ts";
-import type { ExplainedRequest, TableOmissions } from "#replica/types.ts";
+import type { TableOmissions } from "#replica/types.ts";
 import type { MachineUsage } from "#routing/autostart/autostart-message.ts";
 import type { RoutingObstacle } from "#routing/pick/explanation.ts";
 import type { BlamedChangeset, Hold, OriginHold } from "#routing/quarantine/quarantine.ts";
@@ -8,6 +8,7 @@ import type { RegionConflicts } from "#routing/regions/region-conflicts.ts";
 import type { InFlight } from "#routing/routing-table.ts";
 import type { AppHealth } from "#routing/table/app-health.ts";
 import type { HostView } from "#routing/table/table-inspector.ts";
+import type { RequestPlan } from "../data-plane/dry-run/request-plan.ts";
 import type { ExplainedRoute, RoutePage } from "./route-views.ts";
 import type { HistoryQuery, MachinesQuery } from "./views/view-queries.ts";
 import type { AppMachines, History, RouteView, SettingsView } from "./views/view-schemas.ts";
@@ -33,10 +34,11 @@ export interface GlobalClaims {
 export type TableQuery = Exclude<EdgeQuery, { kind: "quarantine" | "http3" }>;
 
 export type EdgeQuery =
-  | AdminEdgeQuery
+  | Exclude<AdminEdgeQuery, { kind: "explain" }>
+  | { readonly kind: "explain"; readonly host: string; readonly plan?: RequestPlan | undefined }
   | { readonly kind: "appSettings"; readonly app: string }
   | ({ readonly kind: "appMachines" } & MachinesQuery)
-  | { readonly kind: "routeDecision"; readonly host: string; readonly request: ExplainedRequest }
+  | { readonly kind: "routeDecision"; readonly plan: RequestPlan }
   | { readonly kind: "appHealth"; readonly apps: readonly string[] }
   | { readonly kind: "unhealthyApps"; readonly after: string; readonly limit: number }
   | { readonly kind: "namedApp"; readonly id: string; readonly hostname: string }

@@ -1,7 +1,7 @@
 /** The results of the queries `routes` and `explain`. */
 import type { TcpMode } from "#model/rows/tcp-claims.ts";
 import type { Via } from "#routing/types.ts";
-import type { RequestPlan } from "./request-explanation.ts";
+import type { RequestPlan } from "../data-plane/dry-run/request-plan.ts";
 import type { ExplainedSetting } from "./settings-view.ts";
 
 export interface RoutePage {
@@ -58,9 +58,6 @@ export interface ExplainedRoute {
   /** The app because of which `proxy.require_app_settings` denies the request. */
   readonly appWithoutSettings?: string;
   readonly plan?: RequestPlan;
-  /** The app that owns the hostname, and its setting `redirect_https`. A rule can lead to another app. */
-  readonly owner: {
-    readonly app: string;
-    readonly redirectsHttps?: boolean | "when_ready" | undefined;
-  } | null;
+  /** The app that owns the hostname. A rule can lead to another app. */
+  readonly owner: { readonly app: string } | null;
 }

@@ -26,8 +26,11 @@ import { configFile, type proxySection } from "../config/config.ts";
 import { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { PROXY_METRICS } from "../data-plane/metrics.ts";
 import { DataPlane, type PlaneOutputs } from "../data-plane/data-plane.ts";
+import type { RequestPlan } from "../data-plane/dry-run/request-plan.ts";
 import type { Http3Socket } from "../data-plane/http3-service.ts";
 import { RequestOutputs } from "../process/request-outputs.ts";
+import { hasScheme, readRequest } from "../table-builder/views/typed-request.ts";
+import type { TypedRequest } from "../table-builder/views/view-queries.ts";
 import { ConnectionSlots } from "../upstream/core/connection-slots.ts";
 import { allocateUsage } from "../usage/usage-layout.ts";
 import type { TestResponse } from "./test-client.ts";
@@ -172,6 +175,11 @@ export class TestEdge {
     const response = await client.response();
     client.socket.destroy();
     return response;
+  }
+
+  /** Predicts a request as `patina explain` does. `url` can also be a hostname or a port claim. */
+  explain(url = "http://a.test/", typed: TypedRequest = {}): Promise<RequestPlan> {
+    return this.plane.planRequest({ ...readRequest(url, typed), isSchemeAssumed: !hasScheme(url) });
   }
 
   /**

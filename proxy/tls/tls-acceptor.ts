@@ -212,6 +212,11 @@ export class TlsAcceptor {
     });
   }
 
+  /** Like `handshakeFor` with a server name, but does not report a name that has no certificate. */
+  previewHandshake(name: string): Pending<TlsHandshake | null> {
+    return this.#orDefault(this.#find(plainName(name)), "");
+  }
+
   /** Prepares a QUIC handshake, as `accept` would for TCP. Returns null if that is not possible. */
   prepareQuic(handshake: TlsHandshake, clientCas: CaBundle | null): NativeHandshake | null {
     try {

@@ -88,7 +88,7 @@ export class TableRouter implements Router {
     const nowMs = (this.#pickedAtMs = this.#nowMs(request.threadNowMs));
     const { candidate, reason, isPanic } = this.#picker.pick(request, request.excluded, nowMs);
     if (isPanic) {
-      this.#health?.onPanic();
+      if (request.isDryRun !== true) this.#health?.onPanic();
       if (this.#health?.failsInPanic === true) return UNHEALTHY;
     }
     if (candidate === null) {

@@ -91,6 +91,8 @@ export interface PickRequest extends Partial<SessionRequest> {
   readonly mayOverflow?: boolean;
   /** The request cannot be hedged, and leaves retests of slow machines to requests that can. */
   readonly defersRetest?: boolean;
+  /** The pick only predicts an upstream, and must not affect later picks or metrics. */
+  readonly isDryRun?: boolean;
   /** The result of `performance.now()` if the caller has just read it, and otherwise 0. */
   readonly threadNowMs?: number;
 }

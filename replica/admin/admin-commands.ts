@@ -7,7 +7,7 @@ import { RUNNING_BUILD } from "#base/running-build.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import { missingSeqs } from "../core/bookkeeping/bookkeeping.ts";
 import { CHUNK_BYTES_DEFAULT } from "../core/wire/chunker.ts";
-import type { FullChangeset, ExplainedRequest } from "../types.ts";
+import type { FullChangeset } from "../types.ts";
 import { checkConsistency } from "../driver/monitors/consistency-check.ts";
 import type { ReplicaDriver } from "../driver/replica-driver.ts";
 import { schemaChangeText } from "../store/schema/schema-change.ts";
@@ -30,7 +30,7 @@ import { adminError } from "./errors.ts";
 /** The queries that admin commands send to the edge. */
 export type AdminEdgeQuery =
   | { readonly kind: "routes"; readonly limit: number; readonly after: string | null }
-  | { readonly kind: "explain"; readonly host: string; readonly request?: ExplainedRequest }
+  | { readonly kind: "explain"; readonly host: string }
   /** Returns an `Http3Status`, or null on an agent. */
   | { readonly kind: "http3" }
   /** Inspects or changes the quarantine. For an unknown `id`, the response has a `problem` field. */
@@ -59,8 +59,8 @@ export interface AdminProcessServices {
   }) => Promise<unknown>;
   /** Returns the current conditions of this host. */
   readonly conditions?: () => unknown;
-  /** Checks each step of a request, given the routing table's explanation of it. */
-  readonly diagnose?: (route: unknown, query: DiagnosisQuery) => Promise<unknown>;
+  /** Predicts a request and checks each of its steps. Resolves with undefined if this host cannot. */
+  readonly explain?: (query: DiagnosisQuery) => Promise<unknown>;
   /** Returns the state of a restricted host's connection to a member, or undefined on other hosts. */
   readonly uplink?: () => unknown;
   /** Returns the restricted hosts of this member's cluster. */
@@ -381,19 +381,19 @@ async function subscriptionsOf(
 }
 
 async function queryEdge(
-  { edge, problems, diagnose }: AdminContext,
+  { edge, problems, explain }: AdminContext,
   request: Extract<AdminRequest, { kind: "edgeRoutes" | "edgeExplain" | "quarantine" }>,
 ): Promise<unknown> {
   if (request.kind === "quarantine") return await edge(request);
-  const answer = await (request.kind === "edgeRoutes"
-    ? edge({ kind: "routes", limit: request.limit, after: request.after ?? null })
-    : edge({ ...request, kind: "explain" }));
+  const answer =
+    request.kind === "edgeRoutes"
+      ? await edge({ kind: "routes", limit: request.limit, after: request.after ?? null })
+      : ((await explain?.(request)) ?? (await edge({ kind: "explain", host: request.host })));
   if (answer === null)
     throw refusal("this replica is an agent and has no routing table; run this command on an edge");
   if (request.kind === "edgeRoutes") return answer;
   const route = answer as { readonly host: string; readonly app: string | null };
-  const [found, steps] = await Promise.all([problems?.(route), diagnose?.(route, request)]);
-  return { ...route, problems: found, steps };
+  return { ...route, problems: await problems?.(route) };
 }
 
 function json(value: unknown): AdminNote {

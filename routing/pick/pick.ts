@@ -131,6 +131,7 @@ export class Picker {
     if (list.length === 0)
       return regions.find((one) => health.weight(one.cell, one.generation, nowMs) > 0) ?? null;
     const near = list.best(latencyFactor, this.#query);
+    if (this.#query.traits.isDryRun === true) return regions[near.id] as RegionCandidate;
     const isPressed = this.#overflow.begin(near, list, latencyFactor, this.#query);
     const far = isPressed ? this.#overflowToRegion(regions, next) : null;
     if (far === null) list.commit(near, nowMs);
@@ -165,11 +166,12 @@ export class Picker {
       return;
     }
     const isCompared = list.hasUnusual && !result.isPanic;
-    const near = isCompared ? list.best(latencyFactor, this.#query) : list.leastLoaded();
+    const isDryRun = this.#query.traits.isDryRun === true;
+    const near = isCompared ? list.best(latencyFactor, this.#query) : list.leastLoaded(isDryRun);
     result.at = near.id;
     if (list === overSoft) result.reason = "overSoft";
     else result.reason = hasSkippedNearer ? "spill" : "nearest";
-    if (isPinned) return;
+    if (isPinned || isDryRun) return;
     const mayWait = isCompared || (!result.isPanic && isBusy(health, near.record, near.load));
     const isPressed = mayWait && this.#overflow.begin(near, list, latencyFactor, this.#query);
     if (isPressed && this.#overflows(from, end, result)) result.reason = "overflow";

@@ -79,7 +79,7 @@ export function classify(health: HealthCells, at: number, nowMs: number): void {
 export interface RetestQuery {
   nowMs: number;
   /** The request. Only the rare picks that consider a retest evaluate its property. */
-  traits: { readonly defersRetest?: boolean };
+  traits: { readonly defersRetest?: boolean; readonly isDryRun?: boolean };
 }
 
 /**
@@ -91,6 +91,7 @@ export function isRetestDue(
   at: number,
   { nowMs, traits }: Readonly<RetestQuery>,
 ): boolean {
+  if (traits.isDryRun === true) return false;
   if (traits.defersRetest !== true) health.setTime(at, TIME.deferredUntil, nowMs + RETEST_MAX_MS);
   else if (nowMs < health.time(at, TIME.deferredUntil)) return false;
   return nowMs >= health.time(at, TIME.retest);

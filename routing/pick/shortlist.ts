@@ -106,13 +106,13 @@ export class Shortlist {
   }
 
   /** Like `best`, but ignores the candidates' results. */
-  leastLoaded(): Choice {
+  leastLoaded(isDryRun = false): Choice {
     let best = this.choices[0] as Choice;
     for (let index = 1; index < this.length; index += 1) {
       const one = this.choices[index] as Choice;
       if (one.load < best.load || (one.load === best.load && one.turn < best.turn)) best = one;
     }
-    return best.turn === 0 ? this.#firstChoice(best) : best;
+    return best.turn === 0 && !isDryRun ? this.#firstChoice(best) : best;
   }
 
   /** Records that a candidate on the list was picked. */

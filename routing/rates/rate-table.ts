@@ -75,13 +75,22 @@ export class RateTable {
     const bucket = this.#lock(this.#bucketOf(charge));
     const at = this.#slotOf(bucket, charge, nowMs) * SLOT_TIMES;
     const backlogMs = Math.max((times[at + EMPTY_AT] as number) - nowMs, 0) + charge.costMs;
-    const excessMs = backlogMs - charge.capacityMs - charge.costMs * ROUNDING;
-    if (excessMs <= 0) {
+    const waitMs = waitMsOf(charge, backlogMs);
+    if (waitMs === 0) {
       times[at + EMPTY_AT] = nowMs + backlogMs;
       if (charge.isShared) this.#addUnreported(at, charge.costMs);
     }
     this.#unlock(bucket);
-    return excessMs <= 0 ? 0 : Math.ceil(excessMs);
+    return waitMs;
+  }
+
+  /** Returns what the last of `count` calls of `take` would return, without counting a request. */
+  peek(charge: RateCharge, nowMs: number, count: number): number {
+    const bucket = this.#lock(this.#bucketOf(charge));
+    const at = this.#find(bucket, charge) * SLOT_TIMES;
+    const emptyAtMs = at < 0 ? nowMs : (this.#times[at + EMPTY_AT] as number);
+    this.#unlock(bucket);
+    return waitMsOf(charge, Math.max(emptyAtMs - nowMs, 0) + count * charge.costMs);
   }
 
   /** Reverts a successful `take`. */
@@ -282,6 +291,12 @@ export class RateTable {
   #unlock(bucket: number): void {
     Atomics.store(this.#locks, bucket, 0);
   }
+}
+
+/** Returns the whole milliseconds until a backlog fits its key's capacity, or 0 if it does. */
+function waitMsOf({ capacityMs, costMs }: RateCharge, backlogMs: number): number {
+  const excessMs = backlogMs - capacityMs - costMs * ROUNDING;
+  return excessMs <= 0 ? 0 : Math.ceil(excessMs);
 }
 
 const SLOTS = 16;

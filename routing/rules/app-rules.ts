@@ -1,4 +1,4 @@
-/** Applies an app's `routes` to a request. The proxy and `patina explain` both use the result. */
+/** Applies an app's `routes` to a request. */
 import { AppRegexes } from "./app-regexes.ts";
 import { changeHeaders } from "./header-changes.ts";
 import { originOf, replacementOf } from "./redirects.ts";

@@ -70,6 +70,11 @@ export class Split {
     return this.destinations.at(-1) as Destination;
   }
 
+  /** Returns whether the client's address decides the request's destination. */
+  choosesByAddress(request: RuleRequest, sessions: SessionSettings): boolean {
+    return this.destinations.length > 1 && this.#keyOf(request, sessions) === request.clientAddress;
+  }
+
   /** Returns the string that keeps a client on one destination, or null for a random choice. */
   #keyOf(request: RuleRequest, sessions: SessionSettings): string | null {
     const { cookie, header } = sessions;

@@ -99,6 +99,8 @@ export interface PickTraits {
   readonly mayOverflow?: boolean;
   /** Whether the request leaves retests to requests that can be hedged. */
   readonly defersRetest?: boolean;
+  /** Whether the pick is a prediction, which takes no turn, no retest and no place among the waiting requests. */
+  readonly isDryRun?: boolean;
 }
 
 /** One thread's read-only view of the routing table. */
@@ -224,7 +226,8 @@ export class TableReader implements PickContext {
     if (app === 0) result.reason = "noApp";
     else this.#pickOtherRegion(app, isLocal);
     const { reason } = result;
-    if (reason === "allFull" || reason === "lastResort") noteWaiting(block, this, question.nowMs);
+    const isWaiting = reason === "allFull" || reason === "lastResort";
+    if (isWaiting && question.traits.isDryRun !== true) noteWaiting(block, this, question.nowMs);
     // A hostname can move in the same batch that adds its new machines. Its requests wait in the queue.
     if (reason === "noMachine" && block === 0 && isRebuilding) result.reason = "allFull";
     return true;

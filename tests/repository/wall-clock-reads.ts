@@ -48,6 +48,7 @@ export const REVIEWED_READS = {
     "proxy/control/hosts/uplink/member/client-verifier.ts": 1,
     "proxy/control/hosts/uplink/member/query-server.ts": 1,
     "proxy/control/monitoring/diagnosis/certificate-step.ts": 2,
+    "proxy/data-plane/dry-run/dry-connection.ts": 1,
     "proxy/control/sources/kubernetes/ca-secret.ts": 1,
     "proxy/control/sources/kubernetes/object-store.ts": 1,
     "proxy/filters/client-certificates/client-certificates.ts": 1,

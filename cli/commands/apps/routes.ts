@@ -8,13 +8,13 @@ import { print, printJson, remark } from "../../terminal/output.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { databaseTarget, type GlobalOptions, stateFolderTarget } from "../client/targets.ts";
 import { adminRequest } from "../admin.ts";
-import { planLines } from "./explained-request.ts";
+import { outcomeLines, planLines } from "./explained-request.ts";
 import { problemLines } from "../monitor/problem-lines.ts";
 import type { ExplainedRequest } from "#replica/types.ts";
 import type { FleetProblem } from "#proxy/control/problem-schema.ts";
-import { readRequest } from "#proxy/table-builder/views/typed-request.ts";
+import { hasScheme, readRequest } from "#proxy/table-builder/views/typed-request.ts";
 import type { TypedRequest } from "#proxy/table-builder/views/view-queries.ts";
-import type { RequestPlan } from "#proxy/table-builder/request-explanation.ts";
+import type { RequestPlan } from "#proxy/data-plane/dry-run/request-plan.ts";
 import { throwWithStartObstacles } from "../monitor/start-obstacles.ts";
 import { unappliedConfig } from "../monitor/unapplied-config.ts";
 import { recentReplacement, withUnderlyingCause } from "./underlying-causes.ts";
@@ -129,15 +129,15 @@ async function readRoutes(
 }
 
 /**
- * Prints the machines that serve a hostname, in order of preference, and the reason why each other
- * machine is excluded.
+ * Prints the filters that act on a request, the machines that could serve it, the reason why each other
+ * machine is excluded, and finally the outcome.
  */
 export async function explain(
   typed: string,
   options: RouteOptions & TypedRequest & { readonly probe?: boolean; readonly strict?: boolean },
 ): Promise<void> {
   const { probe = false } = options;
-  const asked = { ...readRequest(typed, options), probe, isSchemeAssumed: !typed.includes("://") };
+  const asked = { ...readRequest(typed, options), probe, isSchemeAssumed: !hasScheme(typed) };
   const value = (await adminRequest({ Edge: { Explain: asked } }, options).catch((error: unknown) =>
     throwWithStartObstacles(error, options),
   )) as Explained;
@@ -156,7 +156,8 @@ export async function explain(
   const problems = problemLines(value.problems);
   if (problems.length > 0) print(["problems that may affect this route:", ...problems]);
   if (steps !== undefined) print(stepLines(steps, probe));
-  else if (probe) remark("the edge cannot run --probe yet; try again once it has started");
+  if (value.plan?.outcome !== undefined) print(outcomeLines(value.plan.outcome));
+  else remark("the edge cannot predict requests yet; try again once it has started");
 }
 
 function printRoute(value: Explained, request: ExplainedRequest): void {
@@ -180,7 +181,7 @@ function printRoute(value: Explained, request: ExplainedRequest): void {
     ]);
   }
   if (value.plan !== undefined) print(planLines(value.plan, request));
-  if (value.plan?.response) return;
+  if (value.plan?.response && value.plan.destinations.length === 0) return;
   const candidates = value.candidates.map((one, at) => [
     `  ${at + 1}.`,
     one.isRegion === true ? "remote region" : `${one.machine}/${one.service}`,

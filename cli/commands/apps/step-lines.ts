@@ -1,4 +1,4 @@
-/** Formats the checks of `patina explain`. The cause comes last, where a terminal keeps it in view. */
+/** Formats the checks of `patina explain`. The first failure and its fix come last. */
 import type { Step } from "#proxy/control/monitoring/diagnosis/steps.ts";
 
 export function stepLines(steps: readonly Step[], wasProbed: boolean): string[] {

@@ -58,6 +58,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   firstByteMs = -1;
   excluded: readonly string[] = NOTHING;
   isLocal = false;
+  isDryRun = false;
   route = "";
   /** At a gateway, the routing table key that replaces the host, or "". See `broad-route.ts`. */
   gatewayRoute = "";

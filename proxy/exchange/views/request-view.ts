@@ -22,6 +22,7 @@ import type { ExchangeContext } from "../exchange-context.ts";
 import {
   type BackgroundOptions,
   type CacheResult,
+  type DryRun,
   FAIL,
   type Header,
   type LocalReply,
@@ -39,6 +40,7 @@ import {
 import { HeadEdits } from "./head-edits.ts";
 import { namedClientAddress, realClientAddress } from "../core/real-client.ts";
 import type { ReceivedHead } from "../request/received-head.ts";
+import type { RequestRecord } from "../request/request-record.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
 import { Subrequest } from "../request/subrequest.ts";
 import { assert } from "#base/errors.ts";
@@ -50,6 +52,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   isAuthenticated = false;
   hasPassedHere = false;
   observer: ResponseObserver | null = null;
+  /** It is never cleared, because the exchange of a dry run is not reused. */
+  dryRun: DryRun | null = null;
   /**
    * This field and the next ones hold the arguments of a filter's last decision, such as `reply` or
    * `fail`.
@@ -92,6 +96,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.#context = context;
     this.#received = received;
     this.#upload = upload;
+  }
+
+  get record(): RequestRecord {
+    return this.#context.record;
   }
 
   get method(): string {

@@ -36,7 +36,7 @@ export const altSvc = defineFilter({
     if (thread.config.http3Service === undefined) return null;
     return isWanted ? thread.once(createAdvertiser) : OPTED_OUT;
   },
-  explain: ({ http3: isWanted }) => (isWanted === false ? "is turned off for this app" : null),
+  describe: ({ http3: isWanted }) => (isWanted === false ? "is turned off for this app" : null),
 });
 
 function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config>): Filter {

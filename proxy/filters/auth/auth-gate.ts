@@ -6,8 +6,7 @@
  * if the record is missing, which happens when the first edge has not received the app's settings yet.
  */
 import type { NetworkSet } from "#base/net/network-set.ts";
-import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { type RequestFacts, RuleRequest, ruleRequestOf } from "#routing/rules/rule-request.ts";
+import { ruleRequestOf } from "#routing/rules/rule-request.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,
@@ -23,7 +22,7 @@ import { AUTHENTICATED_HEADER } from "../../http/core/header-names.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { PREPARE_MS_MAX, prepareRules } from "../../http/rule-preparation.ts";
 import { AUTH_ERRORS } from "./errors.ts";
-import { ProtectedPaths } from "./protected-paths.ts";
+import type { ProtectedPaths } from "./protected-paths.ts";
 import { isPublic, isPublicAsWritten, normalizeTarget } from "./public-paths.ts";
 
 export type Decision =
@@ -50,6 +49,8 @@ interface Authenticator {
   /** The client addresses that need no authentication, or null if there are none. */
   readonly skippedNetworks: NetworkSet | null;
   readonly timeoutMs: number;
+  /** Describes what a client needs, for `patina explain`. */
+  readonly demand: string;
   /** A returned promise must not be rejected. */
   decide(request: RequestView): Decision | Promise<Decision>;
 }
@@ -96,15 +97,6 @@ export function forwardNormalized(request: RequestView): void {
   if (normal !== null && normal !== upstreamTarget) request.setTarget(normal);
 }
 
-/** Returns the text for `patina explain` if a request's path needs no authentication, and otherwise null. */
-export function explainOpenPath(settings: AppSettings, request: RequestFacts): string | null {
-  const paths = ProtectedPaths.of(settings);
-  if (paths?.covers(request.target) === false && !paths.coversRewrite(new RuleRequest(request)))
-    return "the path is not in auth_paths";
-  const publicPaths = settings["auth_public_paths"] as readonly string[] | undefined;
-  return isPublic(publicPaths, request.target) ? "the path is public" : null;
-}
-
 interface Visit {
   readonly key: string;
   readonly decision: Decision;
@@ -113,13 +105,24 @@ interface Visit {
 
 function decide(request: RequestView, authenticator: Authenticator): Decision | Promise<Decision> {
   const { kind, protectedPaths, publicPaths, skippedNetworks } = authenticator;
+  const { dryRun } = request;
   // A browser that has signed in from another network keeps sending its password.
-  if (skippedNetworks?.has(request.clientAddress) === true)
+  if (skippedNetworks?.has(request.clientAddress) === true) {
+    dryRun?.note(`${request.clientAddress} is in auth_skip_networks`);
+    dryRun?.assume("client_address", SKIPPED);
     return kind === "basic" ? { identity: [], consumedHeader: "authorization" } : { identity: [] };
-  if (protectedPaths !== null && !isCovered(request, protectedPaths)) return UNPROTECTED;
+  }
+  if (protectedPaths !== null && !isCovered(request, protectedPaths)) {
+    dryRun?.note("the path is not in auth_paths");
+    return UNPROTECTED;
+  }
   // Another app's rule may have rewritten the path, and a replay can restore it.
-  if (!isPublic(publicPaths, request.target) || !isPublic(publicPaths, request.upstreamTarget))
+  if (!isPublic(publicPaths, request.target) || !isPublic(publicPaths, request.upstreamTarget)) {
+    dryRun?.note(authenticator.demand);
+    if (skippedNetworks !== null) dryRun?.assume("client_address", SKIPPED);
     return authenticator.decide(request);
+  }
+  dryRun?.note("the path is public");
   if (!isPublicAsWritten(publicPaths, request.upstreamTarget)) forwardNormalized(request);
   return PUBLIC;
 }
@@ -158,5 +161,6 @@ const PUBLIC: Grant = { identity: [] };
 const UNPROTECTED: Grant = { identity: [] };
 /** Some frameworks serve the path in these headers instead of the request's. */
 const PATH_HEADERS = ["x-original-url", "x-rewrite-url"];
+const SKIPPED = "the addresses in auth_skip_networks need no authentication";
 const AWAITED: RequestSlot<string | null> = { name: "authentication in progress" };
 const VISITS: RequestSlot<Map<string, Visit>> = { name: "authentication by app" };

@@ -8,7 +8,7 @@ import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";
 import { TestStack } from "../../testing/test-stack.ts";
-import { APP_SETTINGS, describeFilters } from "../settings.ts";
+import { APP_SETTINGS } from "../settings.ts";
 import { PasswordThread } from "./password-thread.ts";
 
 const stack = new TestStack();
@@ -186,12 +186,12 @@ test("an app with authentication is stored so that older edges do not route it",
 });
 
 test("patina explain shows the users without their hashes", async () => {
-  const { table } = await edgeWith(USERS);
+  const edge = await edgeWith(USERS);
+  const { table } = edge;
   expect(withSettings(table.explain("a.test", 0), table, {}).settings).toEqual([
     { name: "basic_auth", value: ["ada:[secret]", "root:[secret]"], from: "app" },
   ]);
-  const request = { method: "GET", host: "a.test", target: "/", scheme: "http", clientAddress: "" };
-  expect(describeFilters(USERS, { ...request, headerValues: () => [] })).toEqual([
+  expect((await edge.explain()).filters).toMatchObject([
     { name: "basic auth", effect: "requires a password (2 users)" },
   ]);
 });

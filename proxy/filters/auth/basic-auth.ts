@@ -7,13 +7,13 @@ import { costOf, splitPasswordLine } from "#model/settings/password-lines.ts";
 import { textLike } from "#model/settings/setting-shapes.ts";
 import { CHANGED_REQUEST } from "#routing/rules/rule-effects.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
-import { authGate, type Decision, explainOpenPath } from "./auth-gate.ts";
+import { authGate, type Decision } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 import { PasswordQueue } from "./password-queue.ts";
 import { PasswordThread } from "./password-thread.ts";
 import { ProtectedPaths } from "./protected-paths.ts";
 import { SHARED_AUTH_SETTINGS } from "./shared-settings.ts";
-import { explainSkip, skippedSetOf } from "./skipped-networks.ts";
+import { skippedSetOf } from "./skipped-networks.ts";
 
 const realmText = textLike(
   /^[^"\\\p{Cc}\p{Cs}]{1,128}$/u,
@@ -45,18 +45,11 @@ export const basicAuth = defineFilter({
       publicPaths: settings.auth_public_paths,
       skippedNetworks: skippedSetOf(settings.auth_skip_networks),
       timeoutMs: TIMEOUT_MS,
+      demand: `requires a password (${lines.length} ${lines.length === 1 ? "user" : "users"})`,
       decide: (request) => users.decide(request),
     });
   },
-  explain(settings, request) {
-    const { basic_auth: lines } = settings;
-    if (lines === undefined) return null;
-    const demand = `requires a password (${lines.length} ${lines.length === 1 ? "user" : "users"})`;
-    return (
-      explainOpenPath(settings, request) ??
-      explainSkip(settings.auth_skip_networks, request.clientAddress, demand)
-    );
-  },
+  describe: () => null,
 });
 
 /** The users of one app on one thread. A change of the app's settings replaces the instance and its cache. */
@@ -86,6 +79,13 @@ class Users {
     const facts = request.get(CHANGED_REQUEST)?.facts ?? request;
     const credentials = credentialsOf(facts.headerValues("authorization"));
     if (credentials === null || this.#slowestHash === undefined) return this.#challenge;
+    if (request.dryRun !== null) {
+      // A check would let any token try passwords and user names, unseen by rate limits and logs.
+      const text =
+        "explain checks no password, and assumes that this one is right; a wrong one gets 401";
+      request.dryRun.assume("password", text);
+      return grantFor("unverified");
+    }
     const { name, password } = credentials;
     // Clients do not know the salt, so the time that this comparison takes reveals nothing.
     const digest = digestOf("sha256", `${this.#salt}${name}:${password}`);

@@ -8,13 +8,13 @@ import { mayCheck } from "#routing/rules/app-consent.ts";
 import { AUTHORITY } from "#routing/rules/rule-settings.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
 import { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
-import { authGate, type Decision, explainOpenPath, forwardNormalized } from "./auth-gate.ts";
+import { authGate, type Decision, forwardNormalized } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 import { checkOf, decisionOf, signInAt } from "./forward-check.ts";
 import { ProtectedPaths } from "./protected-paths.ts";
 import { normalizeTarget } from "./public-paths.ts";
 import { SHARED_AUTH_SETTINGS } from "./shared-settings.ts";
-import { explainSkip, skippedSetOf } from "./skipped-networks.ts";
+import { skippedSetOf } from "./skipped-networks.ts";
 
 const identityHeader: ValueReader<string> = {
   jsonSchema: { type: "string" },
@@ -103,19 +103,12 @@ export const forwardAuth = defineFilter({
       publicPaths: paths,
       skippedNetworks: skippedSetOf(skipped),
       timeoutMs,
+      // The query is omitted, because it may contain a secret.
+      demand: `requires a 2xx response from ${path.split("?", 1)[0]} of the app ${app}`,
       decide,
     });
   },
-  explain(settings, request) {
-    const { forward_auth: auth } = settings;
-    if (auth === undefined) return null;
-    // The query is omitted, because it may contain a secret.
-    const demand = `requires a 2xx response from ${auth.path.split("?", 1)[0]} of the app ${auth.app}`;
-    return (
-      explainOpenPath(settings, request) ??
-      explainSkip(settings.auth_skip_networks, request.clientAddress, demand)
-    );
-  },
+  describe: () => null,
 });
 
 const FORWARDED_IDENTITY = /^x-forwarded-(?:user|email|groups|preferred-username|access-token)$/;

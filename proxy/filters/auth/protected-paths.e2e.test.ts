@@ -1,10 +1,9 @@
 /** Tests `auth_paths` with both kinds of authentication. */
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "#routing/rows-fixture.ts";
-import { answererOf } from "../../testing/test-edge.ts";
+import { hostnameRow, settingsRow } from "#routing/rows-fixture.ts";
+import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";
-import { describeFilters } from "../settings.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
@@ -61,10 +60,11 @@ test("an edge that cannot read auth_paths authenticates every path", async () =>
 test.each([
   ["/a", "the path is not in auth_paths"],
   ["/v1/admin", "requires a password (0 users)"],
-])("patina explain describes basic auth for %s as: %s", (target, effect) => {
-  const request = { method: "GET", host: "a.test", scheme: "http", clientAddress: "" };
+])("patina explain describes basic auth for %s as: %s", async (target, effect) => {
+  const edge = await TestEdge.start(stack);
   const settings = { ...BASIC, routes: [{ match: [{ path_prefix: "/v1" }], strip_prefix: true }] };
-  expect(describeFilters(settings, { ...request, target, headerValues: () => [] })).toEqual([
+  edge.apply([hostnameRow(), settingsRow(settings)]);
+  expect((await edge.explain(`http://a.test${target}`)).filters).toMatchObject([
     { name: "basic auth", effect },
   ]);
 });

@@ -1,11 +1,11 @@
 /** Tests `auth_skip_networks`. Clients connect through the trusted proxy 127.0.0.1 unless noted. */
 import type { IncomingHttpHeaders } from "node:http";
 import { afterEach, expect, test } from "vitest";
-import { settingsRow } from "#routing/rows-fixture.ts";
-import { answererOf } from "../../testing/test-edge.ts";
+import { hostnameRow, settingsRow } from "#routing/rows-fixture.ts";
+import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";
-import { APP_SETTINGS, describeFilters } from "../settings.ts";
+import { APP_SETTINGS } from "../settings.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
@@ -71,14 +71,16 @@ test("the list is limited to 1,000 networks", () => {
 });
 
 test.each([
-  ["192.0.2.1", "192.0.2.1 is in auth_skip_networks"],
-  ["198.51.100.1", "requires a password (0 users)"],
-  ["", "requires a password (0 users); use --client to check auth_skip_networks"],
-])("patina explain describes the client %j", (clientAddress, effect) => {
-  const request = { method: "GET", host: "a.test", target: "/", scheme: "http", clientAddress };
-  expect(describeFilters({ ...BASIC, ...SKIP }, { ...request, headerValues: () => [] })).toEqual([
-    { name: "basic auth", effect },
-  ]);
+  ["192.0.2.1", "192.0.2.1 is in auth_skip_networks", []],
+  ["198.51.100.1", "requires a password (0 users)", []],
+  ["", "requires a password (0 users)", [{ subject: "client_address" }]],
+])("patina explain describes the client %j", async (client, effect, assumptions) => {
+  const edge = await TestEdge.start(stack);
+  edge.apply([hostnameRow(), settingsRow({ ...BASIC, ...SKIP })]);
+  expect(await edge.explain("http://a.test/", { client })).toMatchObject({
+    filters: [{ name: "basic auth", effect }],
+    outcome: { assumptions },
+  });
 });
 
 async function setUp(transport: Transport, proxy: Parameters<typeof startRoute>[2] = TRUSTING) {

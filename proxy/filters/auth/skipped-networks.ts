@@ -20,15 +20,3 @@ export const skippedNetworks: ValueReader<readonly string[]> = {
 export function skippedSetOf(list: readonly string[] = []): NetworkSet | null {
   return list.length === 0 ? null : new NetworkSet(list);
 }
-
-/** Returns the text for `patina explain`. `demand` describes what other clients need. */
-export function explainSkip(
-  list: readonly string[] | undefined,
-  clientAddress: string,
-  demand: string,
-): string {
-  const skipped = skippedSetOf(list);
-  if (skipped === null) return demand;
-  if (clientAddress === "") return `${demand}; use --client to check auth_skip_networks`;
-  return skipped.has(clientAddress) ? `${clientAddress} is in auth_skip_networks` : demand;
-}

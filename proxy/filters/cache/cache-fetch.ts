@@ -313,13 +313,12 @@ export class CacheFetch implements ResponseObserver {
     if (current === null || (lookup.isAuthenticated && !current.response.freshness.isPublic))
       return CONTINUE;
     const { response } = current;
-    if (
-      !response.isUsableAt(clock.nowMs, response.freshness.ifErrorSeconds) ||
-      !store.canSend(current)
-    )
-      return CONTINUE;
+    if (!response.isUsableAt(clock.nowMs, response.freshness.ifErrorSeconds)) return CONTINUE;
+    if (request.dryRun === null) {
+      if (!store.canSend(current)) return CONTINUE;
+      store.touch(current);
+    } else request.dryRun.note("serves the stale response, because of stale-if-error");
     this.#settle("failed");
-    store.touch(current);
     if (this.#request !== null) request.cacheResult = "stale";
     return request.replyStored(response.replyTo(lookup, clock.nowMs, outcome));
   }

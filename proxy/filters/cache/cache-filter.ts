@@ -58,8 +58,7 @@ export class CacheFilter implements Filter {
     const lookup = new CacheRequest(request, this.#cache, method === "HEAD");
     if (!lookup.isBypass && !this.#cache.thread.store.shared.isSuspended)
       return this.#lookUp(request, lookup);
-    request.cacheResult = "bypass";
-    return observe(request, BYPASS);
+    return bypass(request, lookup.bypassedBy);
   }
 
   onError(request: RequestView, { status }: ProxyError): typeof CONTINUE | typeof REPLY {
@@ -82,17 +81,18 @@ export class CacheFilter implements Filter {
     const isFresh = response.isUsableAt(nowMs, 0);
     const isUsable =
       isFresh || response.isUsableAt(nowMs, response.freshness.whileRevalidateSeconds);
-    if ((lookup.range !== "" && !response.hasStableBytes) || !store.canSend(entry)) {
-      request.cacheResult = "bypass";
-      return observe(request, BYPASS);
-    }
+    const { dryRun } = request;
+    if (lookup.range !== "" && !response.hasStableBytes) return bypass(request, "the header range");
+    if (dryRun === null && !store.canSend(entry)) return bypass(request, "");
     if (!isUsable || (lookup.directives !== null && !satisfiesClient(lookup, entry, nowMs)))
       return this.#forward(request, this.#plan(request, lookup, entry, variant));
     if (response.status >= 300 && lookup.upstreamTarget !== request.upstreamTarget)
       restoreInRedirect(request, lookup.upstreamTarget);
-    if (!isFresh && store.claimRefresh(entry, REFRESH_INTERVAL_MS))
-      CacheFetch.startInBackground(request, this.#plan(request, lookup, entry, variant));
-    store.touch(entry);
+    if (dryRun === null) {
+      if (!isFresh && store.claimRefresh(entry, REFRESH_INTERVAL_MS))
+        CacheFetch.startInBackground(request, this.#plan(request, lookup, entry, variant));
+      store.touch(entry);
+    } else dryRun.note(`hit, ${freshnessText(entry, nowMs)}`);
     request.cacheResult = isFresh ? "hit" : "stale";
     const outcome = request.get(WAITS) === undefined ? "hit" : "fwd=miss; collapsed";
     return request.replyStored(response.replyTo(lookup, nowMs, outcome));
@@ -117,6 +117,7 @@ export class CacheFilter implements Filter {
 
   #forward(request: RequestView, plan: FetchPlan): RequestVerdict {
     request.cacheResult = "miss";
+    request.dryRun?.note(`miss, because ${MISS_REASONS[plan.reason]}`);
     if (plan.lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
     const { entry, lookup } = plan;
     const hasIgnored = lookup.upstreamTarget !== request.upstreamTarget;
@@ -139,7 +140,7 @@ export class CacheFilter implements Filter {
   /** Returns false if this request and another one would probably not benefit from one fetch. */
   #canShare(request: RequestView, { entry, lookup, pendingKey }: FetchPlan): boolean {
     // The pending fetch may be this request's own earlier pass.
-    if (request.hasPassedHere) return false;
+    if (request.hasPassedHere || request.dryRun !== null) return false;
     const waits = request.get(WAITS);
     // A failed fetch says nothing about the version to which a split has failed over since.
     if (waits?.left === 0 && waits.context === lookup.context) return false;
@@ -167,6 +168,18 @@ export class CacheFilter implements Filter {
 function observe(request: RequestView, observer: ResponseObserver): Verdict {
   request.observe(observer);
   return CONTINUE;
+}
+
+/** `cause` names a header or an option, or is "". */
+function bypass(request: RequestView, cause: string): Verdict {
+  request.cacheResult = "bypass";
+  request.dryRun?.note(cause === "" ? "bypassed" : `bypassed because of ${cause}`);
+  return observe(request, BYPASS);
+}
+
+function freshnessText({ response }: Entry, nowMs: number): string {
+  const seconds = response.freshness.lifetimeSeconds - Math.floor(response.ageAt(nowMs));
+  return seconds > 0 ? `fresh for ${seconds} s` : `stale for ${Math.abs(seconds)} s`;
 }
 
 function waitFor(request: RequestView, pending: PendingResponse, context: string): RequestVerdict {
@@ -228,6 +241,12 @@ function satisfiesClient(
   );
 }
 
+const MISS_REASONS: Readonly<Record<FetchPlan["reason"], string>> = {
+  "uri-miss": "no response is stored",
+  "vary-miss": "no stored response matches the headers in Vary",
+  stale: "the stored response is stale",
+  request: "the request's Cache-Control rules out the stored response",
+};
 const FETCH: RequestSlot<CacheFetch> = { name: "cache fetch" };
 const WAITS: RequestSlot<Waits> = { name: "waits for a cache fetch" };
 /** Deadlines are checked only this often. */

@@ -45,6 +45,8 @@ export class CacheRequest implements EncodingRequest, Provenance {
   isAuthenticated: boolean;
   /** The request neither uses nor stores a response. */
   isBypass: boolean;
+  /** The header or option that has set `isBypass`, or "" if it has another cause. */
+  bypassedBy = "";
   /** The client's `Cache-Control`, or null if it has sent none. */
   directives: Directives | null = null;
   offered: readonly CodingName[];
@@ -81,8 +83,10 @@ export class CacheRequest implements EncodingRequest, Provenance {
     const selector = request.peer.isTrusted ? FROM_TRUSTED_PEER : FROM_CLIENT;
     for (const [name, value] of request.receivedHeaders(selector)) this.#read(name, value);
     if (this.#cacheControl !== "") this.#readDirectives(this.#cacheControl, rules);
-    this.isBypass ||=
-      rules.hasBypass && rules.bypassOf(ruleRequestOf(request), request.upstreamTarget) !== null;
+    if (!this.isBypass && rules.hasBypass) {
+      const option = rules.bypassOf(ruleRequestOf(request), request.upstreamTarget);
+      if (option !== null) this.#bypass(option);
+    }
     if (this.url.length + this.context.length > KEY_LENGTH_MAX) this.isBypass = true;
   }
 
@@ -105,10 +109,15 @@ export class CacheRequest implements EncodingRequest, Provenance {
     return key;
   }
 
+  #bypass(cause: string): void {
+    this.isBypass = true;
+    this.bypassedBy = cause;
+  }
+
   #readDirectives(text: string, rules: CacheRules): void {
     if (forbidsTransform([text])) this.offered = [];
     if (rules.ignoresClientControl) return;
-    if (isBypassingControl(text)) this.isBypass = true;
+    if (isBypassingControl(text)) this.#bypass("the header cache-control");
     else this.directives = parseCacheControl([text]);
   }
 
@@ -141,14 +150,14 @@ export class CacheRequest implements EncodingRequest, Provenance {
         this.context += `\n${name}:${value.replaceAll(FORWARDED_NODE, "")}`;
         break;
       default:
-        if (BYPASSING.includes(name) || STEERING.test(name)) this.isBypass = true;
+        if (BYPASSING.includes(name) || STEERING.test(name)) this.#bypass(`the header ${name}`);
         else this.context += `\n${name}:${value}`;
     }
   }
 }
 
 /** Identifies the state of an app's settings and of a hostname. An entry of another revision is never served. */
-export function revisionOf({ generations, revision }: KeySources, host: string): string {
+function revisionOf({ generations, revision }: KeySources, host: string): string {
   const generation = generations.of(host);
   return generation === 0 ? revision : `${revision} ${generation}`;
 }
@@ -162,16 +171,6 @@ export function pathKeyOf(lookup: CacheRequest): string {
 /** Returns whether a sticky session can stay on its machine although a split has chosen another version. */
 export function isBoundToMachine({ steering }: RequestView): boolean {
   return steering.tagVersions !== null && steering.machineTag >= 0;
-}
-
-/** Returns the name of a header that makes any client's request bypass the cache, or null. */
-export function bypassingHeaderOf(
-  request: Pick<RequestView, "headerValues">,
-  rules: CacheRules,
-): string | null {
-  const control = request.headerValues("cache-control").join(", ");
-  if (!rules.ignoresClientControl && isBypassingControl(control)) return "cache-control";
-  return BYPASSING.find((name) => request.headerValues(name).length > 0) ?? null;
 }
 
 /** `no-transform` turns compression off, which must not decide what other clients receive. */

@@ -11,12 +11,9 @@ import { defineSetting } from "#model/settings/setting-definition.ts";
 import { namePrefix } from "#model/settings/setting-syntax.ts";
 import { matchedPath, plainName } from "#model/settings/foreign-syntax.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import { RuleRequest } from "#routing/rules/rule-request.ts";
 import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
 import { type CompressionSetting, offeredBy } from "../../http/content-codings.ts";
 import { CacheFilter } from "./cache-filter.ts";
-import { describeEntries } from "./cache-probe.ts";
-import { bypassingHeaderOf } from "./cache-request.ts";
 import { CacheRules } from "./cache-rules.ts";
 import { type CacheOptions, cacheSetting } from "./cache-setting.ts";
 import { digestOf, SettingsDigests } from "./provenance.ts";
@@ -56,22 +53,12 @@ export const cache = defineFilter({
       revision,
       stickyCookie: stickyCookie as string,
     };
-    shared.apps.set(settings, app);
     return new CacheFilter(app);
   },
-  explain({ cache: setting = false }, request) {
-    const { method, target } = request;
-    if (setting === false) return null;
-    if (method !== "GET" && method !== "HEAD") return `does not apply to ${method} requests`;
-    const rules = rulesOf(setting);
-    const header = bypassingHeaderOf(request, rules);
-    if (header !== null) return `bypassed because of the header ${header}`;
-    const option = rules.bypassOf(new RuleRequest(request), target);
-    return option === null ? LOOKED_UP : `bypassed because of ${option}`;
-  },
-  async inspect({ app, effect }, { host, target }, config) {
-    if (config.cache.bytes_max === 0) return "off, because cache.bytes_max is 0";
-    return effect === LOOKED_UP ? await describeEntries({ app, url: host + target }) : effect;
+  describe(_settings, { cacheResult, method }) {
+    if (cacheResult !== "") return null;
+    const isRead = method === "GET" || method === "HEAD";
+    return isRead ? "off, because cache.bytes_max is 0" : `does not apply to ${method} requests`;
   },
 });
 
@@ -86,5 +73,3 @@ function createThreadCache(thread: FilterThread<CacheConfig>): ThreadCache {
 function createDigests(thread: FilterThread): SettingsDigests {
   return new SettingsDigests(thread);
 }
-
-const LOOKED_UP = "stores responses that have a lifetime";

@@ -1,8 +1,6 @@
 /** Holds the state that the cache filters of all apps share on one data-plane thread. */
-import type { AppSettings } from "#model/settings/settings-schema.ts";
 import type { FilterThread } from "../../exchange/filter.ts";
-import { type Probe, serveProbes } from "./cache-probe.ts";
-import { type KeySources, revisionOf } from "./cache-request.ts";
+import type { KeySources } from "./cache-request.ts";
 import type { PendingResponse } from "./pending-response.ts";
 import { cacheMemory, type CacheSection, createCacheMemory } from "./shared-memory.ts";
 import { CacheStore } from "./store/cache-store.ts";
@@ -22,8 +20,6 @@ export class ThreadCache {
   /** False if the edge stores nothing. As a gateway, it still lets other edges store its responses. */
   readonly isOn: boolean;
   readonly bodyBytesMax: number;
-  /** The cache of each compiled version of an app's settings. */
-  readonly apps = new WeakMap<AppSettings, AppCache>();
   /** The fetches that other requests can wait for, by `FetchPlan.pendingKey`. */
   readonly pending = new Map<string, PendingResponse>();
   readonly backgroundFetchesByApp = new Map<string, number>();
@@ -44,19 +40,6 @@ export class ThreadCache {
     this.isOn = memory.bytesMax > 0;
     const incomingBytesMax = memory.bytesMax * memory.appShare * (1 - POPULAR_SHARE);
     this.bodyBytesMax = Math.min(cache.response_bytes_max, incomingBytesMax);
-    serveProbes((probe) => this.#lifetimesOf(probe, thread.settingsOf(probe.app)));
-  }
-
-  #lifetimesOf({ app, url }: Probe, settings: AppSettings): number[] {
-    const cache = this.apps.get(settings);
-    if (cache === undefined) return [];
-    const revision = revisionOf(cache, url.slice(0, url.indexOf("/")));
-    return this.store
-      .variantsOf({ app, revision, url: cache.rules.withoutIgnored(url) })
-      .map(
-        ({ response }) =>
-          response.freshness.lifetimeSeconds - Math.floor(response.ageAt(this.clock.nowMs)),
-      );
   }
 }
 

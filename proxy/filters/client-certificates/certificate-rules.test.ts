@@ -1,7 +1,7 @@
 /** Tests how the `client_certificates` setting is read and stored. */
 import { expect, test } from "vitest";
 import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
-import { APP_SETTINGS, describeFilters } from "../settings.ts";
+import { APP_SETTINGS } from "../settings.ts";
 import { certificateRules, Requirements } from "./certificate-rules.ts";
 
 const { pem, keyPem } = await makeCustomCertificate({ subject: "CN=Root", caDepth: 1 });
@@ -37,17 +37,6 @@ test("an app with client certificates is stored in a form that edges of 0.1 do n
   const { settings } = APP_SETTINGS.read({ client_certificates: { ca: pem, optional: true } });
   const column = JSON.parse(APP_SETTINGS.toColumn(settings) ?? "");
   expect(column.required_regions).toEqual(["needs:client_certificates"]);
-});
-
-test("patina explain describes the rule of the request's hostname", () => {
-  const { settings } = APP_SETTINGS.read({ client_certificates: { ca: pem, hostnames: "a.test" } });
-  const facts = { method: "GET", target: "/", clientAddress: "", headerValues: () => [] };
-  const effectOf = (scheme: string, host: string, isTcp = false) =>
-    describeFilters(settings, { ...facts, scheme, host }, isTcp)[0]?.effect;
-  expect(effectOf("https", "a.test")).toBe("requires a valid certificate");
-  expect(effectOf("http", "a.test")).toBe("denies plain HTTP with 403");
-  expect(effectOf("https", "b.test")).toBe("not used for this hostname");
-  expect(effectOf("https", "b.test", true)).toContain("denies all TCP connections");
 });
 
 test("a CA that is commented out is not trusted", async () => {

@@ -47,11 +47,14 @@ export const clientCertificates = defineFilter({
       onResponse: (_request, response) => preventCaching(response),
     };
   },
-  explain({ client_certificates: rules = [] }, { host, scheme }) {
-    const requirement = new Requirements(rules).of(host);
-    if (requirement === null) return "not used for this hostname";
-    if (requirement.isOptional) return "accepts clients with a valid certificate or with none";
-    return scheme === "http" ? "denies plain HTTP with 403" : "requires a valid certificate";
+  describe(_settings, request, status) {
+    if (status === null) return "admits a client without a certificate";
+    if (request.peer.tls === undefined) return `denies plain HTTP with ${status}`;
+    request.dryRun?.assume(
+      "client_certificate",
+      "explain assumes that the client sends no certificate",
+    );
+    return "requires a valid certificate";
   },
 });
 

@@ -77,8 +77,7 @@ export const compression = defineFilter({
       },
     };
   },
-  explain({ compression: setting = false }, request) {
-    if (setting === false) return null;
+  describe({ compression: setting = false }, request) {
     const name = negotiate(offeredBy(setting), request);
     return name === null ? "off for this request" : `${name}, if the response is compressible`;
   },

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { APP_SETTINGS, describeFilters } from "../settings.ts";
+import { APP_SETTINGS } from "../settings.ts";
 import { originPattern, OriginSet } from "./origins.ts";
 
 test.each([
@@ -50,22 +50,4 @@ test.each([
   [{ origins: "*", headers: ["x-a\r\nx-b"] }, ["headers", 0]],
 ])("an invalid CORS policy is rejected at the invalid part: case %#", (cors, path) => {
   expect(APP_SETTINGS.read({ cors }).problems).toMatchObject([{ name: "cors", path }]);
-});
-
-test.each([
-  ["GET", {}, "use -H 'Origin: ORIGIN' to check an origin"],
-  ["GET", { origin: "https://other.test" }, "does not allow https://other.test"],
-  [
-    "OPTIONS",
-    { origin: "https://ui.test", "access-control-request-method": "PUT" },
-    "allows https://ui.test, and responds to the preflight with 204",
-  ],
-])("patina explain describes the CORS policy for %s with %j", (method, headers, effect) => {
-  const request = { method, host: "a.test", target: "/", scheme: "http", clientAddress: "" };
-  const headerValues = (name: string): string[] =>
-    Object.entries(headers).flatMap(([key, value]) => (key === name ? value : []));
-  const settings = { cors: { origins: ["https://ui.test"] } };
-  expect(describeFilters(settings, { ...request, headerValues })).toEqual([
-    { name: "CORS", effect },
-  ]);
 });

@@ -62,14 +62,12 @@ export const cors = defineFilter({
       },
     };
   },
-  explain({ cors: setting = false }, request) {
-    if (setting === false) return null;
+  describe({ cors: setting = false }, request, status) {
     const [origin] = request.headerValues("origin");
-    if (origin === undefined) return "use -H 'Origin: ORIGIN' to check an origin";
+    if (origin === undefined || setting === false) return "add an Origin header to check an origin";
     const isAllowed = new CorsPolicy(setting).allowedOrigin(request) !== null;
     const verdict = `${isAllowed ? "allows" : "does not allow"} ${origin}`;
-    if (preflightOf(request) === null) return verdict;
-    return `${verdict}, and responds to the preflight with ${isAllowed ? 204 : 403}`;
+    return status === null ? verdict : `${verdict}, and responds to the preflight with ${status}`;
   },
 });
 

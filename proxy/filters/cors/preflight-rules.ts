@@ -43,11 +43,8 @@ export const preflightRules = defineFilter({
       },
     };
   },
-  explain({ routes: rules = [] }, request) {
-    if (preflightOf(request) === null) return null;
-    const reply = responderOf(rules)?.(new RuleRequest(request), null) ?? null;
-    return reply === null ? null : "a rule responds to the preflight before authentication";
-  },
+  describe: (_settings, _request, status) =>
+    status === null ? null : "a rule responds to the preflight before authentication",
 });
 
 /** `routedPath` is the machine's path if another app has sent the preflight here, and otherwise null. */

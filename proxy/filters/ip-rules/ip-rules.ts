@@ -46,11 +46,10 @@ export const ipRules = defineFilter({
         admits(request.clientAddress) ? CONTINUE : request.fail(ERRORS.IP_DENIED),
     };
   },
-  explain(settings, { clientAddress }) {
-    const admits = admissionOf(settings);
-    if (admits === null) return null;
-    if (clientAddress === "") return "use --client to check an address";
-    return admits(clientAddress) ? `allows ${clientAddress}` : `denies ${clientAddress} with 403`;
+  describe(_settings, { clientAddress, dryRun }, status) {
+    dryRun?.assume("client_address", "ip_allow and ip_deny check the client's address");
+    const client = dryRun?.isClientAssumed === true ? "an unlisted address" : clientAddress;
+    return status === null ? `allows ${client}` : `denies ${client} with ${status}`;
   },
 });
 

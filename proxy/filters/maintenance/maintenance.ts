@@ -69,16 +69,23 @@ export const maintenance = defineFilter({
         if (!paused.isPaused(request.app)) return request.restart();
         const untilMs = request.get(HELD_UNTIL) ?? request.elapsedMs + timeoutMs;
         request.set(HELD_UNTIL, untilMs);
-        const event = paused.join(request.app);
+        const event = request.dryRun === null ? paused.join(request.app) : null;
         if (event === null) return request.fail(ERRORS.APP_PAUSED);
         return request.wait(event, Math.max(0, untilMs - request.elapsedMs), ERRORS.APP_PAUSED);
       },
     };
   },
-  explain({ maintenance: isDown, pause, maintenance_allow: allow = [] }, { clientAddress }) {
-    if (isDown !== true && pause !== true) return null;
-    if (new NetworkSet(allow).has(clientAddress)) return `${clientAddress} bypasses it`;
-    return isDown === true ? "responds with 503" : "holds the request until the pause ends";
+  describe(
+    { maintenance: isDown, maintenance_allow: allow = [] },
+    { clientAddress, dryRun },
+    status,
+  ) {
+    if (allow.length > 0)
+      dryRun?.assume("client_address", "the addresses in maintenance_allow reach the app");
+    if (status === null) return `${clientAddress} bypasses it`;
+    if (isDown === true) return `responds with ${status}`;
+    dryRun?.assume("pause", "the request continues if the pause ends within pause_timeout_ms");
+    return "holds the request until the pause ends";
   },
 });
 

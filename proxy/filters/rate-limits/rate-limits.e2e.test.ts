@@ -5,7 +5,7 @@ import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";
 import { TestStack } from "../../testing/test-stack.ts";
-import { APP_SETTINGS, describeFilters } from "../settings.ts";
+import { APP_SETTINGS } from "../settings.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
@@ -150,11 +150,9 @@ test.each([
   expect(await edge.answerers(1)).toEqual(["ACCESS_RULE_INVALID"]);
 });
 
-test("explain lists the limits that apply to a request", () => {
-  const limits = [{ ...ONE, path_prefix: "/login" }, TWO];
-  const { settings } = APP_SETTINGS.readColumn(JSON.stringify({ rate_limits: limits }));
-  const request = { method: "GET", host: "a.test", target: "/", scheme: "http", clientAddress: "" };
-  expect(describeFilters(settings, { ...request, headerValues: () => [] })).toEqual([
+test("explain lists the limits that apply to a request", async () => {
+  const edge = await edgeWith([{ ...ONE, path_prefix: "/login" }, TWO]);
+  expect((await edge.explain()).filters).toMatchObject([
     { name: "rate limits", effect: "limit-2 allows 2 requests in 86400 s by ip, per edge" },
   ]);
 });

@@ -3,7 +3,7 @@
  * reaches, at the edge that the client is connected to.
  */
 import type { RateTable } from "#routing/rates/rate-table.ts";
-import { RuleRequest, ruleRequestOf } from "#routing/rules/rule-request.ts";
+import { ruleRequestOf } from "#routing/rules/rule-request.ts";
 import {
   CONTINUE,
   defineFilter,
@@ -15,6 +15,7 @@ import { declareErrors } from "../../http/proxy-error.ts";
 import { LIMIT_SETTINGS } from "./limit-settings.ts";
 import { LimitedRequest } from "./limited-request.ts";
 import { RateLimit } from "./rate-limit.ts";
+import { previewRates, type RateCounter } from "./rate-preview.ts";
 
 const ERRORS = declareErrors({
   RATE_LIMITED: {
@@ -59,22 +60,19 @@ export const rateLimits = defineFilter({
     return {
       onRequest(request) {
         if (request.peer.isEdge === true || !request.isFirstVisit) return CONTINUE;
-        return charge(request, limits, table, thread.sharedNowMs());
+        const { dryRun } = request;
+        const counter = dryRun === null ? table : previewRates(table, dryRun);
+        return charge(request, limits, counter, thread.sharedNowMs());
       },
     };
   },
-  explain({ rate_limits: settings = [] }, facts) {
-    const request = new LimitedRequest(new RuleRequest(facts), { upstreamTarget: facts.target });
-    const limits = settings.map((setting, index) => new RateLimit(setting, index));
-    const applied = limits.filter((limit) => limit.appliesTo(request));
-    return applied.length === 0 ? null : applied.map((limit) => limit.describe()).join("; ");
-  },
+  describe: (_settings, _request, status) => (status === null ? null : `responds with ${status}`),
 });
 
 function charge(
   request: RequestView,
   limits: readonly RateLimit[],
-  table: RateTable,
+  table: RateCounter,
   nowMs: number,
 ): Verdict {
   const { app } = request;

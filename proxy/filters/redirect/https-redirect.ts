@@ -67,6 +67,10 @@ export const httpsRedirect = defineFilter({
       },
     };
   },
+  describe(_settings, { dryRun }) {
+    dryRun?.reveal("location");
+    return null;
+  },
 });
 
 function redirect(

@@ -96,8 +96,10 @@ export class Replayer {
       return CONTINUE;
     }
     request.isRouteCached = true;
+    request.dryRun?.note("follows a cached replay");
+    request.dryRun?.assume("load", "each thread caches a replay only after it has seen it");
     const fallback = (): Leg => {
-      this.#cache.invalidate(request);
+      if (request.dryRun === null) this.#cache.invalidate(request);
       request.isRouteCached = false;
       return { target: ANYWHERE, headers: {} };
     };

@@ -145,11 +145,11 @@ test("a fixed response has its headers and body, and a 204 has no length", async
 test("explain names the rule, the filters and the machines of the destination", async () => {
   const edge = await platform(await TestEdge.start(stack));
   edge.apply([settingsRow({ route_from: ["a"], ip_allow: ["192.0.2.0/24"] }, "b")]);
-  const explain = (target: string): unknown => {
-    const request = { method: "GET", scheme: "http", target, clientAddress: "::1", headers: [] };
-    return explainRoute(edge.table, { kind: "explain", host: "a.test", request }, 0);
+  const explain = async (target: string): Promise<unknown> => {
+    const plan = await edge.explain(`http://a.test${target}`, { client: "::1" });
+    return explainRoute(edge.table, { kind: "explain", host: "a.test", plan }, 0);
   };
-  expect(explain("/b/x")).toMatchObject({
+  expect(await explain("/b/x")).toMatchObject({
     app: "b",
     candidates: [{ machine: "b1" }],
     plan: {
@@ -158,25 +158,27 @@ test("explain names the rule, the filters and the machines of the destination", 
       filters: [{ app: "b", name: "IP rules", effect: "denies ::1 with 403" }],
     },
   });
-  expect(explain("/")).toMatchObject({ candidates: [{ machine: "old" }], plan: { rule: null } });
-  expect(explain("/private")).toMatchObject({ plan: { destinations: [{ isForbidden: true }] } });
+  expect(await explain("/")).toMatchObject({
+    candidates: [{ machine: "old" }],
+    plan: { rule: null },
+  });
+  expect(await explain("/private")).toMatchObject({
+    plan: { destinations: [{ isForbidden: true }] },
+  });
 });
 
 test("explain shows a rule's request headers only to the blocking rules of the app that the rule names", async () => {
   const edge = await platform(await TestEdge.start(stack));
   const block = { match: { headers: { "x-key": "1" } }, respond: { status: 403 } };
   edge.apply([settingsRow({ route_from: ["a"], routes: [block] }, "b")]);
-  const request = { method: "GET", scheme: "http", target: "/", clientAddress: "", headers: [] };
-  const explain = (settings: object): string => {
+  const explain = async (settings: object): Promise<number | null> => {
     edge.apply([settingsRow(settings)]);
-    return JSON.stringify(
-      explainRoute(edge.table, { kind: "explain", host: "a.test", request }, 0),
-    );
+    return (await edge.explain()).outcome.status;
   };
   const rule = { request_headers: { "x-key": "1" } };
   const toB = { to: { app: "b" } };
-  expect(explain({ routes: [{ ...rule, ...toB }] })).toContain("respond with 403");
-  expect(explain({ routes: [rule], split: toB })).not.toContain("respond with 403");
+  expect(await explain({ routes: [{ ...rule, ...toB }] })).toBe(403);
+  expect(await explain({ routes: [rule], split: toB })).toBeNull();
 });
 
 const echo: RequestListener = ({ url, headers }, response) => {
@@ -226,16 +228,8 @@ test.each([
     ];
     edge.apply([settingsRow({ routes }), settingsRow(own, "b")]);
     expect([await resultOf(edge, "/"), await resultOf(edge, "/named")]).toEqual(["b1 /", result]);
-    const request = {
-      method: "GET",
-      scheme: "http",
-      target: "/named",
-      clientAddress: "",
-      headers: [],
-    };
-    const query = { kind: "explain", host: "a.test", request } as const;
-    expect(explainRoute(edge.table, query, 0, { route_from: ["*"] })).toMatchObject({
-      plan: { destinations: [{ isForbidden: result === "RULE_FORBIDDEN" }] },
-    });
+    expect((await edge.explain("http://a.test/named")).destinations).toMatchObject([
+      { isForbidden: result === "RULE_FORBIDDEN" },
+    ]);
   },
 );

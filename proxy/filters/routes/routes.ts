@@ -10,7 +10,7 @@ import type { AppSettings } from "#model/settings/settings-schema.ts";
 import { type AppRules, type RuleOutcome, UNCHANGED } from "#routing/rules/app-rules.ts";
 import { CHANGED_REQUEST, RULE_EFFECTS } from "#routing/rules/rule-effects.ts";
 import { headerKeyOf, pathOf, ruleRequestOf } from "#routing/rules/rule-request.ts";
-import { RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
+import { type Rule, RULE_SETTINGS } from "#routing/rules/rule-settings.ts";
 import { type Destination, type SessionSettings, Split } from "#routing/rules/split.ts";
 import { mayRoute } from "#routing/rules/app-consent.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
@@ -39,6 +39,7 @@ import {
   routeOfFirstEdge,
   suspend,
 } from "./chosen-route.ts";
+import { chooseInDryRun, recordOutcome } from "./dry-routes.ts";
 import { RULE_ERRORS } from "./errors.ts";
 import { restorePrefix } from "./rewritten-prefix.ts";
 
@@ -64,6 +65,7 @@ export const routes = defineFilter({
   compile(settings, thread: FilterThread<Config>): Filter {
     const { routes: rules = [], split, route_from: sources, auth_from: users } = settings;
     const filter = new RouteFilter(thread, {
+      written: rules,
       rules: rules.length === 0 ? null : compileRules(rules),
       split: split === undefined ? null : new Split(split),
       sessions: sessionsOf(settings, thread),
@@ -74,11 +76,13 @@ export const routes = defineFilter({
     // The first edge may already have rules that this edge has not received.
     return { onlyRequestsWith: NAME.replay, onRequest: (request) => filter.onRequest(request) };
   },
-  // `patina explain` shows rules and splits separately.
-  explain: () => null,
+  choosesRoute: true,
+  describe: () => null,
 });
 
 interface Routing {
+  /** The setting from which `rules` was compiled. */
+  readonly written: readonly Rule[];
   readonly rules: AppRules | null;
   readonly split: Split | null;
   readonly sessions: SessionSettings;
@@ -125,9 +129,10 @@ class RouteFilter implements Filter {
     const prepared = rules && prepareRules(request, rules, ruleRequestOf(request));
     if (prepared) return request.wait(prepared, PREPARE_MS_MAX, PROXY_ERRORS.PROXY_OVERLOAD);
     const outcome = rules?.apply(ruleRequestOf(request)) ?? UNCHANGED;
+    if (request.dryRun !== null) recordOutcome(request.dryRun, outcome, this.#routing.written);
     const verdict = enforce(request, outcome);
     if (outcome.kind !== "forward") return verdict;
-    const byRule = outcome.split?.choose(ruleRequestOf(request), Math.random(), sessions);
+    const byRule = outcome.split ? choose(request, outcome.split, sessions) : undefined;
     if (byRule?.respond !== undefined)
       return request.reply((rules as AppRules).responseOf(outcome.rule, byRule.respond));
     const { effects, rewrite } = outcome;
@@ -186,15 +191,22 @@ class RouteFilter implements Filter {
   #applySplit(request: RequestView, service: string): Verdict | null {
     const { split, sessions } = this.#routing;
     if (split === null) return null;
-    const chosen = split.choose(ruleRequestOf(request), Math.random(), sessions);
+    const chosen = choose(request, split, sessions);
     return this.#send(request, { ...chosen, service: chosen.service || service }, true);
   }
 
   #send(request: RequestView, destination: Destination, isFinal: boolean): Verdict {
-    if (destination.app === "" || mayRoute(request.app, destination, this.#thread))
-      return follow(request, destination, isFinal);
+    const isAllowed = destination.app === "" || mayRoute(request.app, destination, this.#thread);
+    request.dryRun?.recordDestination(destination, !isAllowed);
+    if (isAllowed) return follow(request, destination, isFinal);
     return request.fail(RULE_ERRORS.RULE_FORBIDDEN);
   }
+}
+
+function choose(request: RequestView, split: Split, sessions: SessionSettings): Destination {
+  const parsed = ruleRequestOf(request);
+  if (request.dryRun !== null) return chooseInDryRun(request.dryRun, split, parsed, sessions);
+  return split.choose(parsed, Math.random(), sessions);
 }
 
 /** Sends the response of an outcome, or applies its path. */

@@ -59,7 +59,7 @@ export const upstreamUrls = defineFilter({
       },
     };
   },
-  explain({ upstream_host: host = "", rewrite_location: rewrites }) {
+  describe({ upstream_host: host = "", rewrite_location: rewrites }) {
     const effects = [host && `sends Host: ${host}`, rewrites === true && "rewrites Location"];
     return effects.filter(Boolean).join(", and ") || null;
   },

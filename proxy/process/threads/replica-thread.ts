@@ -198,8 +198,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
       },
       conditions: () =>
         hostConditions().filter(({ cluster }) => (cluster === "global") === isGlobal),
-      diagnose: async (...query) =>
-        await control.findIfStarted(DIAGNOSIS_SERVICE)?.diagnose(...query),
+      explain: async (query) => await control.findIfStarted(DIAGNOSIS_SERVICE)?.explain(query),
       diskFault: () => {
         const fault = DiskState.ofProcess()?.fault;
         return fault ? { text: diskFaultText(fault), isStalled: fault.kind === "stalled" } : null;

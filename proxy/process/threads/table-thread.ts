@@ -15,7 +15,6 @@ import { attachCells, NextTable } from "#routing/table/shared-table.ts";
 import { attachLoop } from "#watchdog/attach-loop.ts";
 import { lacksSettings } from "../../table-builder/settings-view.ts";
 import { explainRoute, listRoutes, lookUp } from "../../table-builder/admin-answers.ts";
-import { withLiveFilters } from "../../table-builder/request-explanation.ts";
 import { TableWorker } from "../../table-builder/table-worker.ts";
 import { ROUTING_TABLES } from "../../table-builder/stream/routing-tables.ts";
 import { applyWakeResult } from "../../control/autostart/wake-results.ts";
@@ -168,26 +167,17 @@ async function answer(worker: TableWorker, question: TableQuery): Promise<Result
       return builder.history.log.query(question);
     case "appSettings":
     case "appMachines":
+    case "routeDecision":
     case "appHealth":
     case "unhealthyApps":
     case "namedApp":
       return await (await loadViews()).viewOf({ ...context, nowMs: sharedNowMs() }, question);
-    case "routeDecision": {
-      const view = (await loadViews()).viewRoute({ ...context, nowMs: sharedNowMs() }, question);
-      return await withLiveFilters(view, question, data.effective.config);
-    }
     case "explain": {
-      const { host, request } = question;
       const plain = explainRoute(table, question, sharedNowMs(), defaults);
       // A routing rule can lead to another app, which needs settings too.
-      const apps = requiresSettings ? [table.appOf(host), plain.app] : [];
+      const apps = requiresSettings ? [plain.owner?.app ?? null, plain.app] : [];
       const appWithoutSettings = apps.find((app) => app !== null && lacksSettings(table, app));
-      const view = { ...plain, ...(appWithoutSettings && { appWithoutSettings }) };
-      if (view.plan === undefined || request === undefined) return view;
-      return {
-        ...view,
-        plan: await withLiveFilters(view.plan, { host, request }, data.effective.config),
-      };
+      return { ...plain, ...(appWithoutSettings && { appWithoutSettings }) };
     }
     case "routes":
       return listRoutes(table, question, sharedNowMs(), defaults);

@@ -3,10 +3,9 @@ import { VERSION_ROW } from "#model/rows/machine-version.ts";
 import { RoutingTable } from "#routing/routing-table.ts";
 import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routing/rows-fixture.ts";
 import type { RowChange } from "#routing/types.ts";
-import { viewMachines, viewRoute, viewSettings, type ViewContext } from "./table-views.ts";
+import { viewMachines, viewSettings, type ViewContext } from "./table-views.ts";
 import { viewHealth } from "./health-views.ts";
 import { settingText } from "./setting-text.ts";
-import { readRequest } from "./typed-request.ts";
 
 function contextOf(...rows: readonly (RowChange | readonly RowChange[])[]): ViewContext {
   const table = new RoutingTable({ standpoint: { region: "ams" } });
@@ -113,51 +112,6 @@ test("an app's settings and rules are shown without secrets", () => {
     ],
     warnings: ["The setting typo is not valid."],
   });
-});
-
-test("an explanation applies listeners, and names a rule's changes without their values", () => {
-  const rule = {
-    listeners: { port: 8080, address: "192.0.2.1" },
-    add_request_headers: { "x-key": "hunter2" },
-    to: [{ weight: 3 }, { respond: { status: 500 } }],
-  };
-  const context = contextOf(machineRows("m1"), settingsRow({ routes: [rule] }));
-  const explain = (url: string) =>
-    viewRoute(context, {
-      kind: "routeDecision",
-      ...readRequest(url, { localAddress: "192.0.2.1" }),
-    });
-  expect(explain("a.test:8080")).toMatchObject({
-    filters: [
-      { effect: "changes the request headers x-key" },
-      { effect: "responds to 25% with 500" },
-    ],
-    destinations: [{ app: "a", share: 0.75 }],
-  });
-  expect(explain("a.test").rule).toBeNull();
-  expect(settingText("routes", [rule], 1_000)).not.toContain("hunter2");
-});
-
-test("a URL is explained with its rule and its machines in the order in which they are tried", () => {
-  const routes = [{ match: [{ path: "/old" }], respond: { status: 410 } }];
-  const context = contextOf(
-    machineRows("m1", { region: "syd" }),
-    machineRows("m2"),
-    settingsRow({ routes }),
-  );
-  const explain = (url: string) =>
-    viewRoute(context, { kind: "routeDecision", ...readRequest(url, {}) });
-  expect(explain("A.test:8080/x")).toMatchObject({
-    app: "a",
-    total: 2,
-    machines: [{ id: "m2" }, { id: "m1" }],
-  });
-  expect(explain("a.test/old")).toMatchObject({
-    rule: { index: 0 },
-    response: { status: 410 },
-    machines: [],
-  });
-  expect(explain("other.test")).toMatchObject({ app: null, destinations: [] });
 });
 
 test("a machine that has refused its last connection does not count as able to serve after its backoff", () => {

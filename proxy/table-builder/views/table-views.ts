@@ -10,7 +10,6 @@ import { steeringOfSettings } from "#routing/pick/region-lists.ts";
 import type { RoutingTable } from "#routing/routing-table.ts";
 import { type Destination, Split } from "#routing/rules/split.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { planRequest } from "../request-explanation.ts";
 import { lacksSettings, storedSettingsOf } from "../settings-view.ts";
 import { listUnhealthy, viewHealth } from "./health-views.ts";
 import { machineDemandOf } from "./machine-demand.ts";
@@ -88,28 +87,29 @@ export function viewMachines(context: ViewContext, query: MachinesQuery): AppMac
   return { machines, regions: views[0]?.regions ?? [], total, next };
 }
 
-export function viewRoute(context: ViewContext, query: QueryOf<"routeDecision">): RouteView {
-  const { table, defaults, nowMs } = context;
-  const route = table.routeOf(query.host);
-  const plan = planRequest(table, query, defaults);
+/** Adds the machines of the first destination to the data plane's prediction of a request. */
+export function viewRoute(context: ViewContext, { plan }: QueryOf<"routeDecision">): RouteView {
+  const { table, nowMs } = context;
+  const { host, scheme, outcome, rule, response, target, filters } = plan;
+  const route = table.routeOf(host);
   const explanation: RouteView = {
-    host: query.host,
+    host,
+    scheme,
     app: route?.appId ?? null,
-    rule: plan?.rule ?? null,
-    response: plan?.response ?? null,
-    target: plan?.target ?? query.request.target,
-    filters: plan?.filters ?? [],
-    destinations: (plan?.destinations ?? []).map(
-      ({ app, service, version, share, isForbidden }) => {
-        return { app, service, version, share, is_forbidden: isForbidden };
-      },
-    ),
+    outcome,
+    rule,
+    response,
+    target,
+    filters,
+    destinations: plan.destinations.map(({ app, service, version, share, isForbidden }) => {
+      return { app, service, version, share, is_forbidden: isForbidden };
+    }),
     machines: [],
     regions: [],
     total: 0,
     warnings: route === null ? [] : settingsOf(context, route.appId).warnings,
   };
-  const first = plan?.destinations[0];
+  const first = plan.destinations[0];
   if (first === undefined || first.isForbidden) return explanation;
   const service = first.service || (first.app === route?.appId ? route.service : null) || "";
   const { ids, total } = firstIds(table.inspector.machinesOf(first.app), "", EXPLAINED_MAX);

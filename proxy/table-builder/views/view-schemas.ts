@@ -78,17 +78,52 @@ export const AppMachines = z.object({
 });
 export type AppMachines = JsonOf<typeof AppMachines>;
 
+const RequestOutcome = z.object({
+  kind: z.enum(["machine", "region", "response", "handshake_failure", "no_connection"]),
+  summary: z.string(),
+  status: z.int().nullable().describe("The status of the edge's own response."),
+  error: z.string().nullable().describe("The code in `patina-error`."),
+  filter: z.string().nullable().describe("The filter that responds."),
+  app: z.string().nullable().describe("The last app that the request reaches."),
+  machine: z.string().nullable(),
+  region: z.string().nullable(),
+  assumptions: z
+    .array(
+      z.object({
+        subject: z.enum([
+          "auth_server",
+          "password",
+          "client_certificate",
+          "client_address",
+          "load",
+          "health",
+          "chance",
+          "pause",
+          "other_region",
+        ]),
+        message: z.string(),
+      }),
+    )
+    .describe("Lists whatever could give a real request another outcome."),
+});
+
 export const RouteView = z.object({
   host: z.string(),
+  scheme: z
+    .enum(["http", "https", "tcp"])
+    .describe("For a URL without a scheme, the one that the edge has assumed."),
+  outcome: RequestOutcome.describe("The end of the request's way through this edge."),
   app: z.string().nullable().describe("Null if no app has the hostname."),
   rule: z
     .object({ index: z.int(), name: z.string().nullable() })
     .nullable()
-    .describe("The rule that matches, by its position in `routes`."),
+    .describe(
+      "The rule that matches, by its position in `routes`, even if a filter responds first.",
+    ),
   response: z
     .object({ status: z.int(), lines: z.array(z.string()) })
     .nullable()
-    .describe("The edge's own response, if a rule gives one. No machine is then contacted."),
+    .describe("The edge's own response, if the connection succeeds. No machine is then contacted."),
   target: z.string().describe("The path and query that the machine receives."),
   filters: z.array(
     z.object({

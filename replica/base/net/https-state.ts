@@ -1,4 +1,4 @@
-/** Describes how certificates affect the redirect to HTTPS, for the filter and for `patina explain`. */
+/** Describes how certificates affect the redirect to HTTPS. */
 
 /** Whether a TLS handshake for a host would succeed. `off` means that it would not, and that the hostname has `tls: off`. */
 export type HttpsState = "ready" | "missing" | "off";

@@ -70,16 +70,16 @@ test("1,000 concurrent misses reach the machine once per thread and are reported
     readFileSync(join(edge.folder, "access.log"), "utf8").match(/"app":"shop".*"cache":"hit"/g)
       ?.length;
   await expect.poll(loggedHits, PATIENT).toBe(hits);
-  await expect.poll(() => explain(), PATIENT).toContain("hit if the variant matches");
+  await expect.poll(() => explain(), PATIENT).toContain("hit, fresh for");
   expect(await explain("&header=If-Match:*")).toContain("bypassed because of the header if-match");
   const command = ["explain", "http://shop.test/page", "--config", edge.configFile];
   await expect
     .poll(async () => (await callPatina(command)).stdout, PATIENT)
-    .toMatch(/cache +hit if/);
+    .toMatch(/cache +hit, fresh/);
 
   await edge.request("shop.test", "/shared");
   await until("the response is stored", async () =>
-    (await edge.api("GET", "/v1/explain?url=http://shop.test/shared")).text.includes("hit if"),
+    (await edge.api("GET", "/v1/explain?url=http://shop.test/shared")).text.includes("hit, fresh"),
   );
   for (const client of clients) client.write("GET /shared HTTP/1.1\r\nhost: shop.test\r\n\r\n");
   await Promise.all(clients.map((client) => client.response()));

@@ -55,7 +55,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       metrics,
       usage,
       problems,
-      checkCertificate: async (host) => await find(DIAGNOSIS_SERVICE)?.checkCertificate(host),
+      predict: async (query) => await find(DIAGNOSIS_SERVICE)?.predict(query),
       listSessions: () => sessions.list?.(),
       ask: queryEdge,
       log,

@@ -37,12 +37,16 @@ async function readState(
     return { order: null, isStored: false, hostname: name, tls: null };
   const wildcard = name.replace(/^[^.]*/, "*");
   const rows = await queryCertificates({ sql: RECORDS, params: [name, wildcard, name, wildcard] });
-  const textsOf = (wanted: string) =>
-    rows.flatMap(([kind, text]) => (kind === wanted ? String(text) : []));
-  const [status] = textsOf("status").flatMap((text) => parseRecord("status", text) ?? []);
-  const [tls] = textsOf("tls").flatMap((text) => parseRecord("tls", text) ?? []);
+  const textsOf = (wanted: string, of?: string) =>
+    rows.flatMap(([kind, text, owner]) =>
+      kind === wanted && (of === undefined || owner === of) ? String(text) : [],
+    );
+  // A published name has its own order and `tls` value. Those of its wildcard belong to another hostname.
+  const [hostname = name] = textsOf("hostname");
+  const [status] = textsOf("status", hostname).flatMap((text) => parseRecord("status", text) ?? []);
+  const [tls] = textsOf("tls", hostname).flatMap((text) => parseRecord("tls", text) ?? []);
   return {
-    hostname: textsOf("hostname")[0] ?? name,
+    hostname,
     tls: tls?.mode ?? null,
     order: status
       ? `ACME order: ${status.state}${status.reason ? ` (${status.reason})` : ""}`

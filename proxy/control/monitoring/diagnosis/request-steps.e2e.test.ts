@@ -4,6 +4,10 @@ import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { expect, onTestFinished, test } from "vitest";
+import { hostnameRow, machineRows, settingsRow } from "#routing/rows-fixture.ts";
+import { outcomeOf, type RequestPlan } from "../../../data-plane/dry-run/request-plan.ts";
+import { TestEdge } from "../../../testing/test-edge.ts";
+import { TestStack } from "../../../testing/test-stack.ts";
 import { makeCustomCertificate } from "../../../testing/custom-certificates.ts";
 import { configFile } from "../../../config/config.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
@@ -21,6 +25,32 @@ const ROUTE: ExplainedRoute = {
   settings: [],
   brokenRules: [],
 };
+
+const FORWARDED = outcomeOf({ kind: "machine", summary: "" });
+const PLAN: RequestPlan = {
+  host: "shop.test",
+  hostname: "shop.test",
+  scheme: "http",
+  outcome: FORWARDED,
+  filters: [],
+  response: null,
+  rule: null,
+  target: "/",
+  destinations: [],
+  admitted: { outcome: FORWARDED, rejections: [], authRoute: null },
+};
+
+/** Returns a real data plane's prediction for the app `shop`. `rows` can add machines and other apps. */
+async function planWith(
+  settings: object,
+  rows: Parameters<TestEdge["apply"]>[0] = machineRows("m", { app: "shop" }),
+): Promise<RequestPlan> {
+  const stack = new TestStack();
+  onTestFinished(() => stack.close());
+  const edge = await TestEdge.start(stack);
+  edge.apply([hostnameRow("shop"), settingsRow(settings, "shop"), ...rows]);
+  return await edge.explain("http://shop.test/");
+}
 
 async function listen(onSocket: (socket: Socket) => void): Promise<ExplainedCandidate["address"]> {
   const server = createServer((socket) => onSocket(socket.on("error", () => undefined)));
@@ -48,8 +78,7 @@ function machine(
 async function failuresOf(
   route: Partial<ExplainedRoute>,
   edge: Partial<DiagnosedEdge> = {},
-  scheme = "http",
-  query: { probe?: boolean; isSchemeAssumed?: boolean } = {},
+  scheme: RequestPlan["scheme"] = "http",
 ): Promise<string[]> {
   const [http, addr] = (
     await Promise.all([0, 1].map(() => listen((socket) => socket.resume())))
@@ -63,7 +92,7 @@ async function failuresOf(
       stateFolder: "",
       log: new ConditionsFixture().log,
       findChain: () => Promise.resolve(null),
-      httpsStateOf: () => Promise.resolve("missing"),
+      planRequest: () => Promise.resolve(PLAN),
       queryCertificates: () => Promise.resolve([]),
       recentRequests: () => [],
       isFailing: () => false,
@@ -74,12 +103,11 @@ async function failuresOf(
       resolve: () => Promise.resolve(["127.0.0.1"]),
       ...edge,
     },
-    { ...ROUTE, ...route },
+    { ...ROUTE, plan: { ...PLAN, scheme }, ...route },
     {
       host: "shop.test",
       probe: true,
       request: { method: "GET", scheme, target: "/", clientAddress: "", headers: [] },
-      ...query,
     },
   );
   return steps.flatMap(({ step, result, message, remedy }) =>
@@ -92,18 +120,6 @@ test("the probe connects to a machine, and sends it nothing", async () => {
   const address = await listen((socket) => received.resolve(socket.toArray()));
   expect(await failuresOf({ candidates: [machine(address)] })).toEqual([]);
   expect(await received.promise).toEqual([]);
-});
-
-test("a reserved name without a scheme needs no certificate if only public names use HTTPS", async () => {
-  const config = configFile.parse({
-    proxy: { tls: { addr: "127.0.0.1:8443", redirect_http: "public" } },
-    certificates: { edge_key_file: "edge.key" },
-  });
-  const route = { candidates: [machine({ host: "127.0.0.1", port: 3000 })] };
-  const check = (isSchemeAssumed: boolean) =>
-    failuresOf(route, { config }, "https", { probe: false, isSchemeAssumed });
-  expect(await check(true)).toEqual([]);
-  expect(await check(false)).toEqual([expect.stringMatching(/^certificate: /)]);
 });
 
 test("the probe names a machine that is published as HTTPS but responds in plain HTTP", async () => {
@@ -120,17 +136,8 @@ test("the probe does not connect where the request would not go", async () => {
     socket.destroy();
   });
   const candidates = [machine(address, { isTls: true })];
-  const plan = { rule: null, response: null, target: "/", filters: [], destinations: [] };
-  const forbidden = {
-    app: "bank",
-    service: "",
-    version: "",
-    excludedVersions: [],
-    share: 1,
-    isForbidden: true,
-  };
-  await failuresOf({ candidates, plan: { ...plan, response: { status: 404, lines: [] } } });
-  await failuresOf({ candidates, plan: { ...plan, destinations: [forbidden] } });
+  for (const rule of [{ respond: { status: 404 } }, { to: { app: "bank" } }])
+    await failuresOf({ candidates, plan: await planWith({ routes: [rule] }) });
   await failuresOf({
     candidates: ["denied", "hostDown"].map((avoidedFor) =>
       machine(address, { avoidedFor, isTls: true }),
@@ -142,10 +149,10 @@ test("the probe does not connect where the request would not go", async () => {
 test("failures are listed in the order in which a client meets them, also after a redirect to HTTPS", async () => {
   const status = JSON.stringify({ at: 1, state: "waiting-for-dns", reason: "no record" });
   const found = await failuresOf(
-    { owner: { app: "shop", redirectsHttps: true } },
+    { plan: await planWith({ redirect_https: true }, []) },
     {
       resolve: () => Promise.reject(Object.assign(new Error("not found"), { code: "ENOTFOUND" })),
-      queryCertificates: () => Promise.resolve([["status", status]]),
+      queryCertificates: () => Promise.resolve([["status", status, "shop.test"]]),
     },
   );
   expect(found).toEqual([
@@ -157,9 +164,22 @@ test("failures are listed in the order in which a client meets them, also after 
 
 test("a hostname with TLS passthrough needs no certificate", async () => {
   const candidates = [machine(await listen((socket) => socket.resume()))];
-  expect(await failuresOf({ candidates, service: { tcp: "passthrough" } }, {}, "https")).toEqual(
-    [],
-  );
+  expect(await failuresOf({ candidates }, {}, "tcp")).toEqual([]);
+});
+
+test("a published hostname's certificate step omits the failed order of its wildcard", async () => {
+  const candidates = [machine(await listen((socket) => socket.resume()))];
+  const status = JSON.stringify({ at: 1, state: "waiting-for-dns", reason: "no record" });
+  const ofWildcard = [
+    ["hostname", "*.test", "*.test"],
+    ["status", status, "*.test"],
+  ];
+  const check = (rows: string[][]) =>
+    failuresOf({ candidates }, { queryCertificates: () => Promise.resolve(rows) }, "https");
+  expect(await check(ofWildcard)).toEqual([expect.stringContaining("no record")]);
+  expect(await check([["hostname", "shop.test", "shop.test"], ...ofWildcard])).toEqual([
+    "certificate: shop.test has no certificate, so every handshake fails",
+  ]);
 });
 
 test("the probe names a listener that is bound to another loopback address", async () => {
@@ -174,18 +194,14 @@ test.each([
   ["other", /^access: .* does not accept checks from shop/],
 ])("the probe tests an auth app only with its consent (auth_from = %s)", async (allowed, text) => {
   const address = await listen((socket) => socket.resume().end("HTTP/1.1 400 Bad Request\r\n"));
-  const filters = [{ app: "shop", name: "forward auth", effect: "requires a 2xx response" }];
-  const auth: ExplainedRoute = {
-    ...ROUTE,
-    candidates: [machine(address, { isTls: true })],
-    settings: [{ name: "auth_from", value: [allowed], from: "app" }],
-  };
+  const auth: ExplainedRoute = { ...ROUTE, candidates: [machine(address, { isTls: true })] };
+  const plan = await planWith({ forward_auth: { app: "sso", path: "/" } }, [
+    ...machineRows("m", { app: "shop" }),
+    ...machineRows("sso-1", { app: "sso" }),
+    settingsRow({ auth_from: [allowed] }, "sso"),
+  ]);
   const found = await failuresOf(
-    {
-      candidates: [machine(await listen((socket) => socket.resume()))],
-      settings: [{ name: "forward_auth", value: { app: "sso" }, from: "app" }],
-      plan: { rule: null, response: null, target: "/", filters, destinations: [] },
-    },
+    { candidates: [machine(await listen((socket) => socket.resume()))], plan },
     { routeOf: () => Promise.resolve(auth) },
   );
   expect(found).toEqual([expect.stringMatching(text)]);
@@ -268,13 +284,7 @@ test.each([
   ["/users", /^Add inner.test to the app's allowed hosts/],
 ])("an app with only 4xx responses that receives %s gets a matching fix", async (target, fix) => {
   const value = [{ match: [{ path_prefix: "/api" }], upstream_host: "inner.test" }];
-  const plan = {
-    rule: { index: 0, name: null },
-    response: null,
-    target,
-    filters: [],
-    destinations: [],
-  };
+  const plan = { ...PLAN, rule: { index: 0, name: null }, target };
   const [step] = await clientErrorSteps(
     { hasOnlyRejected: () => true } as unknown as DiagnosedEdge,
     { ...ROUTE, plan, settings: [{ name: "routes", value, from: "app" }] },

@@ -1,18 +1,15 @@
 /** Checks each step of a request in the order in which a client meets them, for `patina explain`. */
-import { DELETED_RULE, describeBrokenRule, SUSPENDED_RULE } from "#model/rows/suspensions.ts";
-import { waitsForCertificate } from "#base/net/https-state.ts";
-import { redirectsToHttps } from "#base/net/public-names.ts";
 import { normaliseHost, splitHostPort } from "#base/net/host-port.ts";
 import { isPortClaim } from "#model/rows/tcp-claims.ts";
 import type { DiagnosisQuery } from "#replica/admin/admin-commands.ts";
-import { mayCheck } from "#routing/rules/app-consent.ts";
-import { appRouteOf } from "#routing/table/app-routes.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
+import type { RequestPlan } from "../../../data-plane/dry-run/request-plan.ts";
 import { limitKeysOf } from "../../../exchange/errors.ts";
 import { REQUEST_ERRORS } from "../../../filters/settings.ts";
 import { certificateStep } from "./certificate-step.ts";
 import { clientErrorSteps } from "./client-error-step.ts";
 import { probeEntrance } from "./entrance-probe.ts";
+import { accessSteps, authSteps, isSentToHttps, routeSteps } from "./plan-steps.ts";
 import { failureText, isServerFailure, recentFailures } from "./request-failures.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
 import { type DiagnosedEdge, failed, note, ok, type Step, suspected } from "./steps.ts";
@@ -24,10 +21,11 @@ export async function requestSteps(
   query: DiagnosisQuery,
 ): Promise<Step[]> {
   const rules = route.owner === null ? [] : [...accessSteps(route), ...routeSteps(route)];
-  const isForwarded = !route.plan?.response && rules.every(({ result }) => result !== "failed");
+  const isAnsweredByRule = Boolean(route.plan?.admitted.outcome.filter);
+  const isForwarded = !isAnsweredByRule && rules.every(({ result }) => result !== "failed");
   const [arrival, auth, upstreams] = await Promise.all([
-    isPortClaim(query.host) ? [] : arrivalSteps(edge, route, query),
-    isForwarded ? authSteps(edge, route, query) : [],
+    isPortClaim(query.host) ? refusalSteps(route.plan) : arrivalSteps(edge, route, query),
+    isForwarded ? authSteps(edge, route.plan, query.probe === true) : [],
     query.probe && isForwarded ? probeUpstreams(edge, route) : [],
   ]);
   const path = [...arrival, ...rules, ...auth, ...upstreams];
@@ -42,29 +40,30 @@ export async function requestSteps(
 }
 
 /** Follows the edge's own redirect to HTTPS, because a browser would. */
+export async function certificateSteps(
+  edge: DiagnosedEdge,
+  plan: RequestPlan | undefined,
+  host: string,
+): Promise<Step[]> {
+  const isHttps = plan?.scheme === "https" || isSentToHttps(plan);
+  if (!isHttps || edge.config.proxy.tls.addr === undefined || plan?.hostname === "") return [];
+  return [await certificateStep(edge, nameOf(host))];
+}
+
 async function arrivalSteps(
   edge: DiagnosedEdge,
-  { owner, service }: ExplainedRoute,
+  { owner, plan }: ExplainedRoute,
   query: DiagnosisQuery,
 ): Promise<Step[]> {
   const { config } = edge;
   const { http, tls } = config.proxy;
   const name = nameOf(query.host);
-  const isTlsOff =
-    tls.addr !== undefined &&
-    waitsForCertificate(owner?.redirectsHttps, config.acme !== undefined) &&
-    // The certificate step reports a data plane that does not respond.
-    (await edge.httpsStateOf(normaliseHost(query.host)).catch(() => "missing")) === "off";
-  const staysOnHttp =
-    isTlsOff || (tls.redirect_http === "public" && !redirectsToHttps("public", name));
-  const isHttps = query.isSchemeAssumed
-    ? tls.addr !== undefined && !staysOnHttp
-    : query.request?.scheme === "https";
-  const listener = isHttps ? tls.addr : http;
+  const listener = (plan?.scheme ?? "http") === "http" ? http : tls.addr;
   const steps =
     listener === undefined
       ? [missingHttps(config)]
       : [
+          ...refusalSteps(plan),
           ...(query.probe ? await probeEntrance(edge, name, listener) : []),
           ...portSteps(query, listener),
           ...proxyHeaderSteps(edge),
@@ -78,16 +77,15 @@ async function arrivalSteps(
         "Compare its spelling with `patina routes`, or publish it",
       ),
     ];
-  const isChallenge = query.request?.target.startsWith("/.well-known/acme-challenge/") === true;
-  const isRedirected =
-    !isHttps &&
-    !isChallenge &&
-    !isTlsOff &&
-    redirectsToHttps(owner.redirectsHttps ?? tls.redirect_http, name);
-  if (isRedirected) steps.push(...redirectSteps(config, name));
-  const needsCertificate =
-    (isHttps || isRedirected) && tls.addr !== undefined && service?.tcp !== "passthrough";
-  return needsCertificate ? [...steps, await certificateStep(edge, name)] : steps;
+  if (isSentToHttps(plan)) steps.push(...redirectSteps(config, name));
+  return [...steps, ...(await certificateSteps(edge, plan, query.host))];
+}
+
+/** Reports a connection that no listener accepts. */
+function refusalSteps(plan: RequestPlan | undefined): Step[] {
+  const { kind, filter, error, summary = "" } = plan?.outcome ?? {};
+  if (kind !== "no_connection" || filter !== null || error !== null) return [];
+  return [failed("listener", summary, "Check the port, and run `patina status` on this edge")];
 }
 
 function missingHttps({ proxy }: PatinaConfig): Step {
@@ -131,119 +129,6 @@ function redirectSteps(config: PatinaConfig, name: string): Step[] {
       `${text}, but listens on ${addr}; forward the port, or set proxy.tls.public_port`,
     ),
   ];
-}
-
-function accessSteps(route: ExplainedRoute): Step[] {
-  const { app: destination, plan, brokenRules, appWithoutSettings } = route;
-  if (appWithoutSettings !== undefined) {
-    return [
-      failed(
-        "access",
-        `this edge has not received the settings of ${appWithoutSettings}, and proxy.require_app_settings is on`,
-        'Publish the app with its settings, or with "settings": {} if it is public',
-      ),
-    ];
-  }
-  const broken = brokenRules.map((rule) =>
-    failed(
-      "access",
-      describeBrokenRule(rule),
-      rule === SUSPENDED_RULE
-        ? `Run \`patina apps resume ${destination}\``
-        : rule === DELETED_RULE
-          ? "Publish the app again, or delete its remaining hostnames and machines"
-          : `Run \`patina status\` for the cause. If hosts disagree about the rule, choose it on the app's owner with` +
-            ` \`patina apps set ${destination} ${rule}=...\`. If a later release has written it, upgrade this edge`,
-    ),
-  );
-  // Each filter words its effect, which starts with a fixed verb.
-  const filters = (plan?.filters ?? []).flatMap(({ app, name, effect }) => {
-    const text = `${name}: ${effect}`;
-    if (/^(?:requires|use --client)/.test(effect)) return note("access", text);
-    if (!/^(?:denies|closes|holds|responds? with [45])/.test(effect)) return [];
-    const command = name === "block list" ? "patina blocklist" : `patina apps set ${app}`;
-    return failed("access", text, `If that is not intended, change it with \`${command}\``);
-  });
-  return [...broken, ...filters];
-}
-
-/** Checks the app to which the destination's `forward_auth` would send this request. */
-async function authSteps(
-  edge: DiagnosedEdge,
-  { app, plan, settings }: ExplainedRoute,
-  { probe }: DiagnosisQuery,
-): Promise<Step[]> {
-  const auth = settings.find(({ name }) => name === "forward_auth")?.value as
-    | { readonly app: string; readonly service?: string }
-    | undefined;
-  const isRequired = plan?.filters.some(
-    (one) => one.app === app && one.name === "forward auth" && one.effect.startsWith("requires"),
-  );
-  if (app === null || auth === undefined || !isRequired) return [];
-  const route = await edge.routeOf(appRouteOf(auth.app, auth.service));
-  if (route === null) return [];
-  if (
-    !mayCheck(
-      app,
-      auth.app,
-      Object.fromEntries(route.settings.map(({ name, value }) => [name, value])),
-    )
-  )
-    return [
-      failed(
-        "access",
-        `forward auth: the app ${auth.app} does not accept checks from ${app}`,
-        `Check the spelling of ${auth.app}, and add ${app} to its setting \`auth_from\``,
-      ),
-    ];
-  const steps = [
-    ...routeSteps({ ...route, app: auth.app }),
-    ...(probe ? await probeUpstreams(edge, route) : []),
-  ];
-  return steps.map((one) => ({ ...one, step: "access", message: `forward auth: ${one.message}` }));
-}
-
-function routeSteps({ app, plan, candidates, excluded, settings }: ExplainedRoute): Step[] {
-  if (plan?.response) {
-    const { status } = plan.response;
-    return [(status < 400 ? ok : note)("route", `the edge itself responds with ${status}`)];
-  }
-  if (plan?.destinations[0]?.isForbidden === true) {
-    const target = plan.destinations[0].app;
-    return [
-      failed(
-        "route",
-        `the app ${target} does not accept requests from this rule`,
-        `Add the rule's app to the setting \`route_from\` of ${target}`,
-      ),
-    ];
-  }
-  if (candidates.length > 0) return [];
-  const [first] = excluded;
-  if (first === undefined)
-    return [
-      failed(
-        "route",
-        `the app ${app ?? plan?.destinations[0]?.app} has no machines`,
-        "Check the spelling of the app in the hostname and in its machines, or publish a machine",
-      ),
-    ];
-  const text = `no machine of ${app} can receive requests; ${first.machine}: ${first.reason}`;
-  const mayStart =
-    settings.some(({ name, value }) => name === "auto_start_machines" && value === true) &&
-    excluded.some(({ reason }) => /"(?:stopped|suspended|starting)"/.test(reason));
-  if (mayStart)
-    return [note("route", `no machine of ${app} is running, so a request will start one`)];
-  return [failed("route", text, exclusionRemedy(first))];
-}
-
-function exclusionRemedy({ machine, reason }: ExplainedRoute["excluded"][number]): string {
-  if (reason.endsWith("is cordoned"))
-    return `Run \`patina machines uncordon ${machine}\` on its host`;
-  if (reason.endsWith("has been removed")) return "Publish a machine of the app on another host";
-  if (reason.includes("this edge's own"))
-    return `Publish the address on which the app listens, because ${machine} points at the edge's own listener`;
-  return "Start or correct the machine. `patina status` on its host shows why a health check fails";
 }
 
 /** Returns the latest distinct failures, including rejections such as an exceeded limit. */

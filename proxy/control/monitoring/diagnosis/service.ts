@@ -4,11 +4,8 @@ import { lazyImport } from "#base/lazy-import.ts";
 import { every } from "#base/periodic-task.ts";
 import { TaskOnDemand } from "#base/task-on-demand.ts";
 import type { DiagnosisQuery } from "#replica/admin/admin-commands.ts";
-import {
-  FIND_HTTPS_STATE,
-  FIND_SERVED_CHAIN,
-  NAME_UNMATCHED,
-} from "../../../data-plane/certificate-reports.ts";
+import { FIND_SERVED_CHAIN, NAME_UNMATCHED } from "../../../data-plane/certificate-reports.ts";
+import { PLAN_REQUEST, type PlanQuery } from "../../../data-plane/dry-run/request-plan.ts";
 import { APP_LATENCIES } from "../../../data-plane/latency-sampler.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
@@ -24,7 +21,7 @@ import { FailingApps, hasOnlyStatus, responseCountsOf } from "./failing-apps.ts"
 import { MissingCertificates, withoutTlsOff } from "./missing-certificates.ts";
 import { SlowApps } from "./slow-apps.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
-import type { DiagnosedEdge, Step } from "./steps.ts";
+import type { DiagnosedEdge, Prediction, Step } from "./steps.ts";
 
 export const DIAGNOSIS_SERVICE: ControlService<Diagnosis> = {
   name: "diagnosis",
@@ -52,18 +49,23 @@ class Diagnosis {
     if (this.#edge !== null) this.#watchHosts();
   }
 
-  /** `route` is the routing table's response to the query `explain`. */
-  async diagnose(route: unknown, query: DiagnosisQuery): Promise<Step[]> {
-    if (this.#edge === null) return [];
-    return await (await loadSteps()).requestSteps(this.#edge, route as ExplainedRoute, query);
+  /** Predicts a request, and checks each of its steps. Returns undefined on a host without an edge. */
+  async explain(query: DiagnosisQuery): Promise<(ExplainedRoute & { steps: Step[] }) | undefined> {
+    if (this.#edge === null) return undefined;
+    const { host, request, isSchemeAssumed } = query;
+    const plan = request && (await this.#edge.planRequest({ host, request, isSchemeAssumed }));
+    const route = await this.#context.queryEdge({ kind: "explain", host, plan });
+    if (route === null) return undefined;
+    return { ...route, steps: await (await loadSteps()).requestSteps(this.#edge, route, query) };
   }
 
-  /** Like `diagnose`, but returns only the step of the certificate, if a request for the host has one. */
-  async checkCertificate(host: string): Promise<Step | undefined> {
-    if (this.#edge?.config.proxy.tls.addr === undefined) return undefined;
-    const route = await this.#context.queryEdge({ kind: "explain", host });
-    const steps = route === null ? [] : await this.diagnose(route, { host, isSchemeAssumed: true });
-    return steps.find(({ step }) => step === "certificate");
+  /** Like `explain`, but checks only the certificate, and lists no machines. */
+  async predict(query: PlanQuery): Promise<Prediction | undefined> {
+    if (this.#edge === null) return undefined;
+    const plan = await this.#edge.planRequest(query);
+    const { certificateSteps } = await loadSteps();
+    const [certificate] = await certificateSteps(this.#edge, plan, query.host);
+    return { plan, certificate };
   }
 
   /** Returns the apps that have the condition `app-failing` on this edge. */
@@ -111,7 +113,7 @@ class Diagnosis {
       stateFolder: this.#context.stateFolder,
       log,
       findChain,
-      httpsStateOf: bus.caller(FIND_HTTPS_STATE, CALL_TIMEOUT_MS),
+      planRequest: bus.caller(PLAN_REQUEST, PLAN_TIMEOUT_MS),
       queryCertificates,
       recentRequests: () => store?.list() ?? [],
       isFailing: (app) => apps.isFailing(app),
@@ -180,4 +182,6 @@ const TRAFFIC_PERIOD_MS = 1_000;
 const LATENCY_PERIOD_MS = 15_000;
 const HOSTS_PERIOD_MS = 5_000;
 const CLOCK_PERIOD_MS = 10_000;
+/** Allows for a certificate lookup that times out, and for a filter that waits. */
+const PLAN_TIMEOUT_MS = 8_000;
 const CALL_TIMEOUT_MS = 3_000;

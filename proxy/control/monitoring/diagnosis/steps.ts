@@ -1,8 +1,8 @@
 /** The inputs and results of the checks that `patina explain` makes along the path of a request. */
-import type { HttpsState } from "#base/net/https-state.ts";
 import type { Logger } from "#base/logger.ts";
 import type { Replica } from "#replica/replica.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
+import type { PlanQuery, RequestPlan } from "../../../data-plane/dry-run/request-plan.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
 
@@ -23,6 +23,12 @@ export interface Step {
   readonly result: "ok" | "note" | "failed";
   readonly message: string;
   readonly remedy?: string;
+}
+
+export interface Prediction {
+  readonly plan: RequestPlan;
+  /** Undefined if the request needs no certificate, even after a redirect. */
+  readonly certificate: Step | undefined;
 }
 
 export function ok(step: Step["step"], message: string): Step {
@@ -48,7 +54,7 @@ export interface DiagnosedEdge {
   readonly log: Logger;
   /** Returns the PEM chain that the HTTPS listener has for a name, or null. */
   readonly findChain: (name: string) => Promise<string | null>;
-  readonly httpsStateOf: (host: string) => Promise<HttpsState>;
+  readonly planRequest: (query: PlanQuery) => Promise<RequestPlan>;
   /** Reads the database that has the certificates of all regions. */
   readonly queryCertificates: (
     ...statement: Parameters<Replica["query"]>

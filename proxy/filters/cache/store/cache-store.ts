@@ -77,19 +77,6 @@ export class CacheStore {
     return null;
   }
 
-  /** Returns the newest entries of a URL. */
-  variantsOf(name: EntryName): Entry[] {
-    const { index } = this.shared;
-    const url = index.hashOf(name.app, name.url);
-    const found: Entry[] = [];
-    let id = index.byUrl.first(url.low);
-    for (let left = SCANNED_MAX; id !== 0 && left > 0; left -= 1, id = index.byUrl.next(id)) {
-      const entry = index.hasUrl(id, url) ? this.#read(id) : null;
-      if (entry !== null && hasName(entry, name) && this.isValid(entry)) found.push(entry);
-    }
-    return found;
-  }
-
   /** Returns whether an entry may still be served, in which case its body can be read for now. */
   isValid(entry: Entry): boolean {
     const { id, version } = entry;

@@ -3,6 +3,8 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { TestEdge } from "#proxy/testing/test-edge.ts";
+import { TestStack } from "#proxy/testing/test-stack.ts";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { readTime } from "#cli/commands/monitor/history.ts";
@@ -27,6 +29,7 @@ const tokens = { admin: "root-token", read: "", app: "" };
 const table = new RoutingTable({ standpoint: { region: "ams" } });
 const history = new HistoryLog();
 const released: string[] = [];
+const stack = new TestStack();
 let api: ApiFixture;
 let member: FleetMember;
 
@@ -75,6 +78,7 @@ async function read<Body = unknown>(scope: keyof typeof tokens, path: string): P
 beforeAll(async () => {
   const direct = { members: () => [], send: () => false, listen: () => () => undefined };
   const none = () => Promise.resolve([]);
+  const edge = await TestEdge.start(stack);
   member = new FleetMember({
     config: configFile.parse({ replica: { node: "dashboard-api", region: "ams" } }),
     stateFolder: directory,
@@ -85,6 +89,7 @@ beforeAll(async () => {
     },
     metrics: MetricSlots.allocate(PROXY_METRICS, 1),
     failingApps: () => ["a-shop"],
+    predict: async (one) => ({ plan: await edge.plane.planRequest(one), certificate: undefined }),
     problems: { list: none, forRoute: none, ofApp: none },
     ask: ((question: EdgeQuery) => Promise.try(answer, question)) as QueryEdge,
     log,
@@ -130,6 +135,7 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
+  await stack.close();
   member.stop();
   await api.stop();
   fs.rmSync(directory, { recursive: true });

@@ -9,7 +9,7 @@ import type {
 import type * as Views from "#proxy/table-builder/views/view-schemas.ts";
 import type * as Api from "../api-schemas.ts";
 import type { EdgeQuery, ResultOf } from "#proxy/table-builder/edge-query.ts";
-import { readRequest } from "#proxy/table-builder/views/typed-request.ts";
+import { hasScheme, readRequest } from "#proxy/table-builder/views/typed-request.ts";
 import { UsageReader } from "#proxy/usage/usage-reader.ts";
 import type { UsageBaseline } from "#proxy/usage/usage-types.ts";
 import type { Problem } from "../../../problem.ts";
@@ -102,12 +102,13 @@ export class EdgeBackend implements DashboardBackend {
   }
 
   async explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
-    const route = await this.#view({
-      kind: "routeDecision",
-      ...readRequest(url, request),
-    });
-    const problems = await this.#parts.problems.forRoute(route);
-    const step = /^http:/i.test(url) ? null : await this.#parts.checkCertificate?.(route.host);
+    const query = { ...readRequest(url, request), isSchemeAssumed: !hasScheme(url) };
+    const prediction = await this.#parts.predict?.(query);
+    if (prediction === undefined)
+      throw new PatinaError("EDGE_SILENT", "this edge cannot predict requests yet");
+    const { plan, certificate: step } = prediction;
+    const route = await this.#view({ kind: "routeDecision", plan });
+    const problems = await this.#parts.problems.forRoute({ ...route, plan });
     if (step?.result === "failed") {
       const { message, remedy } = step;
       problems.unshift({

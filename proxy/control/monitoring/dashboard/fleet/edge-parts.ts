@@ -8,7 +8,8 @@ import type { ProblemBoard } from "../../problems/problem-board.ts";
 import type { Peer } from "./report-exchange.ts";
 import type { QueryEdge } from "#proxy/table-builder/edge-query.ts";
 import type { HostSessions } from "../api-schemas.ts";
-import type { Step } from "../../diagnosis/steps.ts";
+import type { PlanQuery } from "#proxy/data-plane/dry-run/request-plan.ts";
+import type { Prediction } from "../../diagnosis/steps.ts";
 import type { ThreadBus } from "#proxy/threads/thread-bus.ts";
 import type { TrafficSampler } from "./traffic-sampler.ts";
 
@@ -20,9 +21,10 @@ export interface FleetMemberOptions {
   /** Undefined if the edge does not count usage. */
   readonly usage?: UsagePlan | undefined;
   readonly problems: Pick<ProblemBoard, "list" | "forRoute" | "ofApp">;
-  readonly checkCertificate?: (host: string) => Promise<Step | undefined>;
   /** Returns the apps for which many recent requests have failed. */
   readonly failingApps?: () => readonly string[];
+  /** Resolves with undefined if the edge runs no diagnosis. */
+  readonly predict?: (query: PlanQuery) => Promise<Prediction | undefined>;
   readonly listSessions?: () => Promise<HostSessions[]> | undefined;
   /** Queries the routing table or the quarantine. Resolves with null while the edge is stopping. */
   readonly ask: QueryEdge;

@@ -14,6 +14,7 @@ import {
 } from "../../problem.ts";
 import { ANNOUNCE_MS, ProblemExchange, SENT_MAX } from "./problem-exchange.ts";
 import { ProblemFetcher } from "./problem-fetcher.ts";
+import { certificateHostnameIn } from "./setting-checks.ts";
 import type { SettingWatch } from "./setting-watch.ts";
 import { conditionProblem, groupByCondition, hostConditions } from "./host-conditions.ts";
 
@@ -42,6 +43,7 @@ export interface SourceMessages {
 
 /** The hostname that is being explained, and its app or null. */
 interface ExplainedRoute {
+  readonly plan?: { readonly hostname: string } | undefined;
   readonly host: string;
   readonly app: string | null;
 }
@@ -143,19 +145,22 @@ export class ProblemBoard {
    * Returns the problems that may affect a route. Those that mention the route are first, and those of
    * other apps are only counted. If no app has the hostname, any rejected declaration may be the cause.
    */
-  async forRoute({ host, app }: ExplainedRoute): Promise<Problem[]> {
+  async forRoute({ host, app, plan }: ExplainedRoute): Promise<Problem[]> {
+    const hostname = plan?.hostname || host;
+    const concernsHost = ({ message }: Problem): boolean =>
+      (certificateHostnameIn(message) ?? hostname) === hostname;
     const [ofApp, ofRegions] = await Promise.all([
       app === null ? [] : this.#options.settings.ofApp(app, SCAN_WAIT_MS),
       this.#ofRegions(),
     ]);
     const ofOthers = [...this.#exchange.remoteProblems(), ...ofRegions].filter(
-      ({ code }) => code === undefined,
+      (one) => one.code === undefined && concernsHost(one),
     );
     // The explanation has the route's own certificate and failures.
     const ofEdge = this.#conditions().filter(
       (one) =>
         one.code !== "app-failing" &&
-        one.code !== "certificate-missing" &&
+        !/^(?:stored-)?certificates?-/.test(one.code ?? "") &&
         (one.app ?? app) === app,
     );
     const all = criticalFirst([...this.#own(), ...ofOthers, ...ofEdge]);
@@ -166,7 +171,9 @@ export class ProblemBoard {
     const possible = other.filter((one) => app === null || (one.app ?? app) === app);
     const { node } = this.#options;
     const counted = countOfOtherApps(other.length - possible.length, node);
-    const listed = distinct([...ofApp, ...related, ...possible]).map(withoutApp);
+    const listed = distinct([...ofApp.filter(concernsHost), ...related, ...possible]).map(
+      withoutApp,
+    );
     return [...firstProblems(listed, EXPLAINED_MAX - counted.length, node), ...counted];
   }
 

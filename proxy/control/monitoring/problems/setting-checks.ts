@@ -183,6 +183,18 @@ function missingConsent({ defaults, runsElsewhere }: EdgeFacts): SettingCheck {
   };
 }
 
+/**
+ * Returns the hostname or pattern whose certificate a finding is about, or null for any other message. It
+ * reads the message, because other regions report nothing else.
+ */
+export function certificateHostnameIn(message: string): string | null {
+  const [, lacking, unordered] = CERTIFICATE_FINDING.exec(message) ?? [];
+  return lacking ?? unordered ?? null;
+}
+
+const CERTIFICATE_FINDING =
+  /^(?:The hostname (\S+) (?:has no|has an unsuitable|cannot get a new) certificate|No certificate is ordered for (\S+) )/;
+
 const UNORDERED_CERTIFICATES: SettingCheck = {
   sql: (scope) => `
     SELECT app.id, min(app.hostname), count(*) FROM (

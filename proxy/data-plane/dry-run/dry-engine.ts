@@ -28,11 +28,12 @@ export interface DryResult extends Pick<RequestPlan, "outcome" | "response"> {
 }
 
 export class DryEngine {
+  readonly #real: EngineParts;
   readonly #parts: EngineParts;
   #trace = new FilterTrace({ isClientAssumed: false, isAdmitted: false, choices: [] });
 
   constructor(balancer: Balancer) {
-    const { policies, settings } = balancer.parts;
+    const { policies, settings } = (this.#real = balancer.parts);
     const currentTrace = (): FilterTrace => this.#trace;
     const definitions = [
       ...settings.filters.definitions.map((one) => traceFilter(one, policies, currentTrace)),
@@ -51,6 +52,8 @@ export class DryEngine {
   /** Must not be called again until its promise has settled. */
   async run({ head: bytes, client, tcp }: DryRequest, options: TraceOptions): Promise<DryResult> {
     const parts = this.#parts;
+    // The filters read the real engine's clock.
+    this.#real.wake();
     const trace = (this.#trace = new FilterTrace(options));
     const exchange = new Exchange(parts);
     const ended = Promise.withResolvers<void>();

@@ -6,7 +6,7 @@
  * its original path. `import.meta.url` keeps its value too, so relative paths work as in a checkout.
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join, posix, relative } from "node:path";
+import { basename, dirname, join, posix, relative } from "node:path";
 import { type OutputChunk, type Plugin, type PluginContext, rolldown } from "rolldown";
 import { writeSourceHash } from "#base/source-hash.ts";
 import { encodeLineTable, LINE_TABLE_SUFFIX } from "#watchdog/line-table.ts";
@@ -28,7 +28,7 @@ const UNBUNDLED =
 /** Files that the code names, but uses only in a checkout. */
 const CHECKOUT_ONLY = ["scripts/setup/warm.js"];
 /** The npm packages that are copied into the chunks, because most commands load their many modules. */
-const INLINED_PACKAGES = ["commander", "smol-toml", "zod"];
+const INLINED_PACKAGES = ["commander", "smol-toml", "yaml", "zod"];
 /** Directories whose code is compared between builds, by its hash or by the directory's change time. */
 const COMPARED_DIRECTORIES = ["proxy/config", "routing", "watchdog"];
 
@@ -44,6 +44,9 @@ const [target] = process.argv.slice(2);
 if (target === undefined) throw new Error("usage: bundle.ts DIRECTORY");
 const chunks = await bundle(await planGroups());
 new ChunkGraph(chunks).rejectCycles();
+const groupNames = new Set(
+  chunks.flatMap(({ name, fileName }) => (name.startsWith("shared-") ? basename(fileName) : [])),
+);
 for (const chunk of chunks) writeChunk(chunk, target);
 for (const path of COMPARED_DIRECTORIES)
   writeSourceHash(join(rootFolder, path), join(target, path));
@@ -151,17 +154,27 @@ function writeChunk({ fileName, code, map }: OutputChunk, directory: string): vo
   });
   mkdirSync(dirname(file), { recursive: true });
   if (map === null || map.sources.length === 0 || UNBUNDLED.test(fileName)) {
-    return writeFileSync(file, linked);
+    return writeFileSync(file, withoutBuiltinImports(linked));
   }
   const sources = map.sources.map((source) =>
     posix.join(posix.dirname(fileName), source ?? "").replace(/^.*?(?=node_modules\/)/, ""),
   );
-  const { text, startsByLine } = compactChunk(withoutBuiltinImports(linked), {
+  const { text, startsByLine } = compactChunk(withoutBuiltinImports(withoutUnusedGroups(linked)), {
     sources,
     mappings: map.mappings,
   });
   writeFileSync(file, text);
   writeFileSync(file + LINE_TABLE_SUFFIX, encodeLineTable(startsByLine));
+}
+
+/**
+ * Removes the imports of merged chunks from which nothing is used. The bundler keeps one for each constant that
+ * it has inlined. Only entry points have side effects, and those are never merged.
+ */
+function withoutUnusedGroups(code: string): string {
+  return code.replace(/^import "([^"]+)";$/gm, (line, path: string) =>
+    groupNames.has(basename(path)) ? "" : line,
+  );
 }
 
 /**

@@ -11,6 +11,8 @@ import type { OutputChunk } from "rolldown";
 const PROGRAMS = [
   /\/cli\/cli\.ts$/,
   /\/cli\/commands\/client\/(?:targets|objects-client)\.ts$/,
+  /\/cli\/commands\/(?:monitor\/status|apps\/routes)\.ts$/,
+  /\/cli\/commands\/run\/run\.ts$|\/cli\/config\/native-components\.ts$/,
   /\/cli\/quick-proxy\/proxy-main\.ts$/,
   /\/proxy\/edge-main\.ts$/,
   /\/proxy\/(?:edge-main|data-plane\/data-plane|usage\/usage-saver)\.ts$/,

@@ -106,10 +106,10 @@ export function globalApiTarget(options: GlobalOptions & { readonly token?: stri
 /** Returns the configured or generated admin token, if there is one. Throws like `findAdminToken`. */
 export function adminTokenTarget(
   options: GlobalOptions,
-  config = hostOf(options).config,
+  config = configOf(options),
 ): string | undefined {
   // The global replica uses the token that is stored next to the regional database.
-  const regional = options.global === true ? hostOf({ ...options, global: false }).config : config;
+  const regional = options.global === true ? configOf({ ...options, global: false }) : config;
   return config.api.authz?.["bearer-token"] ?? findAdminToken(regional);
 }
 

@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { chromium } from "../http2/chromium.ts";
-import { LIMIT_MS } from "../../support/request-fixture.ts";
+import { LIMIT_MS, until } from "../../support/request-fixture.ts";
 
 export async function launchBrowser(): Promise<Browser> {
   const executablePath = (process.env["PATH"] ?? "")
@@ -39,6 +39,7 @@ export class DashboardTab {
 
   static async open(browser: Browser, url: string): Promise<DashboardTab> {
     const tab = new DashboardTab(await browser.newPage({ viewport: DESKTOP }));
+    await tab.page.addInitScript(RECORD_LABELS);
     await tab.page.goto(url);
     return tab;
   }
@@ -57,6 +58,13 @@ export class DashboardTab {
   /** Waits until the page shows the text. */
   async shows(text: string | RegExp): Promise<void> {
     await this.page.getByText(text).filter({ visible: true }).first().waitFor();
+  }
+
+  /** Waits until the first chart has time labels, and returns their extents in pixels, from left to right. */
+  async timeLabels(): Promise<{ left: number; right: number; canvasWidth: number }[]> {
+    const labels = `document.querySelector(".plot:not([data-empty]) canvas")?.timeLabels`;
+    await until("the chart has time labels", () => this.page.evaluate(`${labels}?.length > 0`));
+    return await this.page.evaluate(labels);
   }
 
   /** Returns axe's findings and any sideways scrolling, on a light desktop and a dark phone. */
@@ -83,6 +91,21 @@ const SCREENS = [
   ["dark", { width: 375, height: 700 }],
   ["light", DESKTOP],
 ] as const;
+/** Runs in the page, and stores on each canvas the centred times that it shows. */
+const RECORD_LABELS = `{
+  const { prototype } = CanvasRenderingContext2D;
+  const { clearRect, fillText } = prototype;
+  prototype.clearRect = function (...args) {
+    this.canvas.timeLabels = [];
+    clearRect.apply(this, args);
+  };
+  prototype.fillText = function (text, x, y) {
+    const half = this.measureText(text).width / 2;
+    const label = { text, left: x - half, right: x + half, canvasWidth: this.canvas.width };
+    if (text.includes(":")) this.canvas.timeLabels.push(label);
+    fillText.call(this, text, x, y);
+  };
+}`;
 /** Runs in the page. It is a string because the tests are compiled without DOM types. */
 const FIND_PROBLEMS = `axe.run({ preload: false }).then(({ violations }) => [
   ...violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => id + " " + html)),

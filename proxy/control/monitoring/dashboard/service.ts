@@ -56,6 +56,7 @@ export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
       usage,
       problems,
       predict: async (query) => await find(DIAGNOSIS_SERVICE)?.predict(query),
+      failingApps: () => find(DIAGNOSIS_SERVICE)?.failingApps() ?? [],
       listSessions: () => sessions.list?.(),
       ask: queryEdge,
       log,

@@ -146,7 +146,7 @@ function withOwnUrl(source: string, path: string): string {
   return source.replace(/\bimport\.meta\.(\w+)/g, (text, key: string) => values[key] ?? text);
 }
 
-function writeChunk({ fileName, code, map }: OutputChunk, directory: string): void {
+function writeChunk({ fileName, code, map, isEntry }: OutputChunk, directory: string): void {
   const file = join(directory, fileName);
   const linked = code.replace(ROOTED_PATH, (_, path: string) => {
     const name = posix.relative(`/${posix.dirname(fileName)}`, `/${path}`);
@@ -159,7 +159,8 @@ function writeChunk({ fileName, code, map }: OutputChunk, directory: string): vo
   const sources = map.sources.map((source) =>
     posix.join(posix.dirname(fileName), source ?? "").replace(/^.*?(?=node_modules\/)/, ""),
   );
-  const { text, startsByLine } = compactChunk(withoutBuiltinImports(withoutUnusedGroups(linked)), {
+  const used = isEntry ? linked : withoutUnusedGroups(linked);
+  const { text, startsByLine } = compactChunk(withoutBuiltinImports(used), {
     sources,
     mappings: map.mappings,
   });
@@ -169,7 +170,7 @@ function writeChunk({ fileName, code, map }: OutputChunk, directory: string): vo
 
 /**
  * Removes the imports of merged chunks from which nothing is used. The bundler keeps one for each constant that
- * it has inlined. Only entry points have side effects, and those are never merged.
+ * it has inlined. Only an entry point may import a chunk for its side effects.
  */
 function withoutUnusedGroups(code: string): string {
   return code.replace(/^import "([^"]+)";$/gm, (line, path: string) =>

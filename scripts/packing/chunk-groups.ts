@@ -3,7 +3,8 @@
  * share code, which leaves a thread with over a hundred modules to resolve and link.
  *
  * Chunks are merged if every frequently started program loads either both or neither, so those programs load
- * no additional code. Other programs may, which is why large chunks and npm packages are never involved.
+ * no additional code. Other programs may, which is why merged chunks must also need the same large chunks, entry
+ * points and npm packages. All tiny helpers share one chunk, because loading one more file costs more than they do.
  */
 import type { OutputChunk } from "rolldown";
 
@@ -13,6 +14,7 @@ const PROGRAMS = [
   /\/cli\/commands\/client\/(?:targets|objects-client)\.ts$/,
   /\/cli\/commands\/(?:monitor\/status|apps\/routes)\.ts$/,
   /\/cli\/commands\/run\/run\.ts$|\/cli\/config\/native-components\.ts$/,
+  /\/cli\/commands\/run\/check\.ts$/,
   /\/cli\/quick-proxy\/proxy-main\.ts$/,
   /\/proxy\/edge-main\.ts$/,
   /\/proxy\/(?:edge-main|data-plane\/data-plane|usage\/usage-saver)\.ts$/,
@@ -22,11 +24,15 @@ const PROGRAMS = [
   /\/threads\/replica-thread\.ts$|\/proxy\/control\/.*\/service\.ts$/,
   /\/threads\/store-thread\.ts$|\/store-worker\.ts$/,
   /\/threads\/table-thread\.ts$/,
+  /\/query-worker\.ts$/,
   /\/watchdog-thread\.ts$/,
   /\/log-thread\.ts$/,
 ];
-/** Maximum size of a chunk that is merged, including everything that it imports. */
+/** Maximum size of a chunk that is merged. */
 const MERGED_BYTES_MAX = 100_000;
+const TINY_BYTES_MAX = 2_500;
+/** Matches the modules that Node has loaded before a program starts. */
+const PRELOADED = /^node:(?:buffer|events|fs|path|url|util)$/;
 
 export class ChunkGraph {
   readonly #chunkByName: ReadonlyMap<string, OutputChunk>;
@@ -51,11 +57,16 @@ export class ChunkGraph {
       return this.loadedBy(roots.map(({ fileName }) => fileName));
     });
     const groups = new Map<string, string>();
+    const groupByKey = new Map<string, string>();
     for (const { fileName, moduleIds } of chunks) {
       const users = programs.flatMap((loaded, index) => (loaded.has(fileName) ? [index] : []));
-      if (users.length === 0 || !this.#isMergeable(fileName)) continue;
-      for (const id of moduleIds)
-        groups.set(id, `shared-${users.map((index) => index.toString(36)).join("")}`);
+      if (users.length === 0 || this.#isSeparate(fileName)) continue;
+      const loaded = [...this.loadedBy([fileName])];
+      const needed = loaded.filter((name) => this.#isSeparate(name)).toSorted();
+      const isHelper = users.length > 1 && loaded.every((name) => this.#isTiny(name));
+      const key = isHelper ? "helpers" : JSON.stringify([users, needed]);
+      const group = groupByKey.getOrInsert(key, `shared-${groupByKey.size}`);
+      for (const id of moduleIds) groups.set(id, group);
     }
     return groups;
   }
@@ -71,14 +82,15 @@ export class ChunkGraph {
     return this.#chunkByName.get(name)?.imports ?? [];
   }
 
-  #isMergeable(name: string): boolean {
-    let bytes = 0;
-    for (const loaded of this.loadedBy([name])) {
-      if (loaded.startsWith("node:")) continue;
-      const chunk = this.#chunkByName.get(loaded);
-      if (chunk === undefined || chunk.isEntry || chunk.isDynamicEntry) return false;
-      bytes += chunk.code.length;
-    }
-    return bytes <= MERGED_BYTES_MAX;
+  /** Returns whether a module is an npm package, an entry point or large, and is therefore never merged. */
+  #isSeparate(name: string): boolean {
+    const chunk = this.#chunkByName.get(name);
+    if (chunk === undefined) return !name.startsWith("node:");
+    return chunk.isEntry || chunk.isDynamicEntry || chunk.code.length > MERGED_BYTES_MAX;
+  }
+
+  #isTiny(name: string): boolean {
+    const bytes = this.#chunkByName.get(name)?.code.length ?? Infinity;
+    return PRELOADED.test(name) || (bytes <= TINY_BYTES_MAX && !this.#isSeparate(name));
   }
 }

@@ -23,7 +23,7 @@ import type { ApplyHooks, ApplyJob, ApplyStats } from "./merge/apply.ts";
 import { sumApplyStats } from "./merge/apply-stats.ts";
 import * as consistency from "./maintenance/bookkeeping-check.ts";
 import { ChangePublisher } from "./change-stream/change-publisher.ts";
-import { readOrigins, saveOrigin, type Origin } from "./write/origins.ts";
+import { readOrigins, saveOrigins, type Origin } from "./write/origins.ts";
 import {
   CheckDefinitions,
   type CheckKey,
@@ -390,9 +390,9 @@ export class Store {
   }
 
   /** Records where an object came from. This is not replicated and creates no version. */
-  saveOrigin(origin: Origin): void {
+  saveOrigins(origins: readonly Origin[]): void {
     try {
-      saveOrigin(this.#database, this.nodeId, origin);
+      saveOrigins(this.#database, this.nodeId, origins);
     } catch (thrown) {
       throw toStoreError(thrown, "STORE_SQL");
     }

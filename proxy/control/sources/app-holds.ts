@@ -32,6 +32,8 @@ export class AppHolds {
   readonly #backend: Reader;
   readonly #isRestrictedHost: boolean;
   readonly #unreadBySource = new Map<SourceName, readonly HeldUnit[]>();
+  /** The valid definitions that are not published, by the ID of their app. */
+  readonly #heldBySource = new Map<SourceName, Map<string, HeldUnit[]>>();
   readonly #closedBySource = new Map<SourceName, ReadonlySet<string>>();
   #closed: ReadonlySet<string> = new Set();
   readonly #listeners = new Set<(source: SourceName) => void>();
@@ -42,11 +44,19 @@ export class AppHolds {
     this.#isRestrictedHost = isRestrictedHost;
   }
 
-  /** Replaces the units of a source whose app definitions are not published. */
-  set(source: SourceName, unread: readonly HeldUnit[]): void {
-    const before = this.#unreadBySource.get(source) ?? [];
+  /** Replaces the units that a source cannot read, and its unpublished definitions of the apps in `appIds`. */
+  set(
+    source: SourceName,
+    unread: readonly HeldUnit[],
+    { appIds = [], held = [] }: { appIds?: readonly string[]; held?: readonly HeldUnit[] } = {},
+  ): void {
+    const byApp = this.#heldBySource.getOrInsertComputed(source, () => new Map());
+    let hadHolds = (this.#unreadBySource.get(source) ?? []).length > 0;
     this.#unreadBySource.set(source, unread);
-    if (before.length > 0) for (const listener of this.#listeners) listener(source);
+    for (const appId of appIds) hadHolds = byApp.delete(appId) || hadHolds;
+    for (const unit of held)
+      for (const appId of unit.apps ?? []) byApp.getOrInsert(appId, []).push(unit);
+    if (hadHolds) for (const listener of this.#listeners) listener(source);
   }
 
   /** Calls `listener` with a source whose unread units may have been read. */
@@ -57,7 +67,7 @@ export class AppHolds {
   /** Returns an unread unit that may define an app, and prefers one that names it. */
   findUnread(appId: string): UnreadUnit | undefined {
     const all = [...this.#unreadBySource.values()].flat();
-    return all.find(({ apps }) => apps?.has(appId)) ?? all.find(({ apps }) => apps === null);
+    return this.#unitsOf(appId)[0] ?? all.find(({ apps }) => apps === null);
   }
 
   /** Replaces the apps that a source has closed, because the cluster lacks their rules. */
@@ -93,7 +103,8 @@ export class AppHolds {
   }
 
   #unitsOf(appId: string): HeldUnit[] {
-    return [...this.#unreadBySource.values()].flat().filter(({ apps }) => apps?.has(appId));
+    const unread = [...this.#unreadBySource.values()].flat().filter(({ apps }) => apps?.has(appId));
+    return [...unread, ...this.#heldBySource.values().flatMap((byApp) => byApp.get(appId) ?? [])];
   }
 
   /** Returns the unit for which a machine or hostname must wait, because it would make its app reachable. */

@@ -1,5 +1,4 @@
 /** Describes the machines that one source publishes or replaces for an app, for `handover-route.ts`. */
-import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import { type AppHandover, type SourceMachine, STARTING } from "../deploys/handover-route.ts";
@@ -11,7 +10,7 @@ import type { SourceError, SourceName, UnreadUnit, Wanted } from "./source-updat
 /** The state of a source after a pass of its reconciler. */
 export interface PassResult extends Pick<Review, "frozen" | "warnings"> {
   /** The declared machines. */
-  readonly machines: readonly Wanted[];
+  readonly machinesByApp: ReadonlyMap<string, readonly Wanted[]>;
   readonly unpublished: ReadonlySet<Wanted>;
   readonly kept: ReadonlyMap<string, Replacement>;
   readonly waits: NonNullable<Review["waits"]>;
@@ -35,10 +34,10 @@ export async function describeHandover(
   const apps = [appId, authAppOf(appId)];
   const reason = pass.waits.get(appId)?.();
   const machines = new Map<string, SourceMachine>();
-  for (const one of pass.machines) {
-    const { id, appId: owner } = one.document as MachineDocument;
+  for (const one of apps.flatMap((app) => pass.machinesByApp.get(app) ?? [])) {
+    const { id } = one.document;
     const state = pass.unpublished.has(one) ? "unpublished" : "declared";
-    if (apps.includes(owner)) machines.set(id, { id, source, unit: one.unit, state });
+    machines.set(id, { id, source, unit: one.unit, state });
   }
   for (const app of apps) {
     const query = { appId: app, nodeId: publisher.nodeId, after: "", limit: MACHINES_MAX };

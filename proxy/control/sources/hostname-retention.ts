@@ -67,8 +67,8 @@ export class HostnameRetention {
   }
 
   #isUnread(machineId: string): boolean {
-    const { units, declarations } = this.#state;
+    const { isUnread } = this.#state;
     const unit = this.#publisher.origins.get(objectKey("machines", machineId))?.claim?.unit;
-    return unit !== undefined && units?.has(unit) === true && !declarations.has(unit);
+    return unit !== undefined && isUnread(unit);
   }
 }

@@ -2,11 +2,13 @@
  * Orders the removal of a source's obsolete machines relative to changes of their apps. The reconciler calls
  * `begin` before it writes anything in a pass.
  */
-import type { AppDocument, MachineDocument, StoredObject } from "#replica/store/write/objects.ts";
+import type { AppDocument, MachineDocument } from "#replica/store/write/objects.ts";
 import { hostRulesIn } from "#routing/rules/rule-settings.ts";
 import type { ProtectionChange } from "../../filters/protection-changes.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { objectKey } from "../apps/objects/object-key.ts";
+import { forEachObject } from "./passes/each-object.ts";
+import type { PassScope } from "./passes/pass-scope.ts";
 import { type Replacement, SourceHandovers } from "./source-handovers.ts";
 import type { DeclarationsByUnit, SourceContext } from "./source-policy.ts";
 import type { Wanted } from "./source-update.ts";
@@ -20,8 +22,8 @@ interface RetirementPass {
   readonly machines: readonly Wanted[];
   /** The apps that this pass would write, if it also removes something. */
   readonly apps: readonly Wanted[];
-  /** All declarations, including the apps that a restricted host cannot write. */
-  readonly declarations: DeclarationsByUnit;
+  /** Its declarations include the apps that a restricted host cannot write. */
+  readonly scope: PassScope;
   /** The IDs of the obsolete machines. */
   readonly obsolete: readonly string[];
 }
@@ -63,33 +65,32 @@ export class MachineRetirement {
   /** The plan's `machines` replace the declared ones. Rejects if the store fails. */
   async begin(pass: RetirementPass): Promise<RetirementPlan> {
     const { backend, nodeId } = this.#options.publisher;
-    const old: StoredObject<"machines">[] = [];
-    for (const id of pass.obsolete) {
-      const stored = await backend.get("machines", id);
-      if (stored !== null) old.push(stored);
-    }
+    const found = await forEachObject(pass.obsolete, (id) => backend.get("machines", id));
+    const old = found.filter((stored) => stored !== null);
     const oldByApp = Map.groupBy(old, ({ appId }) => appId);
-    const exposed = this.#findUnapproved(pass.declarations);
+    const exposed = this.#findUnapproved(pass.scope.declarations);
     const weakened = new Set<string>();
     const switched = new Set<string>();
     const delayed = new Set<string>();
     const declared = pass.machines.map(({ document }) => document as MachineDocument);
     const origins = [...old, ...declared].filter(({ services }) => services[0]?.serverName);
-    for (const { document } of pass.apps) {
+    const appsWithOrigin = new Set(origins.map(({ appId }) => appId));
+    await forEachObject(pass.apps, async ({ document }) => {
       const { id, settings } = document as AppDocument;
       const stored = await backend.get("apps", id);
-      if (stored?.nodeId !== nodeId) continue;
+      if (stored?.nodeId !== nodeId) return;
       const change = this.#options.publisher.compareProtection(id, stored.settings, settings);
       if (change.weakened.length > 0) weakened.add(id);
-      const hasOrigin = oldByApp.has(id) && origins.some(({ appId }) => appId === id);
+      const hasOrigin = oldByApp.has(id) && appsWithOrigin.has(id);
       const order = orderOf(change, hasOrigin && changesOnlyHosts(stored.settings, settings));
       if (order === "evict") exposed.add(id);
       if (order === "switch") switched.add(id);
       if (order === "switch" || order === "delay") delayed.add(id);
-    }
+    });
     const evicted = new Set(old.flatMap(({ id, appId }) => (exposed.has(appId) ? id : [])));
     const handovers = await this.handovers.update({
       machines: pass.machines,
+      scope: pass.scope,
       old: old.filter(({ id, nodeId: owner }) => owner === nodeId && !evicted.has(id)),
       weakened,
       switched,

@@ -11,6 +11,7 @@ import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import { hasAny } from "./app-holds.ts";
 import { hasFieldsOf } from "./document-equality.ts";
+import type { PassScope } from "./passes/pass-scope.ts";
 import type { Declaration } from "./source-update.ts";
 
 export class ObjectAudit {
@@ -29,10 +30,14 @@ export class ObjectAudit {
     return [...this.#warnings.values()];
   }
 
-  /** Forgets the objects that are no longer declared, and returns the keys of those to inspect again. */
-  takeDue(declared: ReadonlyMap<string, unknown>): string[] {
-    for (const key of this.#warnings.keys()) if (!declared.has(key)) this.#warnings.delete(key);
-    return [...this.#publisher.takeEdited(), ...this.#warnings.keys().take(REPEATED_MAX)];
+  /** The keys of the objects that each pass inspects again. */
+  get warnedKeys(): string[] {
+    return [...this.#warnings.keys().take(REPEATED_MAX)];
+  }
+
+  /** Forgets the objects in the scope that the pass does not publish. */
+  keepOnly(wanted: ReadonlyMap<string, unknown>, scope: PassScope): void {
+    for (const key of scope.keys) if (!wanted.has(key)) this.#warnings.delete(key);
   }
 
   async inspect(

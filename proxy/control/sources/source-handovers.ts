@@ -9,11 +9,12 @@ import { errorText } from "#base/errors.ts";
 import { HTTP_PROTOCOLS } from "#model/rows/http-protocols.ts";
 import { isTcpProtocol } from "#model/rows/tcp-claims.ts";
 import type { MachineDocument } from "#replica/store/write/objects.ts";
-import { objectKey } from "../apps/objects/object-key.ts";
+import { idInKey, objectKey } from "../apps/objects/object-key.ts";
 import type { HandoverRules } from "../deploys/core/handover-machine.ts";
 import type { SourceMachine } from "../deploys/handover-route.ts";
 import { Handover, hasReplaced, type NextMachine } from "../deploys/handover.ts";
 import { addressOf, isServing, type Machine, STARTING_CHECK } from "../deploys/machine-health.ts";
+import type { PassScope } from "./passes/pass-scope.ts";
 import { isSiteMachine } from "./sites/site-machines.ts";
 import type { SourceContext } from "./source-policy.ts";
 import type { Wanted } from "./source-update.ts";
@@ -21,6 +22,7 @@ import type { Wanted } from "./source-update.ts";
 /** See `RetirementPlan`. */
 interface HandoverPass {
   readonly machines: readonly Wanted[];
+  readonly scope: PassScope;
   readonly old: readonly Machine[];
   readonly weakened: ReadonlySet<string>;
   readonly switched: ReadonlySet<string>;
@@ -42,7 +44,7 @@ type Declared = Wanted & { readonly document: MachineDocument };
 export class SourceHandovers {
   readonly #options: SourceContext;
   /** The time at which this process first saw each machine's declaration. */
-  #declaredAtMs = new Map<string, number>();
+  readonly #declaredAtMs = new Map<string, number>();
   /** The replacements by their inputs, so that any edit of those starts another handover. */
   #running = new Map<string, Replacement>();
   /** The new machines that a deploy has tried again after a rollback. */
@@ -69,6 +71,8 @@ export class SourceHandovers {
     for (const [key, group] of groups)
       before.getOrInsertComputed(key, () => this.#start(group, pass));
     const all = [...before.values()];
+    // A handover that has removed its old machines needs one more pass, which drops it.
+    pass.scope.revisit(all.map(({ appId }) => appId));
     const byNext = new Map(all.flatMap((one) => one.next.map(({ machine }) => [machine.id, one])));
     this.#retried = this.#retried.intersection(byNext);
     for (const one of all.filter(hasRolledBack))
@@ -110,17 +114,11 @@ export class SourceHandovers {
   }
 
   /** Groups the old machines whose services have a newer machine by app. The others can be removed immediately. */
-  #group({ machines, old, weakened }: HandoverPass) {
+  #group(pass: HandoverPass) {
+    const { machines, old, weakened } = pass;
     const groups = new Map<string, { old: Machine[]; next: Declared[]; services: string[] }>();
     if (this.#options.source === "docker") return groups;
-    const before = this.#declaredAtMs;
-    // A machine that was already obsolete at startup is older than all others.
-    this.#declaredAtMs = new Map(old.map(({ id }) => [id, before.get(id) ?? -Infinity]));
-    const nowMs = performance.now();
-    for (const {
-      document: { id },
-    } of machines)
-      this.#declaredAtMs.set(id, (this.#claimOf(id)?.isDraining ? null : before.get(id)) ?? nowMs);
+    this.#dateDeclarations(pass);
     const declared = old.length > 0 ? (machines as Declared[]) : [];
     const byApp = Map.groupBy(
       declared.filter((one) => one.document.state === "started"),
@@ -183,6 +181,17 @@ export class SourceHandovers {
       );
     }
     return groups;
+  }
+
+  #dateDeclarations({ machines, old, scope }: HandoverPass): void {
+    const before = this.#declaredAtMs;
+    const nowMs = performance.now();
+    // A machine that was already obsolete at startup is older than all others.
+    const dates = new Map(old.map(({ id }) => [id, before.get(id) ?? -Infinity]));
+    for (const { id } of machines.map(({ document }) => document))
+      dates.set(id, (this.#claimOf(id)?.isDraining ? null : before.get(id)) ?? nowMs);
+    for (const key of scope.keys) before.delete(idInKey("machines", key) ?? "");
+    for (const [id, atMs] of dates) before.set(id, atMs);
   }
 
   #start(

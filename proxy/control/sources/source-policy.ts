@@ -4,6 +4,7 @@ import type { Origin } from "#replica/store/write/origins.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import type { MachineProbes } from "../deploys/machine-health.ts";
 import type { ObjectAudit } from "./object-audit.ts";
+import type { PassScope } from "./passes/pass-scope.ts";
 import type {
   Declaration,
   DeclaredKind,
@@ -20,8 +21,11 @@ export type DeclarationsByUnit = ReadonlyMap<string, readonly Declaration[]>;
 export interface SourceState {
   /** All units, including those that have not been read. Null before the first successful read. */
   readonly units: ReadonlySet<string> | null;
-  /** The declarations of the units that have been read. */
+  readonly scope: PassScope;
+  /** The declarations in the scope. */
   readonly declarations: DeclarationsByUnit;
+  /** Returns whether a unit may exist but has not been read, so that its objects stay as they are. */
+  readonly isUnread: (unit: string) => boolean;
   /** True if the source has reported a problem or an unread unit, so that declarations may be missing. */
   readonly hasGaps: boolean;
   /** See `SourceUpdate.apps`. */
@@ -55,6 +59,7 @@ export interface SourceContext {
 
 /** The objects of a pass before anything is written. */
 export interface PassDraft {
+  readonly scope: PassScope;
   /** The declared objects by `objectKey`. The review may replace and remove them. */
   readonly wanted: Map<string, Wanted>;
   /** The apps that two units define differently. */
@@ -68,8 +73,8 @@ export interface PassDraft {
 }
 
 export interface Review {
-  /** Number of declared objects, including those that the pass skips. */
-  readonly objects: number;
+  /** The declared objects by `objectKey`, including those that the pass skips or changes. */
+  readonly declared: ReadonlyMap<string, Wanted>;
   /** The declared machines, including those that the pass skips. */
   readonly machines: readonly Wanted[];
   /** The objects to remove. */
@@ -89,13 +94,15 @@ export interface Review {
 
 /** The steps that a source adds to each pass, in their order. A rejection fails the pass or the object's work. */
 export interface PassSteps {
+  /** Returns the keys of the objects that the pass must include, although they have not changed. */
+  findDue(): Promise<readonly string[] | "all">;
   review(draft: PassDraft): Promise<Review>;
   /** Runs after the apps are written and before the machines are. Returns problems. */
   afterApps(): Promise<readonly string[]>;
   /** Inspects each object that the reconciler verifies. */
   readonly audit: ObjectAudit;
   /** Runs at the end of a pass that has written something. */
-  afterWrites(wanted: ReadonlyMap<string, Wanted>): Promise<void>;
+  afterWrites(wanted: ReadonlyMap<string, Wanted>, scope: PassScope): Promise<void>;
   stop(): void;
 }
 

@@ -5,17 +5,21 @@
 import { parentPort, workerData } from "node:worker_threads";
 import type { SourceWorkerData, SourceWorkerMessage } from "./source-worker.ts";
 
-const { settings, host, published, machines, idleMs, suspended } = workerData as SourceWorkerData;
+const { settings, host, published, machines, idleMs, suspended, cause } =
+  workerData as SourceWorkerData;
 const report = (message: SourceWorkerMessage): void => parentPort?.postMessage(message);
 
 switch (settings.source) {
   case "files": {
     const { FileSource } = await import("./files/file-source.ts");
+    const { ScanLoop } = await import("./files/scan-loop.ts");
     const { path, env, defaults } = settings;
     const source = new FileSource(path, published, host.node, env, defaults);
     if (suspended !== null) source.resume(suspended);
-    source.onScanned = (scannedNs) => report({ scannedNs });
-    report({ suspended: await source.run(report, idleMs) });
+    const onScanned = (scannedNs: bigint): void => report({ scannedNs });
+    const loop = new ScanLoop({ source, directory: path, report, onScanned });
+    parentPort?.on("message", () => loop.requestScan()).unref();
+    report({ suspended: await loop.run(idleMs, cause) });
     break;
   }
   case "docker": {

@@ -6,7 +6,7 @@ import { createLogger } from "#base/logger.ts";
 import { PublishingFixture } from "../apps/objects/publishing-fixture.ts";
 import { startSources, type SourcesOptions } from "./sources.ts";
 
-test("an object that the first sync deletes is published again at the next retry", async () => {
+test("an object that the first sync deletes is published again without an audit", async () => {
   await using host = await PublishingFixture.start();
   const stateFolder = fs.mkdtempSync(join(tmpdir(), "patina-sources-"));
   onTestFinished(() => fs.rmSync(stateFolder, { recursive: true }));
@@ -33,8 +33,7 @@ test("an object that the first sync deletes is published again at the next retry
     log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
     metrics: { gauge: () => ({ set: () => undefined }) },
   } as unknown as SourcesOptions);
-  // The test runs the only retry itself, so that the periodic verification cannot repair the object.
-  const retry = intervals.mock.lastCall?.[0] as () => void;
+  // The audit must not repair the object.
   clearInterval(intervals.mock.results.at(-1)?.value as NodeJS.Timeout);
   intervals.mockRestore();
   try {
@@ -42,8 +41,6 @@ test("an object that the first sync deletes is published again at the next retry
     await expect.poll(digest, { timeout: 60_000 }).toBeTruthy();
     await host.api.json("POST", "/v1/transactions", ["DELETE FROM machines"]);
     synced.resolve();
-    await synced.promise;
-    retry();
     await expect.poll(() => host.ids(), { timeout: 60_000 }).toEqual(["m"]);
   } finally {
     await sources.stop();

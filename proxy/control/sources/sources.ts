@@ -1,8 +1,8 @@
 /** Starts the configured sources, and connects each one's thread to the publisher. */
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { withinLimit } from "#base/time-limit.ts";
 import { AppHolds } from "./app-holds.ts";
 import type { AppHandover, HandoverReader } from "../deploys/handover-route.ts";
 import type { MemberFiles } from "./files/file-steps.ts";
@@ -50,6 +50,13 @@ export interface RunningSources extends HandoverReader {
   stop(): Promise<void>;
 }
 
+interface Progress {
+  /** Resolves after the next scan or pass of any source. */
+  step: PromiseWithResolvers<void>;
+  /** Resolves after the next pass of any source. */
+  pass: PromiseWithResolvers<void>;
+}
+
 /**
  * Starts all configured sources. It waits for Docker's
  * first update, because an edge must not route to addresses that have changed hands in its absence.
@@ -80,8 +87,9 @@ export async function startSources(options: SourcesOptions): Promise<RunningSour
   if (options.queries && sources.docker?.app_settings)
     holds.set("docker", [{ apps: null, reason: null }]);
   const checked = Promise.withResolvers<void>();
+  const progress: Progress = { step: Promise.withResolvers(), pass: Promise.withResolvers() };
   const running = all.map((settings) =>
-    startSource(settings, options, holds, () => {
+    startSource(settings, options, { holds, progress }, () => {
       if (settings.source !== "docker") return;
       if (options.queries) holds.set("docker", []);
       checked.resolve();
@@ -101,6 +109,7 @@ export async function startSources(options: SourcesOptions): Promise<RunningSour
         problems: parts.flatMap(({ problems }) => problems),
         reason: parts.find(({ reason }) => reason)?.reason,
         warnings: parts.flatMap(({ warnings }) => warnings),
+        superseded: progress.pass.promise,
       };
     },
   };
@@ -109,7 +118,7 @@ export async function startSources(options: SourcesOptions): Promise<RunningSour
 function startSource(
   settings: SourceSettings,
   options: SourcesOptions,
-  holds: AppHolds,
+  { holds, progress }: { holds: AppHolds; progress: Progress },
   onApplied: () => void,
 ): RunningSources {
   const { config, replica, certifiedIp, synced, publisher, board, log, metrics } = options;
@@ -124,18 +133,23 @@ function startSource(
   };
   const objectsGauge = metrics.gauge("patina_source_objects", { source });
   const problemsGauge = metrics.gauge("patina_source_problems", { source });
+  const retries = createRetryTimer(() => void reconciler.retry());
   const reconciler: Reconciler = new Reconciler({
     source,
     policies: createPolicies(options, { source, holds, onChange: () => void reconciler.retry() }),
     publisher,
+    store: replica.store,
     holds,
     probes: options.probes,
     isRestrictedHost: config.uplink !== undefined,
     log,
+    onPending: retries.request,
     onPass: ({ objects, ...messages }) => {
       objectsGauge.set(objects);
       problemsGauge.set(messages.problems.length);
       board.setSource(source, messages);
+      advance(progress, "step");
+      advance(progress, "pass");
     },
   });
   let worker: SourceWorker | undefined;
@@ -151,34 +165,53 @@ function startSource(
       if ("containers" in message) options.addresses.setContainers(message.containers);
       else void reconciler.update(message).then(onApplied);
     });
+    worker.on("scanned", () => advance(progress, "step"));
     worker.on("error", (error) => {
       const problems = [`the ${source} source failed and will be restarted: ${errorText(error)}`];
       void reconciler.update({ units: null, changed: new Map(), problems, warnings: [] });
     });
     return worker;
   });
-  let ticks = 0;
-  // The first sync may delete objects that were verified at startup, so the next tick verifies them.
-  void synced.then(() => {
-    ticks = VERIFY_TICKS - 1;
-    return reconciler.retry();
-  });
-  const timer = setInterval(() => {
-    ticks += 1;
-    void reconciler.retry({ shouldVerify: ticks % VERIFY_TICKS === 0 });
-  }, RETRY_MS);
+  void synced.then(() => reconciler.retry());
+  const audits = setInterval(() => void reconciler.audit(), AUDIT_MS);
   return {
     async stop() {
-      clearInterval(timer);
+      clearInterval(audits);
+      retries.stop();
       endRestarts();
       await Promise.all([worker?.terminate(), reconciler.stop()]);
     },
     retryHandover: (appId) => reconciler.retryHandover(appId),
-    readHandover: (appId) => readHandover(appId, { source, worker, reconciler, publisher }),
+    readHandover: (appId) =>
+      readHandover(appId, { source, worker, reconciler, publisher, progress }),
   };
 }
 
-/** Waits for the next scan and the pass that applies it, because the caller may have just edited a file. */
+/** Calls `retry` once, `RETRY_MS` after the first of any number of requests. */
+function createRetryTimer(retry: () => void) {
+  let timer: NodeJS.Timeout | undefined;
+  let isStopped = false;
+  const run = (): void => {
+    timer = undefined;
+    retry();
+  };
+  return {
+    request: (): void => {
+      if (!isStopped) timer ??= setTimeout(run, RETRY_MS);
+    },
+    stop: (): void => {
+      isStopped = true;
+      clearTimeout(timer);
+    },
+  };
+}
+
+function advance(progress: Progress, event: keyof Progress): void {
+  progress[event].resolve();
+  progress[event] = Promise.withResolvers();
+}
+
+/** Waits for a scan and the pass that applies it, because the caller may have just edited a file. */
 async function readHandover(
   appId: string,
   running: {
@@ -186,14 +219,17 @@ async function readHandover(
     worker: SourceWorker | undefined;
     reconciler: Reconciler;
     publisher: Publisher;
+    progress: Progress;
   },
 ): Promise<AppHandover> {
-  const { source, worker, reconciler, publisher } = running;
+  const { source, worker, reconciler, publisher, progress } = running;
   const startedNs = process.hrtime.bigint();
   const deadlineMs = performance.now() + SCAN_WAIT_MS;
   const isCurrent = (): boolean =>
     source !== "files" || ((worker?.scannedNs ?? 0n) > startedNs && reconciler.isCurrent);
-  while (!isCurrent() && performance.now() < deadlineMs) await sleep(SCAN_POLL_MS);
+  if (source === "files") worker?.requestScan();
+  while (!isCurrent() && performance.now() < deadlineMs)
+    await withinLimit(progress.step.promise, deadlineMs - performance.now(), undefined);
   const isBehind = !isCurrent();
   const handover = await describeHandover(appId, { source, pass: reconciler.lastPass, publisher });
   return { ...handover, pending: handover.pending || isBehind };
@@ -246,9 +282,8 @@ function createMemberFiles(options: SourcesOptions, holds: AppHolds): MemberFile
 const FIRST_SYNC_MS = 10_000;
 /** Maximum time for which a request waits for the watched directory. */
 const SCAN_WAIT_MS = 5_000;
-const SCAN_POLL_MS = 50;
+/** Delay of the pass that retries unsettled objects and follows changed rows. */
 const RETRY_MS = 2_000;
 /** Maximum delay of startup. It exceeds the timeout of a request to Docker, which causes an update too. */
 const FIRST_UPDATE_MS = 8_000;
-/** Published objects are checked every minute for deletion by SQL or by another host. */
-const VERIFY_TICKS = 30;
+const AUDIT_MS = 60_000;

@@ -13,6 +13,7 @@ import { objectKey } from "../apps/objects/object-key.ts";
 import type { Publisher } from "../apps/objects/publisher.ts";
 import { suspendedHostnameError } from "../apps/objects/suspended-hostnames.ts";
 import { hasAny } from "./app-holds.ts";
+import type { PassScope } from "./passes/pass-scope.ts";
 import type { DeclarationsByUnit } from "./source-policy.ts";
 import {
   appIdOf,
@@ -50,8 +51,9 @@ interface SuspendedApp {
 export async function reviewSuspensions(
   source: Source,
   declarations: DeclarationsByUnit,
+  { appIds }: PassScope,
 ): Promise<SuspensionReview> {
-  const suspended = await source.publisher.listSuspendedApps();
+  const suspended = await source.publisher.listSuspendedApps(appIds);
   const kept = new Set<string>();
   if (suspended.size === 0) return { declarations, kept, heldApps: [], conflicts: [] };
   const all = [...declarations].flatMap(([unit, some]) => some.map((one) => ({ ...one, unit })));

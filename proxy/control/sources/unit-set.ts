@@ -1,4 +1,5 @@
 /** Tracks a source's containers or services, and builds updates that contain only what changed. */
+import { isDeepStrictEqual } from "node:util";
 import type { Result } from "#base/result.ts";
 import type { Declaration, SourceUpdate, UnitAddress } from "./source-update.ts";
 import type { Declared } from "./labels.ts";
@@ -9,6 +10,8 @@ interface Unit {
   readonly problems: readonly string[];
   readonly warnings: readonly string[];
   readonly app?: string | undefined;
+  /** True if the last attempt to read the unit has failed. */
+  readonly isKept?: boolean;
   /** See `SourceUpdate.addresses`. */
   readonly address?: UnitAddress | null;
 }
@@ -18,6 +21,8 @@ export class UnitSet {
   #changed = new Map<string, readonly Declaration[]>();
   #warnings: string[] = [];
   #reported = "";
+  /** The argument of the last `takeUpdate`. Undefined if a unit has changed since. */
+  #sourceProblem: string | null | undefined;
 
   /** `published` lists the units that an earlier process published. */
   constructor(published: readonly string[]) {
@@ -26,6 +31,12 @@ export class UnitSet {
 
   get names(): string[] {
     return [...this.#units.keys()];
+  }
+
+  /** Returns whether the last attempt to read a unit has succeeded. */
+  isRead(name: string): boolean {
+    const unit = this.#units.get(name);
+    return unit !== undefined && unit.state !== "" && unit.isKept !== true;
   }
 
   /** Records what a unit declares. An invalid unit declares nothing. `label` starts its messages. */
@@ -42,19 +53,23 @@ export class UnitSet {
     const state = JSON.stringify(declarations.map(({ document: _document, ...rest }) => rest));
     const before = this.#units.get(unit) ?? UNREAD;
     const labeled = warnings.map((line) => `${label}: ${line}`);
-    this.#units.set(unit, { state, problems, warnings: labeled, app });
+    this.#replace(unit, { state, problems, warnings: labeled, app });
     if (before.state !== state) this.#changed.set(unit, declarations);
     for (const line of labeled) if (!before.warnings.includes(line)) this.#warnings.push(line);
   }
 
   /** Records that a unit could not be read. Its published objects stay as they are. */
   keep(unit: string, problem: string): void {
-    this.#units.set(unit, { ...(this.#units.get(unit) ?? UNREAD), problems: [problem] });
+    this.#replace(unit, {
+      ...(this.#units.get(unit) ?? UNREAD),
+      problems: [problem],
+      isKept: true,
+    });
   }
 
   /** Records the address of a unit whose declarations are unknown, or null if it has none. */
   setAddress(unit: string, address: UnitAddress | null): void {
-    this.#units.set(unit, { ...(this.#units.get(unit) ?? UNREAD), state: "", address });
+    this.#replace(unit, { ...(this.#units.get(unit) ?? UNREAD), state: "", address });
     this.#changed.delete(unit);
   }
 
@@ -64,12 +79,14 @@ export class UnitSet {
   }
 
   delete(unit: string): void {
-    this.#units.delete(unit);
+    if (this.#units.delete(unit)) this.#sourceProblem = undefined;
     this.#changed.delete(unit);
   }
 
   /** Returns the changes since the last call, or null if there are none. */
   takeUpdate(sourceProblem: string | null = null): SourceUpdate | null {
+    if (sourceProblem === this.#sourceProblem) return null;
+    this.#sourceProblem = sourceProblem;
     const problems = [...this.#units.values()].flatMap((unit) => unit.problems);
     if (sourceProblem !== null) problems.push(sourceProblem);
     const appByMessage = new Map<string, string>();
@@ -101,6 +118,11 @@ export class UnitSet {
     this.#changed = new Map();
     this.#warnings = [];
     return update;
+  }
+
+  #replace(name: string, unit: Unit): void {
+    if (!isDeepStrictEqual(this.#units.get(name), unit)) this.#sourceProblem = undefined;
+    this.#units.set(name, unit);
   }
 }
 

@@ -91,7 +91,7 @@ test("the new host keeps its ID and its local tables, and numbers its next write
     claim: { source: "s", unit: "u", digest: "d" },
     names: [],
   } as const;
-  before.saveOrigin(origin);
+  before.saveOrigins([origin]);
   const host = await join(before);
   expect([host.actorId, host.needsVersionRecovery]).toEqual([before.actorId, false]);
   expect(host.databaseId).not.toBe(before.databaseId);
@@ -103,12 +103,14 @@ test("the new host keeps its ID and its local tables, and numbers its next write
 
 test("a snapshot contains no byte of its source's local tables or deleted rows", async () => {
   const secret = "TOP-SECRET";
-  peer.saveOrigin({
-    kind: "apps",
-    id: secret,
-    claim: { source: "s", unit: "u", digest: "" },
-    names: [],
-  });
+  peer.saveOrigins([
+    {
+      kind: "apps",
+      id: secret,
+      claim: { source: "s", unit: "u", digest: "" },
+      names: [],
+    },
+  ]);
   peer.connection.exec(
     `CREATE TABLE later_feature ("${secret}"); CREATE VIEW v AS SELECT '${secret}'`,
   );

@@ -34,6 +34,7 @@ import type {
   ObjectKind,
   StoredObject,
 } from "../write/objects.ts";
+import type { Origin } from "../write/origins.ts";
 import type { WriteConditions } from "../write/write-conditions.ts";
 import type { SchemaFile } from "../schema/schema-files.ts";
 import type { SchemaResult } from "../store.ts";
@@ -47,6 +48,7 @@ import {
   unpackCommit,
   unpackResults,
 } from "./store-messages.ts";
+import { batchCalls } from "./call-batcher.ts";
 import { CallPort } from "./call-port.ts";
 import { ShapeCache, shapesCover } from "./shape-cache.ts";
 import type { StoreCalls } from "./store-operations.ts";
@@ -76,6 +78,9 @@ export class StoreClient implements ChangeStore {
   readonly collectorView: CollectorView;
   readonly #calls: CallPort;
   readonly #shapes = new ShapeCache((after) => this.#calls.call("readShapes", [after]));
+  readonly #getObject = batchCalls((keys: (readonly [ObjectKind, string])[]) =>
+    this.#calls.call("getObjects", [keys]),
+  );
   /** Null unless `batchMachineWrites` has enabled waiting. */
   #batching: { readonly log: Logger } | null = null;
 
@@ -277,7 +282,7 @@ export class StoreClient implements ChangeStore {
     kind: Kind,
     objectId: string,
   ): Promise<StoredObject<Kind> | null> {
-    return this.#calls.call("getObject", [kind, objectId]) as Promise<StoredObject<Kind> | null>;
+    return this.#getObject([kind, objectId]) as Promise<StoredObject<Kind> | null>;
   }
 
   listObjects<Kind extends ObjectKind>(
@@ -307,12 +312,14 @@ export class StoreClient implements ChangeStore {
   readonly readOrigins = this.#method("readOrigins");
 
   /** Returns the rows against which a writer checks an app's access settings. */
-  readonly readAccess = this.#method("readAccess");
+  readonly readAccess = batchCalls((appIds: string[]) => this.#calls.call("readAccess", [appIds]));
 
   /** See `AccessSweep.contestedApps`. */
   readonly readContestedApps = this.#method("readContestedApps");
 
-  readonly saveOrigin = this.#method("saveOrigin");
+  readonly saveOrigin = batchCalls((origins: Origin[]) =>
+    this.#calls.call("saveOrigins", [origins]),
+  );
 
   /** Applies the schema files. If it rejects with `STORE_SCHEMA`, the schema is unchanged. */
   async applySchema(files: readonly SchemaFile[], ts: bigint): Promise<SchemaResult> {

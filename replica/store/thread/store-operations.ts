@@ -20,6 +20,7 @@ import type { Store } from "../store.ts";
 import type { HostChange } from "../write/host-records.ts";
 import type { HostedObjects } from "../write/hosted-objects.ts";
 import type { ListRequest, MachineDocument, ObjectKind } from "../write/objects.ts";
+import type { Origin } from "../write/origins.ts";
 import type { WriteConditions } from "../write/write-conditions.ts";
 import {
   packChangesets,
@@ -92,7 +93,10 @@ export const STORE_OPERATIONS = {
     store.collectionStorage.removedRows.import(row),
   ),
   countTombstones: method("read", "countTombstones"),
-  saveOrigin: method("write", "saveOrigin"),
+  saveOrigins: operation("write", ({ store }, origins: readonly Origin[]) => {
+    store.saveOrigins(origins);
+    return origins.map((): void => undefined);
+  }),
   saveMembers: method("write", "saveMembers"),
   saveClusterId: method("write", "saveClusterId"),
   finishVersionRecovery: method("write", "finishVersionRecovery"),
@@ -115,15 +119,15 @@ export const STORE_OPERATIONS = {
   select: method("read", "select"),
   readShapes: method("read", "readShapes"),
   readOrigins: method("read", "readOrigins"),
-  readAccess: operation("read", ({ store }, appId: string) =>
-    store.objects.access.read(appId, store.nodeId),
+  readAccess: operation("read", ({ store }, appIds: readonly string[]) =>
+    appIds.map((appId) => store.objects.access.read(appId, store.nodeId)),
   ),
   readContestedApps: operation("read", ({ store }) => store.objects.sweep.contestedApps()),
   loadMembers: method("read", "loadMembers"),
   checkBookkeeping: method("read", "checkBookkeeping"),
   checkRows: method("read", "checkRows"),
-  getObject: operation("read", ({ store }, kind: ObjectKind, id: string) =>
-    store.objects.get(kind, id),
+  getObjects: operation("read", ({ store }, keys: readonly (readonly [ObjectKind, string])[]) =>
+    keys.map(([kind, id]) => store.objects.get(kind, id)),
   ),
   listObjects: operation("read", ({ store }, kind: ObjectKind, page: ListRequest) =>
     store.objects.list(kind, page),

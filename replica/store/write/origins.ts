@@ -71,14 +71,23 @@ export function readOrigins(database: Database.Database, nodeId: string): Origin
     .map((text) => JSON.parse(text) as Origin);
 }
 
-/**
- * Stores where an object came from, or deletes that record if it is blank.
- */
-export function saveOrigin(database: Database.Database, nodeId: string, origin: Origin): void {
+/** Stores where objects came from in one transaction, and deletes the records that are blank. */
+export function saveOrigins(
+  database: Database.Database,
+  nodeId: string,
+  origins: readonly Origin[],
+): void {
   database.exec(TABLE);
-  const key = [nodeId, origin.kind, origin.id];
-  if (isBlankOrigin(origin)) database.prepare(DELETE).run(...key);
-  else database.prepare(PUT).run(...key, JSON.stringify(origin));
+  const put = database.prepare(PUT);
+  const remove = database.prepare(DELETE);
+  const saveAll = database.transaction(() => {
+    for (const origin of origins) {
+      const key = [nodeId, origin.kind, origin.id];
+      if (isBlankOrigin(origin)) remove.run(...key);
+      else put.run(...key, JSON.stringify(origin));
+    }
+  });
+  saveAll.immediate();
 }
 
 export function isBlankOrigin(origin: Origin): boolean {

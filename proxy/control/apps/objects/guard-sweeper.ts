@@ -20,6 +20,8 @@ interface GuardSweeperOptions {
   readonly defaults?: AppSettings;
   /** Signals commits that change `apps`. The sweeper closes it. */
   readonly appCommits: Awaited<ReturnType<StoreClient["watchCommits"]>>;
+  /** Called after each sweep with each app that is contested. */
+  readonly onContested?: (appId: string) => void;
   readonly log: Logger;
 }
 
@@ -59,7 +61,9 @@ export class GuardSweeper {
     Atomics.exchange(appCommits.isNotified, 0, 0);
     try {
       ({ existed: mayHaveGuards } = await backend.act({ kind: "sweepGuards" }));
-      this.#report(await this.#examine(await store.readContestedApps()));
+      const contested = await store.readContestedApps();
+      for (const { app } of contested) this.#options.onContested?.(app);
+      this.#report(await this.#examine(contested));
     } catch (error) {
       // The store reports its own failures, and a later sweep finds the same guards.
       log.debug?.("guards-not-swept", errorText(error));

@@ -23,6 +23,11 @@ export class InheritedObjects {
     this.#options = options;
   }
 
+  /** True while `settle` has work. */
+  get isContested(): boolean {
+    return this.#entries.size > 0;
+  }
+
   /** Records and logs that `document` has replaced an object of the expired host `owner`. */
   add(kind: ObjectKind, document: Document, owner: string): void {
     const key = objectKey(kind, document.id);

@@ -4,6 +4,9 @@ import type { ObjectKind } from "#replica/store/write/objects.ts";
 import { isBlankOrigin, type Origin } from "#replica/store/write/origins.ts";
 import { objectKey } from "./object-key.ts";
 
+/** Receives the `objectKey` of an object, and its previous origin. */
+type OriginListener = (key: string, before: Origin | undefined) => void;
+
 export class OriginRecords {
   /** Called after the record of a machine's local services has changed. */
   onLocalChange: (id: string) => void = () => undefined;
@@ -11,6 +14,8 @@ export class OriginRecords {
   readonly #origins: Map<string, Origin>;
   /** The last origin of each object whose save has not finished. */
   readonly #saving = new Map<string, Origin>();
+
+  readonly #listeners = new Set<OriginListener>();
 
   constructor(store: Pick<StoreClient, "saveOrigin">, origins: readonly Origin[]) {
     this.#store = store;
@@ -39,8 +44,20 @@ export class OriginRecords {
     }
     if (after === undefined) this.#origins.delete(key);
     else this.#origins.set(key, after);
+    for (const listener of this.#listeners) listener(key, before);
     if (origin.kind === "machines" && (before?.local ?? origin.local))
       this.onLocalChange(origin.id);
+  }
+
+  /** Calls `listener` after each change of an origin, and each call of `notify`, until the result is disposed. */
+  watch(listener: OriginListener): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
+  }
+
+  /** Notifies the listeners that an object may differ from its declaration, for example after a write of the API. */
+  notify(kind: ObjectKind, id: string): void {
+    for (const listener of this.#listeners) listener(objectKey(kind, id), this.get(kind, id));
   }
 
   /** Deletes the record of an object's origin, but not the object. */

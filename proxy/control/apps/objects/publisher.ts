@@ -26,7 +26,6 @@ import { InheritedObjects } from "./inherited-objects.ts";
 import { MachineAddresses, type MachineAddressesOptions, namesIn } from "./machine-addresses.ts";
 import type { NameResolver } from "./name-resolver.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
-import { objectKey } from "./object-key.ts";
 import { OriginRecords } from "./origin-records.ts";
 import { type ExpiredHosts, withSuccession } from "./succession.ts";
 import { keepingSuspendedHostnames, listSuspendedApps } from "./suspended-hostnames.ts";
@@ -60,9 +59,8 @@ export class Publisher {
   /** The services of each machine that respond to a probe with a server error, as their previous version did. */
   readonly excusedServices = new Map<string, Set<string>>();
   /** The keys of the objects that each source has published and no longer declares, as of its last pass. */
-  readonly undeclared = new Map<string, ReadonlySet<string>>();
+  readonly undeclared = new Map<string, Set<string>>();
   readonly #options: PublisherOptions;
-  #edited = new Set<string>();
 
   private constructor(options: PublisherOptions, origins: readonly Origin[]) {
     this.#options = options;
@@ -82,8 +80,9 @@ export class Publisher {
     return new Publisher({ ...options, backend }, await options.store.readOrigins());
   }
 
-  listSuspendedApps(): Promise<Set<string>> {
-    return listSuspendedApps(this.#options.store);
+  /** Returns those of the apps that are suspended. */
+  listSuspendedApps(appIds: readonly string[]): Promise<Set<string>> {
+    return listSuspendedApps(this.#options.store, appIds);
   }
 
   /** The recorded origins, by `objectKey`. */
@@ -105,13 +104,6 @@ export class Publisher {
     edited?: readonly string[],
   ): ProtectionChange {
     return compareProtection(before, after, { defaults: this.appDefaults, appId, edited });
-  }
-
-  /** Returns the keys of the objects from files that the API has written since the last call. */
-  takeEdited(): ReadonlySet<string> {
-    const edited = this.#edited;
-    this.#edited = new Set();
-    return edited;
   }
 
   /** Makes the next deploy of `machine.appId` wait for the machine's requests. */
@@ -185,12 +177,12 @@ export class Publisher {
         const write = (ready: typeof document) => backend.put(kind, ready, conditions);
         if (conditions?.dryRun) return await write((await this.#prepare(document, null)).ready);
         return await this.#put(kind, document, null, write).finally(() =>
-          this.#noteEdit(kind, document.id),
+          this.records.notify(kind, document.id),
         );
       },
       patchApp: (id, ...rest) => {
         this.inherited.delete("apps", id);
-        return backend.patchApp(id, ...rest).finally(() => this.#noteEdit("apps", id));
+        return backend.patchApp(id, ...rest).finally(() => this.records.notify("apps", id));
       },
       act: async (action, ...rest) => {
         if (action.kind === "cordon" && action.isCordoned)
@@ -219,11 +211,6 @@ export class Publisher {
       list: async (kind, request) =>
         (await backend.list(kind, request)).map((stored) => this.addresses.withNames(kind, stored)),
     };
-  }
-
-  #noteEdit(kind: ObjectKind, id: string): void {
-    if (this.records.get(kind, id)?.claim?.source === "files")
-      this.#edited.add(objectKey(kind, id));
   }
 
   /** Checks a document's addresses and resolves its names. It stores nothing, so a dry run can call it. */

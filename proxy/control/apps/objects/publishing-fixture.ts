@@ -30,6 +30,10 @@ export class PublishingFixture implements AsyncDisposable {
   warnings: readonly string[] = [];
   /** The problems after the last pass of any source. */
   currentProblems: readonly string[] = [];
+  /** Number of declared objects after the last pass of any source. */
+  objects = 0;
+  /** Number of times that a source has requested a retry. */
+  retryRequests = 0;
   /** Whether the owner rule protects the objects of all other hosts. */
   protectsOwners = false;
   /** The names of the settings in the edges' `proxy.app_defaults`. */
@@ -39,7 +43,7 @@ export class PublishingFixture implements AsyncDisposable {
   nowMs = 0;
   publisher!: Publisher;
   api!: ApiFixture;
-  #holds!: AppHolds;
+  holds!: AppHolds;
   readonly conditions = new ConditionsFixture();
   readonly #log = createLogger({
     conditions: this.conditions.log.conditions,
@@ -95,7 +99,7 @@ export class PublishingFixture implements AsyncDisposable {
         ...member,
         source,
         node: this.#node,
-        holds: this.#holds,
+        holds: this.holds,
         nowMs: () => this.nowMs,
         onChange: () => void reconciler.retry(),
       });
@@ -115,7 +119,7 @@ export class PublishingFixture implements AsyncDisposable {
         ? new UnappliedRules({
             publisher: this.publisher,
             store: this.base.store,
-            holds: this.#holds,
+            holds: this.holds,
             path: `${this.base.databasePath}.accepted-rules.json`,
             isCurrent: () => this.isCurrent,
             nowMs: () => this.nowMs,
@@ -131,12 +135,15 @@ export class PublishingFixture implements AsyncDisposable {
       source,
       policies: apps
         ? createRestrictedPolicies(this.publisher, apps)
-        : createSourcePolicies(this.publisher, this.#holds, { sites, dates, unapplied }),
+        : createSourcePolicies(this.publisher, this.holds, { sites, dates, unapplied }),
       publisher: this.publisher,
-      holds: this.#holds,
+      store: this.base.store,
+      holds: this.holds,
       isRestrictedHost: this.#isRestrictedHost,
       probes: { checkPort: probe, tryCheck: (_app, service) => probe(service) },
-      onPass: ({ warnings, problems }) => {
+      onPending: () => void (this.retryRequests += 1),
+      onPass: ({ objects, warnings, problems }) => {
+        this.objects = objects;
         this.warnings = warnings;
         this.currentProblems = problems;
       },
@@ -195,7 +202,7 @@ export class PublishingFixture implements AsyncDisposable {
       loopbackNames: await LoopbackNames.open(`${this.base.databasePath}.loopback-names`),
       log: this.#log,
     });
-    this.#holds = new AppHolds(this.publisher.backend, {
+    this.holds = new AppHolds(this.publisher.backend, {
       isRestrictedHost: this.#isRestrictedHost,
     });
     this.api = await this.base.startSibling({

@@ -127,6 +127,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       backend: publisher.backend,
       store,
       appCommits,
+      onContested: (appId) => publisher.records.notify("apps", appId),
       defaults: config.proxy.app_defaults,
       log,
     });

@@ -4,8 +4,6 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { patternsCovering } from "#base/net/hostname-patterns.ts";
-import { idToGuard } from "#model/rows/route-guards.ts";
-import { suspensionRowId } from "#model/rows/suspensions.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { HostnameDocument } from "#replica/store/write/objects.ts";
 import { listClosed } from "./closed-objects.ts";
@@ -13,11 +11,16 @@ import type { ObjectBackend } from "./object-backend.ts";
 
 type Store = Pick<StoreClient, "select">;
 
-export async function listSuspendedApps(store: Store): Promise<Set<string>> {
-  const glob = suspensionRowId("*", "*");
-  const prefix = glob.slice(0, glob.indexOf("*"));
-  const rows = await store.select(SUSPENSIONS, [prefix, `${prefix}\u{10ffff}`, glob]);
-  return new Set(rows.flatMap(([id]) => idToGuard(String(id))?.appId ?? []));
+/** Returns those of the apps that are suspended. Other requests can run between the pages. */
+export async function listSuspendedApps(
+  store: Store,
+  appIds: readonly string[],
+): Promise<Set<string>> {
+  const suspended = new Set<string>();
+  for (let at = 0; at < appIds.length; at += PAGE_APPS)
+    for (const id of await listClosed(store, "apps", appIds.slice(at, at + PAGE_APPS)))
+      suspended.add(id);
+  return suspended;
 }
 
 /** Rejects the writes that would take requests away from a suspended app, with `HOSTNAME_SUSPENDED`. */
@@ -62,4 +65,5 @@ export function suspendedHostnameError(hostname: string, app: string): PatinaErr
   return new PatinaError("HOSTNAME_SUSPENDED", text);
 }
 
-const SUSPENSIONS = "SELECT id FROM patina_apps WHERE id > ? AND id < ? AND id GLOB ?";
+/** The store thread checks this many apps in a few milliseconds. */
+const PAGE_APPS = 500;

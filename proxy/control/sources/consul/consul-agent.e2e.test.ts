@@ -4,13 +4,14 @@ import { once } from "node:events";
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { freePorts } from "#cli/demo/ports.ts";
 import { consulSection } from "#replica/config.ts";
 import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { needs } from "#tests/support/peer-tests.ts";
 import { until } from "#tests/support/request-fixture.ts";
 import { TestCertificates } from "../../../testing/test-certificates.ts";
+import { UnitSet } from "../unit-set.ts";
 import { createConsulReader, type ConsulReader } from "./consul-agent.ts";
 import { ConsulSource } from "./consul-source.ts";
 
@@ -25,6 +26,32 @@ beforeAll(async () => {
   caFile = save("ca.pem", certificates.authority);
 });
 afterAll(() => certificates.remove());
+
+test("a poll parses only changed responses, and validates only changed services", async () => {
+  const services = Array.from({ length: 100 }, (_, at) => ({
+    ID: `s${at}`,
+    Service: `s${at}`,
+    Tags: ["patina"],
+    Port: 80,
+  }));
+  const node = { node: { CheckID: "node", Status: "passing", ServiceID: "" } };
+  await using agent = createServer(server, ({ url }, response) => {
+    const all = Object.fromEntries(services.map((one) => [one.ID, one]));
+    response.end(JSON.stringify(url?.endsWith("services") ? all : node));
+  });
+  await once(agent.listen(0, "127.0.0.1"), "listening");
+  const read = readerOf((agent.address() as AddressInfo).port, { ca_file: caFile });
+  const host = { node: "n", region: "", address: "10.0.0.5" };
+  const source = new ConsulSource({ read, tag: "patina", host, published: [] });
+  expect((await source.poll())?.changed.size).toBe(100);
+  using parses = vi.spyOn(JSON, "parse");
+  using validations = vi.spyOn(UnitSet.prototype, "set");
+  expect(await source.poll()).toBeNull();
+  expect(parses.mock.calls.filter(([text]) => /Tags|CheckID/.test(text))).toEqual([]);
+  services[7]!.Port = 81;
+  expect([...(await source.poll())!.changed.keys()]).toEqual(["s7"]);
+  expect(validations).toHaveBeenCalledOnce();
+});
 
 test("a client certificate is needed only if the agent requires one, and the agent is always verified", async () => {
   const { certificatePem, keyPem } = await certificates.issueClient();

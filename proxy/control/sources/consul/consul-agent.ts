@@ -50,7 +50,8 @@ export const serviceHealth = z.object({ Checks: z.array(check).nullable() });
 
 /**
  * Requests a path and converts the JSON response with `read`, which throws if it is invalid.
- * `statuses` lists the expected HTTP statuses, and defaults to 200.
+ * `statuses` lists the expected HTTP statuses, and defaults to 200. If the response equals the last one for the
+ * same `read`, the same value is returned without parsing.
  */
 export type ConsulReader = <Value>(
   path: string,
@@ -76,20 +77,25 @@ export function createConsulReader({
 }: ConsulConfig): ConsulReader {
   const dispatcher = tls && new Agent({ connect: readTls(tls) });
   const headers = token === undefined ? {} : { "x-consul-token": token };
+  const lastByRead = new WeakMap<object, { readonly body: Buffer; readonly value: unknown }>();
   return async (path, read, statuses = [200]) => {
     const response = await request(`${tls ? "https" : "http"}://${address}${path}`, {
       headers,
       signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
       ...(dispatcher === undefined ? {} : { dispatcher }),
     });
-    const body = await response.body.text();
+    const body = Buffer.from(await response.body.arrayBuffer());
     if (response.statusCode === 403) throw new ConsulDeniedError(`status 403; ${TOKEN_HINT}`);
     if (!statuses.includes(response.statusCode))
       throw new ConsulStatusError(`status ${response.statusCode}`);
     const isFiltered = response.headers["x-consul-results-filtered-by-acls"] === "true";
     const isDenied = response.headers["x-consul-default-acl-policy"] === "deny";
     try {
-      const value = read(JSON.parse(body));
+      const last = lastByRead.get(read);
+      const value = last?.body.equals(body)
+        ? (last.value as ReturnType<typeof read>)
+        : read(JSON.parse(body.toString()));
+      lastByRead.set(read, { body, value });
       return { value, isFiltered, isAnonymous: isDenied && token === undefined };
     } catch (error) {
       const reason = errorText(error).replaceAll(/\s+/g, " ").slice(0, REASON_CHARACTERS_MAX);

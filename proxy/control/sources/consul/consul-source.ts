@@ -3,6 +3,7 @@
  * `deletion-policy.ts` decides when a service that the agent no longer lists is really gone.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import type { z } from "zod";
 import { errorText } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/result.ts";
@@ -38,7 +39,25 @@ interface ConsulSourceOptions {
   readonly published: readonly string[];
 }
 
-type Service = z.infer<typeof agentServices>[string];
+type Services = z.infer<typeof agentServices>;
+type Service = Services[string];
+type Checks = z.infer<typeof agentChecks>;
+
+/** The services and checks of one poll. */
+interface Listed {
+  /** The last response for the services. */
+  readonly services: Services;
+  readonly checks: Checks;
+  /** True if the services were the same before and after the checks were read. */
+  readonly isStable: boolean;
+  /** The services that both responses have, by whether they are published. */
+  readonly tagged: readonly Service[];
+  readonly untagged: readonly Service[];
+  readonly hasTagged: boolean;
+  readonly seen: ReadonlySet<string>;
+  /** The checks by the ID of their service. */
+  readonly statuses: ReadonlyMap<string, readonly Check[]>;
+}
 
 export class ConsulSource {
   readonly #options: ConsulSourceOptions;
@@ -52,6 +71,11 @@ export class ConsulSource {
     checks: [],
     isListed: true,
   };
+  #listed: Listed | null = null;
+  /** The inputs of the last call of `#updateUnits`. */
+  #applied: { readonly listed: Listed; readonly nodeStatus: string } | null = null;
+  /** The inputs from which each unit was last declared. */
+  #declared = new Map<string, { readonly service: Service; readonly status: string }>();
   /** The result of the last probe of the token's permissions, and the number of polls until the next. */
   #access = { isDenied: false, pollsLeft: 0 };
 
@@ -83,51 +107,80 @@ export class ConsulSource {
     const { read, tag } = this.#options;
     // A service without checks counts as healthy. The services are read before and after the
     // checks, so that one that is registered or deregistered in between is not mistaken for that.
-    const readServices = () => read("/v1/agent/services", (json) => agentServices.parse(json));
+    const readServices = () => read("/v1/agent/services", parseServices);
     const before = await readServices();
-    const checks = await read("/v1/agent/checks", (json) => agentChecks.parse(json));
-    const after = await readServices();
-    const stable = Object.entries(after.value).flatMap(([key, service]) =>
-      Object.hasOwn(before.value, key) ? service : [],
-    );
-    // A Connect sidecar inherits the tags of its service, but does not accept plain requests.
-    const isTagged = ({ Tags, Kind }: Service): boolean => Tags?.includes(tag) === true && !Kind;
-    const statuses = Map.groupBy(Object.values(checks.value), ({ ServiceID }) => ServiceID);
+    const checks = await read("/v1/agent/checks", parseChecks);
+    // If neither response has changed, the previous poll has already read the services after these checks.
+    const last = this.#listed;
+    const isUnchanged =
+      last?.isStable === true && before.value === last.services && checks.value === last.checks;
+    const after = isUnchanged ? before : await readServices();
+    const listed = isUnchanged ? last : this.#list(before.value, checks.value, after.value);
+    this.#listed = listed;
+    const { tagged, statuses, seen } = listed;
     const problems: string[] = [];
-    const listed = statuses.get("");
+    const ofNode = statuses.get("");
     const mayBeHidden = checks.isFiltered || checks.isAnonymous;
-    if (listed !== undefined) this.#node = { checks: listed, isListed: true };
+    if (ofNode !== undefined) this.#node = { checks: ofNode, isListed: true };
     else if (this.#node.isListed && !mayBeHidden) this.#node = { checks: [], isListed: true };
     try {
-      const service = stable.find(isTagged);
-      if (listed === undefined && service !== undefined)
+      const [service] = tagged;
+      if (ofNode === undefined && service !== undefined)
         this.#node = { checks: await this.#readNodeChecks(service), isListed: false };
     } catch (error) {
       // Without a sign of filtering, the list of all checks is trusted to be complete.
       if (mayBeHidden)
         problems.push(`${HIDDEN_CHECKS}; grant the token node:read (${errorText(error)})`);
     }
-    for (const service of stable) {
-      if (!isTagged(service)) {
-        this.#units.delete(service.ID);
-        continue;
-      }
-      const own = [...(statuses.get(service.ID) ?? []), ...this.#node.checks];
-      const status = WORST_FIRST.find((one) => own.some(({ Status }) => Status === one));
-      const declared = this.#declare(service, status ?? "passing");
-      this.#units.set(service.ID, `Consul service ${service.ID}`, declared);
-    }
-    const seen = new Set(Object.values(after.value).map(({ ID }) => ID));
+    this.#updateUnits(listed);
     const { kept, reason } = this.#missing.evaluate(this.#units.names, seen, after);
     for (const id of this.#units.names) if (!seen.has(id) && !kept.has(id)) this.#units.delete(id);
     if (reason !== null)
       problems.push(`services that Consul does not list stay published: ${reason}`);
-    if (Object.values(after.value).some(isTagged)) this.#access.pollsLeft = 0;
+    if (listed.hasTagged) this.#access.pollsLeft = 0;
     else if (await this.#mayHideServices(after))
       problems.push(
         `Consul lists no service with the tag ${tag}, and its ACLs may hide some; ${TOKEN_HINT}`,
       );
     return problems.join("; ") || null;
+  }
+
+  #list(before: Services, checks: Checks, services: Services): Listed {
+    const { tag } = this.#options;
+    const all = Object.values(services);
+    const stable = Object.entries(services).flatMap(([key, service]) =>
+      Object.hasOwn(before, key) ? service : [],
+    );
+    // A Connect sidecar inherits the tags of its service, but does not accept plain requests.
+    const isTagged = ({ Tags, Kind }: Service): boolean => Tags?.includes(tag) === true && !Kind;
+    return {
+      services,
+      checks,
+      isStable: before === services,
+      tagged: stable.filter(isTagged),
+      untagged: stable.filter((service) => !isTagged(service)),
+      hasTagged: all.some(isTagged),
+      seen: new Set(all.map(({ ID }) => ID)),
+      statuses: Map.groupBy(Object.values(checks), ({ ServiceID }) => ServiceID),
+    };
+  }
+
+  /** Validates only the services that have changed. */
+  #updateUnits(listed: Listed): void {
+    const nodeStatus = worstStatusOf(this.#node.checks);
+    if (listed === this.#applied?.listed && nodeStatus === this.#applied.nodeStatus) return;
+    this.#applied = { listed, nodeStatus };
+    const before = this.#declared;
+    this.#declared = new Map();
+    for (const { ID } of listed.untagged) this.#units.delete(ID);
+    for (const service of listed.tagged) {
+      const { ID } = service;
+      const status = worstStatusOf([...(listed.statuses.get(ID) ?? []), ...this.#node.checks]);
+      const last = before.get(ID);
+      this.#declared.set(ID, { service, status });
+      if (last?.status === status && isDeepStrictEqual(last.service, service)) continue;
+      this.#units.set(ID, `Consul service ${ID}`, this.#declare(service, status));
+    }
   }
 
   /**
@@ -189,6 +242,18 @@ export class ConsulSource {
     if (!declared.ok) return declared;
     return success({ ...declared.value, warnings: [...declared.value.warnings, ...repeated] });
   }
+}
+
+function parseServices(json: unknown): Services {
+  return agentServices.parse(json);
+}
+
+function parseChecks(json: unknown): Checks {
+  return agentChecks.parse(json);
+}
+
+function worstStatusOf(checks: readonly Check[]): Workload["status"] {
+  return WORST_FIRST.find((one) => checks.some(({ Status }) => Status === one)) ?? "passing";
 }
 
 /** The agent logs each denied request, so its permissions are not probed in every poll. */

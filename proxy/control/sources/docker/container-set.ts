@@ -82,9 +82,11 @@ export class ContainerSet {
   /** The containers that an event has named since their inspection began. */
   readonly #superseded = new Set<string>();
   readonly #watch: AddressWatch;
+  readonly #published: ReadonlySet<string>;
 
   constructor(options: ContainerSetOptions) {
     this.#options = options;
+    this.#published = new Set(options.published);
     this.#machines = new MachineRegistry(options.machines, options.context);
     this.#watch = new AddressWatch((id) => {
       this.#withdraw(id, "its port was closed");
@@ -239,7 +241,7 @@ export class ContainerSet {
 
   /** Returns null if the container does not exist or declares nothing. */
   async #inspect(id: string, isSuspect: boolean): Promise<Inspected | "unreadable" | null> {
-    const { engine, records, published } = this.#options;
+    const { engine, records } = this.#options;
     this.stopped.delete(id);
     const container = await engine.inspect(id);
     if (container === null && isSuspect) throw new Error("Docker reports no containers at all");
@@ -258,7 +260,7 @@ export class ContainerSet {
     const isSignalled = signals.values().some((one) => isStopSignal(one, container));
     const record = records.byId.get(id) ?? (await this.#createRecord(container));
     // Deploy tools leave many stopped containers behind, whose images are deleted.
-    if (record === null && state === "stopped" && !published.includes(id)) return null;
+    if (record === null && state === "stopped" && !this.#published.has(id)) return null;
     const hasNetwork = state === "started" || state === "suspended";
     const chain = hasNetwork ? await networkChainOf(container, engine) : [container];
     if (chain.length === 1) this.#joined.delete(id);
@@ -290,7 +292,7 @@ export class ContainerSet {
    * and health. `owner` is null if it has no address.
    */
   #keepUnreadable(container: Container, owner: Container | null): void {
-    const { units, context, published } = this.#options;
+    const { units, context } = this.#options;
     const { Id, Config } = container;
     // Labels from the image can only make the address differ from the published one.
     const labels = patinaLabels(Object.entries(Config.Labels ?? {}));
@@ -302,7 +304,7 @@ export class ContainerSet {
       this.#watch.delete(Id);
       units.setAddress(Id, address === null ? null : { address, status: statusOf(container) });
     }
-    const effect = published.includes(Id)
+    const effect = this.#published.has(Id)
       ? "cannot be updated, and gets no more requests once it stops or its address changes"
       : "is not published";
     const reason = `its image ${container.Image} does not exist; recreate the container`;
@@ -316,8 +318,8 @@ export class ContainerSet {
     const inherited = Object.entries(container.Config.Labels ?? {})
       .filter(([name, value]) => ofImage[name] === value && hasLabels({ [name]: value }))
       .map(([name]) => name);
-    const { records, published } = this.#options;
-    const isStrict = !published.includes(container.Id);
+    const { records } = this.#options;
+    const isStrict = !this.#published.has(container.Id);
     return records.byId.getOrInsert(container.Id, { inherited, isStrict });
   }
 

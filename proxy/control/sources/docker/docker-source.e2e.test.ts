@@ -2,10 +2,10 @@
 import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { PublishingFixture } from "../../apps/objects/publishing-fixture.ts";
 import { until } from "#tests/support/request-fixture.ts";
-import type { Container } from "./docker-engine.ts";
+import { type Container, DockerEngine } from "./docker-engine.ts";
 import type { ContainerOptions, DockerStandIn } from "./docker-fixture.ts";
 import { DockerSourceFixture } from "./docker-source-fixture.ts";
 
@@ -82,6 +82,28 @@ test("a container list that stays empty removes the containers eventually", asyn
   await hasMachines();
   expect(await host.ids()).toEqual([]);
 });
+
+test("a periodic scan inspects a bounded number of unchanged containers, and finds one that has moved", async () => {
+  const all = Array.from({ length: 120 }, (_, at) =>
+    engine.run(`c${at}`, {
+      labels: { "patina.app": `app${at}` },
+      networks: { bridge: `172.17.0.${at + 2}` },
+    }),
+  );
+  using lists = vi.spyOn(DockerEngine.prototype, "list");
+  using inspections = vi.spyOn(DockerEngine.prototype, "inspect");
+  source.start({ rescanMs: 20 });
+  await until("five scans have started", () => lists.mock.calls.length >= 5);
+  const [, second = 0, , , fifth = 0] = lists.mock.invocationCallOrder;
+  const { calls, invocationCallOrder } = inspections.mock;
+  const ids = calls
+    .filter((_, at) => invocationCallOrder[at]! > second && invocationCallOrder[at]! < fifth)
+    .flat();
+  expect([ids.length, new Set(ids).size]).toEqual([150, 120]);
+  engine.move(all[7]!, "172.17.1.1");
+  const addressOf = async () => (await host.machine("here:docker:c7"))?.services[0]?.address;
+  await expect.poll(addressOf, { timeout: 60_000 }).toBe("172.17.1.1:80");
+}, 120_000);
 
 test("a container is not published while its image cannot be inspected", async () => {
   const { Image } = engine.run("web", { labels: {}, imageLabels: labels });

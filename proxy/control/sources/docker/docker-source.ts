@@ -1,12 +1,14 @@
 /**
  * The Docker source. It inspects a container whenever an event names it, and all containers after
- * connecting and periodically. A stop signal or an exit takes effect without waiting for that.
+ * connecting. A stop signal or an exit takes effect without waiting for that. A periodic scan inspects
+ * the containers whose entry in the list has changed, and some of the others in turn.
  *
  * A container that is missing from the list is inspected before it is removed. If the list is
  * empty and the engine does not know the container either, as after a reinstallation, its objects
  * stay for a while, unless an event reported the container.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import { errorText } from "#base/errors.ts";
 import { sharedNowMs } from "../../../threads/shared-clock.ts";
 import type { AppContainer } from "../../apps/tokens/address-limits.ts";
@@ -31,7 +33,7 @@ export interface DockerSourceOptions extends ContainerContext {
   readonly report: (update: SourceUpdate) => void;
   /** Receives the addresses of all containers when they change, before the update that uses them. */
   readonly reportContainers?: (containers: readonly AppContainer[]) => void;
-  /** Time between full scans. Defaults to 15 seconds. */
+  /** Time between scans. Defaults to 15 seconds, and grows with thousands of containers. */
   readonly rescanMs?: number;
   /** Defaults to `sharedNowMs`. */
   readonly nowMs?: () => number;
@@ -57,6 +59,8 @@ export class DockerSource {
   #hasReported = false;
   #reportedContainers = "";
   #emptyScans = 0;
+  /** The state and addresses of each container in the last list, starting with the one that was inspected earliest. */
+  readonly #listed = new Map<string, string>();
   #saveProblem: string | null = null;
 
   constructor(options: DockerSourceOptions) {
@@ -127,7 +131,13 @@ export class DockerSource {
     };
     streaming.then(finish, finish);
     let isScanDue = true;
+    // Events may have been missed before this connection.
+    this.#listed.clear();
+    let periods = 0;
     using _timer = setInterval(() => {
+      periods += 1;
+      if (periods < this.#listed.size / LISTED_PER_PERIOD) return;
+      periods = 0;
       isScanDue = true;
       woken.resolve();
     }, this.#options.rescanMs ?? RESCAN_MS);
@@ -158,6 +168,7 @@ export class DockerSource {
       await this.#containers.update([...changed]);
       throw error;
     });
+    if (!isDeepStrictEqual(ownNetworks, this.#context.ownNetworks)) this.#listed.clear();
     this.#context = { ...this.#options, ownNetworks };
     this.#emptyScans = listed.length === 0 ? this.#emptyScans + 1 : 0;
     const unlabelled = listed.filter(({ Labels }) => !hasLabels(Labels));
@@ -168,11 +179,34 @@ export class DockerSource {
       if (State === "exited" && this.#containers.stopped.has(Id)) ids.delete(Id);
       else if (hasLabels(Labels)) ids.add(Id);
     }
+    for (const id of this.#findUnchanged(listed, ids).difference(this.#signalled())) ids.delete(id);
     const isSuspect = listed.length === 0 && this.#emptyScans <= EMPTY_SCANS_MAX;
     await this.#containers.update(
       [...ids.union(changed)],
       isSuspect ? ids.difference(changed) : undefined,
     );
+  }
+
+  /** Returns those of `ids` that this scan need not inspect. */
+  #findUnchanged(
+    listed: Awaited<ReturnType<DockerEngine["list"]>>,
+    ids: ReadonlySet<string>,
+  ): Set<string> {
+    const states = new Map(
+      listed.map(({ Id, State, NetworkSettings }) => [
+        Id,
+        JSON.stringify([State, NetworkSettings]),
+      ]),
+    );
+    const unchanged = new Set<string>();
+    let inspections = INSPECTIONS_PER_SCAN;
+    for (const [id, state] of this.#listed) {
+      const isSame = states.get(id) === state && this.#units.isRead(id);
+      if (isSame && ids.has(id) && inspections-- <= 0) unchanged.add(id);
+      else this.#listed.delete(id);
+    }
+    for (const [id, state] of states) this.#listed.set(id, state);
+    return unchanged;
   }
 
   /** Returns the IDs of the containers that are still running after a stop signal. */
@@ -206,5 +240,9 @@ export class DockerSource {
 const RECHECK_MS = 1_000;
 const RECONNECT_MS = 500;
 const RESCAN_MS = 15_000;
+/** A list of more containers is read less often, because it takes about 50 ms of CPU time for this many. */
+const LISTED_PER_PERIOD = 2_000;
+/** Number of containers that a scan inspects although nothing shows a change. */
+const INSPECTIONS_PER_SCAN = 50;
 /** Number of consecutive empty lists that are not trusted, which covers 30 seconds. */
 const EMPTY_SCANS_MAX = 2;

@@ -19,6 +19,8 @@ import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { hasAny, type AppHolds } from "../app-holds.ts";
+import { forEachObject } from "../passes/each-object.ts";
+import type { PassScope } from "../passes/pass-scope.ts";
 import type { Admission, DeclarationsByUnit, SourceState } from "../source-policy.ts";
 import type { Declaration } from "../source-update.ts";
 import {
@@ -70,17 +72,16 @@ export class LabelApps {
   }
 
   /** Writes the apps, and returns the machines and hostnames that may be published. Never rejects. */
-  async apply({ declarations, units }: SourceState): Promise<Admission> {
-    const problems: string[] = [];
+  async apply({ declarations, scope, isUnread: isUnitUnread }: SourceState): Promise<Admission> {
     const withheld = new Set<string>();
     const appByProblem = new Map<string, string>();
-    for (const app of this.#listApps(declarations)) {
-      const before = problems.length;
+    await forEachObject(this.#listApps(declarations, scope), async (app) => {
+      const problems: string[] = [];
       const unit = this.#claimOf(app.id)?.unit;
-      const isUnread = unit !== undefined && !declarations.has(unit) && (units?.has(unit) ?? true);
+      const isUnread = unit !== undefined && isUnitUnread(unit);
       let blocked: readonly Member[];
       try {
-        blocked = await this.#settle(app, isUnread, problems);
+        blocked = await this.#settle(app, { isUnread, scope }, problems);
       } catch (error) {
         problems.push(`apps/${app.id} could not be read: ${errorText(error)}`);
         const ruled =
@@ -90,8 +91,9 @@ export class LabelApps {
         blocked = ruled.filter((one) => !this.#isPublished(one));
       }
       for (const one of blocked) withheld.add(one.unit);
-      for (const line of problems.slice(before)) appByProblem.set(line, app.id);
-    }
+      for (const line of problems) appByProblem.set(line, app.id);
+    });
+    const problems = [...appByProblem.keys()];
     const admit = (unit: string, one: Declaration): Declaration | Declaration[] => {
       if (one.kind === "apps") return [];
       if (!withheld.has(unit)) return one;
@@ -104,14 +106,13 @@ export class LabelApps {
   }
 
   /** Returns the apps that labels define now, or have defined before. */
-  #listApps(declarations: DeclarationsByUnit): App[] {
+  #listApps(declarations: DeclarationsByUnit, scope: PassScope): App[] {
     const apps = new Map<string, App>();
     const appOf = (id: string) =>
       apps.getOrInsert(id, { id, definers: [], members: [], requiredRules: [], isRunning: false });
     const running = new Set<string>();
     const members = new Map<string, Member[]>();
-    for (const { kind, id, claim } of this.#publisher.origins.values())
-      if (kind === "apps" && claim?.source === "docker") appOf(id);
+    for (const { kind, id } of scope.claimed()) if (kind === "apps") appOf(id);
     for (const unit of [...declarations.keys()].toSorted()) {
       const all = declarations.get(unit) ?? [];
       const machine = all.find(({ kind }) => kind === "machines")?.document as
@@ -137,7 +138,11 @@ export class LabelApps {
   }
 
   /** Updates one app, and returns the containers that must not get requests. */
-  async #settle(app: App, isUnread: boolean, problems: string[]): Promise<Member[]> {
+  async #settle(
+    app: App,
+    { isUnread, scope }: { isUnread: boolean; scope: PassScope },
+    problems: string[],
+  ): Promise<Member[]> {
     const read = () => this.#publisher.backend.get("apps", app.id);
     let stored = await read();
     let obstacle = this.#canInherit(app, stored) ? null : this.#findObstacle(app.id, stored);
@@ -151,6 +156,12 @@ export class LabelApps {
     const actual = readSettings(stored?.settings);
     const reason = obstacle ?? "another container of the app sets another value; stop one of them";
     const active = app.definers.filter(({ isActive }) => isActive);
+    if (active.length > 0) {
+      // The app waits for the files, or for this host's turn to succeed its owner.
+      if (stored === null || this.#publisher.expiredHosts.hasExpired(stored.nodeId))
+        scope.revisit([app.id]);
+      else scope.relyOn(stored.nodeId, objectKey("apps", app.id));
+    }
     for (const one of reason === "" ? [] : active) {
       const rules = unmetRules(one, actual.values);
       const others = unmetSettings(one, actual.values);

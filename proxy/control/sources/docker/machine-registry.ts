@@ -21,10 +21,13 @@ export class MachineRegistry {
   readonly #context: () => ContainerContext;
   /** The machine of each container that has one, by container ID. */
   readonly #machines: Map<string, PublishedMachine>;
+  /** The IDs of those machines. */
+  readonly #ids: Set<string>;
 
   constructor(published: readonly PublishedMachine[], context: () => ContainerContext) {
     this.#context = context;
     this.#machines = new Map(published.map((machine) => [machine.unit, machine]));
+    this.#ids = new Set(published.map(({ id }) => id));
   }
 
   has(containerId: string): boolean {
@@ -33,6 +36,7 @@ export class MachineRegistry {
 
   /** Releases the ID of a container's machine. */
   delete(containerId: string): void {
+    this.#ids.delete(this.#machines.get(containerId)?.id ?? "");
     this.#machines.delete(containerId);
   }
 
@@ -55,8 +59,10 @@ export class MachineRegistry {
     const result = complete.ok ? complete : declare(null);
     const hasMachine = state !== "stopped" && (complete.ok || this.#machines.has(container.Id));
     const declared = result.ok ? result.value.declarations : [];
-    if (hasMachine && declared.length > 0) this.#machines.set(container.Id, machine);
-    else this.#machines.delete(container.Id);
+    if (hasMachine && declared.length > 0) {
+      this.#machines.set(container.Id, machine);
+      this.#ids.add(machine.id);
+    } else this.delete(container.Id);
     const declarations = declared.flatMap((one): Declaration | Declaration[] => {
       if (one.kind === "machines") return hasMachine ? { ...one, instance: machine.instance } : [];
       // A stopping container gives way to a successor that has other settings.
@@ -90,7 +96,7 @@ export class MachineRegistry {
     if (known !== undefined) return { ...known, instance: known.instance ?? instanceOf(container) };
     const idOf = (name: string) => machineIdOf(this.#context().host.node, "docker", name);
     const plain = idOf(nameOf(container));
-    const isTaken = this.#machines.values().some(({ id }) => id === plain);
+    const isTaken = this.#ids.has(plain);
     const id = isTaken ? idOf(`${nameOf(container)}:${container.Id.slice(0, 12)}`) : plain;
     return { unit: container.Id, id, instance: instanceOf(container) };
   }

@@ -11,6 +11,7 @@ import type { Publisher } from "../../apps/objects/publisher.ts";
 import { hasAny, isRestricted } from "../app-holds.ts";
 import {
   appIdOf,
+  type ConditionalError,
   copiesIn,
   type Declaration,
   type DeclaredKind,
@@ -23,39 +24,64 @@ interface Host {
   readonly isRestrictedHost: boolean;
 }
 
-type DeclarationsByFile = Map<string, readonly Declaration[]>;
+type DeclarationsByFile = ReadonlyMap<string, readonly Declaration[]>;
+/** Undefined marks a file of which no version is used. */
+type FileVersions = Map<string, readonly Declaration[] | undefined>;
 
 export class AppliedFiles {
   /** The errors that only the host can find, as of the last call of `select`. */
   errors: readonly { readonly text: string; readonly app: string }[] = [];
   readonly #host: Host;
   #effectByProblem = new Map<string, string>();
-  /** The versions that the previous pass has used. */
-  #used: DeclarationsByFile = new Map();
+  /** The latest valid version of each file. */
+  readonly #valid = new Map<string, readonly Declaration[]>();
+  /** The errors of those versions that the cluster may resolve, by file. */
+  readonly #possible = new Map<string, readonly ConditionalError[]>();
+  /** The files whose version in use may not be the latest valid one. */
+  #changed = new Set<string>();
 
   constructor(host: Host) {
     this.#host = host;
   }
 
-  /** Changes `declared` to the versions that may be used. Returns the units whose current version is not used. */
+  update(versions: FileVersions): void {
+    for (const [unit, declarations] of versions) {
+      const possible = declarations?.flatMap(({ conditionalErrors = [] }) => conditionalErrors);
+      if (declarations === undefined) this.#valid.delete(unit);
+      else this.#valid.set(unit, declarations);
+      if (possible === undefined || possible.length === 0) this.#possible.delete(unit);
+      else this.#possible.set(unit, possible);
+      this.#changed.add(unit);
+    }
+  }
+
+  /**
+   * Returns the versions that replace those in `used`, and the units whose current version is not used.
+   * Rejects if the store fails.
+   */
   async select(
-    unread: readonly UnreadUnit[],
-    declared: DeclarationsByFile,
-  ): Promise<readonly UnreadUnit[]> {
+    reported: readonly UnreadUnit[] | null,
+    used: DeclarationsByFile,
+  ): Promise<{ changed: FileVersions; unread: readonly UnreadUnit[] | null }> {
     this.#effectByProblem = new Map();
-    const others = await this.#rejectFiles(declared);
-    for (const one of unread) {
+    const overrides: FileVersions = new Map();
+    const unread = reported && (await this.#rejectFiles(used, overrides));
+    for (const one of reported ?? []) {
       const { rejected } = one;
+      const unit = rejected?.unit ?? "";
+      const current = (overrides.has(unit) ? overrides : this.#valid).get(unit);
       const isUsed =
         rejected !== undefined &&
-        !declared.has(rejected.unit) &&
+        current === undefined &&
         (await isApplied(rejected.declarations, this.#host));
-      if (isUsed) declared.set(rejected.unit, rejected.declarations);
-      else others.push(one);
+      if (isUsed) overrides.set(unit, rejected.declarations);
+      else unread?.push(one);
       this.#recordEffect(rejected?.problems ?? [], isUsed);
     }
-    this.#used = new Map(declared);
-    return others;
+    const latest = this.#changed.values().map((unit) => [unit, this.#valid.get(unit)] as const);
+    const changed = new Map([...latest, ...overrides]);
+    this.#changed = new Set(overrides.keys());
+    return { changed, unread };
   }
 
   /** Appends to an error about an access rule whether its file is in use. Returns other messages unchanged. */
@@ -64,15 +90,14 @@ export class AppliedFiles {
   }
 
   /** Replaces each file that has a confirmed error with its previous version, unless it is already applied. */
-  async #rejectFiles(declared: DeclarationsByFile): Promise<UnreadUnit[]> {
+  async #rejectFiles(used: DeclarationsByFile, overrides: FileVersions): Promise<UnreadUnit[]> {
     // A restricted host cannot read the cluster's apps, and an operator approves its settings.
     if (this.#host.isRestrictedHost) return [];
-    const facts = readFacts(this.#host, new Map(declared));
+    const facts = readFacts(this.#host, this.#valid);
     const errors: AppliedFiles["errors"][number][] = [];
     const rejected: UnreadUnit[] = [];
-    for (const [unit, declarations] of declared) {
-      const possible = declarations.flatMap(({ conditionalErrors = [] }) => conditionalErrors);
-      if (possible.length === 0) continue;
+    for (const [unit, possible] of this.#possible) {
+      const declarations = this.#valid.get(unit) ?? [];
       const confirmed = (await confirmErrors(possible, facts)).slice(0, ERRORS_MAX);
       if (confirmed.length === 0) continue;
       const isUsed = await isApplied(declarations, this.#host);
@@ -82,9 +107,7 @@ export class AppliedFiles {
         isUsed,
       );
       if (isUsed) continue;
-      const previous = this.#used.get(unit);
-      if (previous === undefined) declared.delete(unit);
-      else declared.set(unit, previous);
+      overrides.set(unit, used.get(unit));
       const apps = new Set(declarations.map(({ document }) => appIdOf(document)));
       const all = declarations.map((one) => ({ ...one, unit }));
       const copies = copiesIn(all, () => ({ isRejected: true }));

@@ -42,7 +42,7 @@ export function fingerprintOf(stats: Stats | undefined): string {
   return stats === undefined ? "missing" : `${stats.ino}:${stats.size}:${stats.ctimeMs}`;
 }
 
-/** Shortest interval between two checks of the directory. */
-export const SCAN_MIN_MS = 200;
+/** Time between a notification and the check that it causes, within which a small file is written completely. */
+export const COALESCE_MS = 5;
 /** An asynchronous `stat` costs several times as much CPU time as the synchronous one of a scan. */
 const PATHS_MAX = 32;

@@ -13,10 +13,12 @@ import { formatOf } from "./file-extensions.ts";
  *
  * Hidden entries are skipped, which covers editors' lock files, `.git` and the `..data` directory
  * of a Kubernetes volume. Symbolic links are followed. `onSkip` receives each file that has another extension.
+ * `onVisit` receives each document file, and each directory before its entries are read.
  */
 export function listDocumentFiles(
   root: string,
   onSkip?: (name: string) => void,
+  onVisit?: (name: string, stats: Stats | undefined, isLink: boolean) => void,
 ): Map<string, string> {
   const files = new Map<string, string>();
   const visited = new Set<string>();
@@ -32,6 +34,8 @@ export function listDocumentFiles(
         continue;
       }
       const stats = statSync(join(root, name), { throwIfNoEntry: false });
+      if (isDocument || stats?.isDirectory() === true)
+        onVisit?.(name, stats, entry.isSymbolicLink());
       if (stats?.isDirectory() === true) visit(name, stats);
       else if (isDocument) files.set(name, fingerprintOf(stats));
       else if (stats === undefined && entry.isSymbolicLink())
@@ -39,7 +43,9 @@ export function listDocumentFiles(
       else onSkip?.(name);
     }
   };
-  visit("", statSync(root));
+  const stats = statSync(root);
+  onVisit?.("", stats, false);
+  visit("", stats);
   return files;
 }
 

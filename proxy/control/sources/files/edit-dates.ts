@@ -15,6 +15,7 @@ import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { writePrivately } from "../../hosts/enrollment/record-files.ts";
+import { forEachObject } from "../passes/each-object.ts";
 import type { PassDraft } from "../source-policy.ts";
 import type { Wanted } from "../source-update.ts";
 
@@ -47,8 +48,10 @@ interface Entry {
 export class EditDates {
   readonly #options: EditDatesOptions;
   readonly #entries: Map<string, Entry>;
-  /** The apps that the last pass has read on a current host. Null unless that pass has read the directory. */
-  #watched: ReadonlySet<string> | null = null;
+  /** The apps that have an entry, and that the files do not declare. */
+  readonly #absent: Set<string>;
+  /** True if the last pass has read the directory on a current host. */
+  #isWatching = false;
   #isSaved = true;
   readonly #digests = new WeakMap<object, string>();
 
@@ -56,17 +59,18 @@ export class EditDates {
     const policy = { onDamage: "ignore", onReadError: "ignore" } as const;
     this.#options = options;
     this.#entries = new Map(readStateFileSync(options.path, readEntries, policy));
+    this.#absent = new Set(this.#entries.keys());
   }
 
   /** Call it before a pass changes `wanted`. Rejects if the store fails. */
-  async review({ wanted, unread, isPublished }: PassDraft): Promise<DatedEdits> {
+  async review({ scope, wanted, unread, isPublished }: PassDraft): Promise<DatedEdits> {
     const isCurrent = this.#options.isCurrent();
     const apps = [...wanted.values()].filter(({ kind }) => kind === "apps");
     const ids = new Set(apps.map(({ document }) => document.id));
     const generations = isCurrent ? await this.#readGenerations([...ids]) : null;
     const outdated = new Set<string>();
     const unchecked = new Set<string>();
-    for (const app of apps) {
+    await forEachObject(apps, async (app) => {
       const { id } = app.document;
       const entry = this.#date(app, generations?.get(id));
       let edit = isPublished(app) ? null : entry.edit;
@@ -74,14 +78,20 @@ export class EditDates {
       else if (edit !== null && (await this.#mayReplace(app))) unchecked.add(id);
       if (edit === "outdated" && isCurrent) outdated.add(id);
       this.#set(id, { ...entry, edit });
+    });
+    for (const id of scope.appIds) {
+      if (ids.has(id)) this.#absent.delete(id);
+      else if (this.#entries.has(id)) this.#absent.add(id);
     }
-    for (const id of unread === null ? [] : this.#entries.keys()) {
-      if (ids.has(id) || unread?.some((unit) => unit.apps?.has(id) ?? true)) continue;
+    for (const id of unread === null ? [] : this.#absent) {
+      if (unread?.some((unit) => unit.apps?.has(id) ?? true)) continue;
+      this.#absent.delete(id);
       this.#entries.delete(id);
       this.#isSaved = false;
     }
-    const isRead = this.#watched !== null || unread?.every((unit) => unit.apps !== null) === true;
-    this.#watched = isCurrent && isRead ? ids : null;
+    const isRead = this.#isWatching || unread?.every((unit) => unit.apps !== null) === true;
+    this.#isWatching = isCurrent && isRead;
+    scope.needsRetry ||= !isCurrent;
     const accept = (id: string): void => {
       const entry = this.#entries.get(id);
       if (entry && outdated.delete(id)) this.#set(id, { ...entry, edit: null });
@@ -111,7 +121,7 @@ export class EditDates {
     const before = this.#entries.get(document.id);
     const seen = generation ?? before?.seen ?? 0;
     if (before?.access === access) return { ...before, seen };
-    const isWitnessed = this.#watched !== null && (!before || this.#watched.has(document.id));
+    const isWitnessed = this.#isWatching && !this.#absent.has(document.id);
     return { access, seen, edit: isWitnessed ? seen : (before?.seen ?? 0) };
   }
 

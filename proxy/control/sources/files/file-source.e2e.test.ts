@@ -299,20 +299,6 @@ test("the name of an HTTPS backend is stored with its machine, unless the addres
   expect((await host.machine(replacement))?.services[0]).not.toHaveProperty("serverName");
 });
 
-test.each([
-  { cpuMs: 1, pauseMs: 200 },
-  { cpuMs: 50, pauseMs: 500 },
-])(
-  "a listing that uses $cpuMs ms of CPU time delays the next scan by $pauseMs ms",
-  ({ cpuMs, pauseMs }) => {
-    using _ = vi
-      .spyOn(process, "threadCpuUsage")
-      .mockReturnValue({ user: 1_000 * cpuMs, system: 0 });
-    source.scan();
-    expect(source.pauseMs).toBe(pauseMs);
-  },
-);
-
 function startSource(): void {
   reconciler = host.reconciler("files");
   source = new FileSource(directory, reconciler.publishedUnits());

@@ -1,12 +1,10 @@
 /**
- * The file source. It polls a directory, because change notifications miss network file systems,
- * bind mounts and swapped symbolic links.
+ * The file source. It turns the changes of a directory into updates, and `scan-loop.ts` runs it.
  *
- * A change counts only when two consecutive scans agree on it. That skips a file that is still
- * being written, and one that an editor has renamed in order to replace it.
+ * A change counts only when a later scan still finds it. That skips a file that is still being
+ * written, and one that an editor has renamed in order to replace it.
  */
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import {
   appIdOf,
@@ -15,10 +13,10 @@ import {
   type SourceUpdate,
   type UnreadUnit,
 } from "../source-update.ts";
-import { fingerprintDirectory, SCAN_MIN_MS } from "./directory-fingerprint.ts";
+import { sharedNowMs } from "../../../threads/shared-clock.ts";
+import { DirectoryListing, type ListingDepth } from "./directory-listing.ts";
 import {
   fingerprintFiles,
-  listDocumentFiles,
   loadDocumentFile,
   possibleAppsIn,
   skippedFileWarning,
@@ -26,6 +24,7 @@ import {
 import { findConditionalErrors } from "./conditional-errors.ts";
 import type { DocumentFile, FileObject } from "./document-file.ts";
 import type { Environment } from "./environment-values.ts";
+import { QuietPeriods, type QuietStates } from "./quiet-periods.ts";
 import { type SiteDefaults, withSiteDefaults } from "../sites/site-defaults.ts";
 
 interface LoadedFile {
@@ -43,24 +42,23 @@ interface LoadedFile {
   readonly unread: readonly UnreadUnit[];
 }
 
-/** The state of an idle source, from which another thread can resume. */
-export interface SuspendedFiles {
-  readonly directory: string;
-  readonly dependencies: readonly string[];
-  /** The result of `fingerprintDirectory` for which this state is current. */
-  readonly fingerprint: string;
-  /** Holds new apps while the next thread starts, because a changed file may have their access rules. */
-  readonly pendingUpdate: SourceUpdate;
+/** The state from which another thread can resume. */
+export interface FileSourceState {
   readonly loaded: ReadonlyMap<string, LoadedFile>;
   readonly known: ReadonlySet<string>;
-  readonly previous: ReadonlyMap<string, string>;
-  readonly skipped: ReadonlySet<string>;
+  readonly quiet: QuietStates;
   readonly skipWarnings: readonly string[];
 }
 
 export class FileSource {
-  /** Receives the start time of each scan of `run` that has found no change to report or confirm. */
-  onScanned: (startedNs: bigint) => void = () => undefined;
+  readonly listing: DirectoryListing;
+  readonly quiet = new QuietPeriods();
+  /** The other files to which the loaded ones refer. */
+  dependencies: readonly string[] = [];
+  /** False if the last scan could not list the directory. */
+  isReadable = false;
+  /** False if the last scan has seen a change that a later one must confirm. */
+  isSettled = true;
   readonly #directory: string;
   readonly #node: string | undefined;
   readonly #environment: Environment;
@@ -68,17 +66,10 @@ export class FileSource {
   #loaded = new Map<string, LoadedFile>();
   /** The files that have published objects, or may have. */
   #known: Set<string>;
-  #previous: ReadonlyMap<string, string> = new Map();
-  /** The files that the last scan skipped, and the warnings about those that two scans have seen. */
-  #skipped: ReadonlySet<string> = new Set();
+  /** The warnings about the skipped files that are not temporary. */
   #skipWarnings: readonly string[] = [];
   /** The units and problems of the last update, to detect that there is nothing to report. */
   #reported = "";
-  /** The CPU time of the last listing. Elapsed time would delay edits on a busy host, however few its files. */
-  #listingMs = 0;
-  #isReadable = false;
-  /** False if the last scan has seen a change that the next one must confirm. */
-  #isSettled = true;
 
   /**
    * `published` lists the files whose objects an earlier process published. `node` names this host.
@@ -96,107 +87,81 @@ export class FileSource {
     this.#node = node;
     this.#known = new Set(published);
     this.#directory = directory;
+    this.listing = new DirectoryListing(directory);
+  }
+
+  get state(): FileSourceState {
+    const quiet = this.quiet.states;
+    return { loaded: this.#loaded, known: this.#known, quiet, skipWarnings: this.#skipWarnings };
+  }
+
+  get hasFiles(): boolean {
+    return this.isReadable && this.listing.files.size > 0;
   }
 
   /** Restores the state of an earlier thread. Call it before the first scan. */
-  resume(suspended: SuspendedFiles): void {
-    this.#loaded = new Map(suspended.loaded);
-    this.#known = new Set(suspended.known);
-    this.#previous = suspended.previous;
-    this.#skipped = suspended.skipped;
-    this.#skipWarnings = suspended.skipWarnings;
+  resume(state: FileSourceState): void {
+    this.#loaded = new Map(state.loaded);
+    this.#known = new Set(state.known);
+    this.#skipWarnings = state.skipWarnings;
+    this.quiet.restore(state.quiet);
   }
 
-  /** Scans until nothing has changed for `idleMs`, or for as long as the directory has no fingerprint. */
-  async run(report: (update: SourceUpdate) => void, idleMs: number): Promise<SuspendedFiles> {
-    let last: SourceUpdate | null = null;
-    for (;;) {
-      const dependencies = [...new Set(this.#loaded.values().flatMap((file) => file.dependencies))];
-      // The fingerprint precedes the scans, so it never includes a change that they have missed.
-      const fingerprint = await fingerprintDirectory(this.#directory, dependencies);
-      const update = await this.#awaitUpdate(idleMs);
-      if (update !== null) {
-        last = update;
-        report(update);
-        await sleep(this.pauseMs);
-      } else if (fingerprint !== null && last !== null && this.#isReadable) {
-        const unread = [...(last.unread ?? []), { apps: null, reason: null }];
-        return {
-          directory: this.#directory,
-          dependencies,
-          fingerprint,
-          pendingUpdate: { ...last, changed: new Map(), warnings: [], unread },
-          loaded: this.#loaded,
-          known: this.#known,
-          previous: this.#previous,
-          skipped: this.#skipped,
-          skipWarnings: this.#skipWarnings,
-        };
-      }
-    }
-  }
-
-  /** Returns the next update, or null after `limitMs` and the two scans that confirm a change. */
-  async #awaitUpdate(limitMs: number): Promise<SourceUpdate | null> {
-    const deadlineMs = performance.now() + limitMs;
-    for (let scans = 0; scans < 2 || performance.now() < deadlineMs; scans += 1) {
-      const startedNs = process.hrtime.bigint();
-      const update = this.scan();
-      if (update !== null) return update;
-      if (this.#isSettled) this.onScanned(startedNs);
-      await sleep(this.pauseMs);
-    }
-    return null;
-  }
-
-  /** The time until the next scan. It grows with thousands of files, which would otherwise occupy a core. */
-  get pauseMs(): number {
-    return Math.min(Math.max(SCAN_MIN_MS, this.#listingMs * 10), SCAN_MAX_MS);
-  }
-
-  /** Scans the directory once. Returns null if nothing has changed. */
-  scan(): SourceUpdate | null {
-    const usageBefore = process.threadCpuUsage();
-    const skipped = new Set<string>();
-    let listing: Map<string, string>;
-    this.#isReadable = false;
-    this.#isSettled = true;
+  /** Scans the directory once. Returns null if nothing has changed. A change counts after `quietMs`. */
+  scan(depth: ListingDepth = "complete", quietMs = 0): SourceUpdate | null {
+    const wasReadable = this.isReadable;
+    let isChanged: boolean;
     try {
-      listing = listDocumentFiles(this.#directory, (name) => void skipped.add(name));
+      isChanged = this.listing.update(depth);
     } catch (error) {
+      this.isReadable = false;
+      this.quiet.restore(new Map());
       return this.#failed(
         `cannot read ${this.#directory}: ${errorText(error)}; check sources.files.path and its permissions`,
         "cannot be read",
       );
     }
-    this.#isReadable = true;
-    for (const [name, { dependencies }] of this.#loaded) {
-      if (dependencies.length > 0 && listing.has(name))
-        listing.set(name, `${listing.get(name)} ${fingerprintFiles(dependencies)}`);
-    }
-    const { user, system } = process.threadCpuUsage(usageBefore);
-    this.#listingMs = (user + system) / 1_000;
-    const warnings = this.#reportSkipped(skipped);
-    if (listing.size === 0)
-      return this.#failed(
-        `${this.#directory} has no TOML, YAML or JSON file; add one, or correct sources.files.path`,
-        "has no files",
-        warnings,
-      );
-    const previous = this.#previous;
-    this.#previous = listing;
+    this.isReadable = true;
+    const nowMs = sharedNowMs();
+    if (wasReadable && !isChanged && nowMs < this.quiet.dueMs) return null;
+    this.quiet.begin(nowMs, quietMs);
+    const warnings = this.#reportSkipped();
+    if (this.hasFiles) return this.#readChanges(warnings);
+    return this.#failed(
+      `${this.#directory} has no TOML, YAML or JSON file; add one, or correct sources.files.path`,
+      "has no files",
+      warnings,
+    );
+  }
+
+  #readChanges(warnings: string[]): SourceUpdate | null {
+    const { files } = this.listing;
     const changed = new Map<string, readonly Declaration[]>();
-    let isSettled = previous.keys().every((name) => listing.has(name));
-    for (const [name, fingerprint] of listing) {
-      if (this.#loaded.get(name)?.fingerprint === fingerprint) continue;
-      if (previous.get(name) === fingerprint) this.#load(name, fingerprint, { changed, warnings });
-      else isSettled = false;
+    let isSettled = true;
+    for (const [name, own] of files) {
+      const loaded = this.#loaded.get(name);
+      const fingerprint = withDependencies(own, loaded?.dependencies ?? []);
+      if (loaded?.fingerprint === fingerprint) continue;
+      if (!this.quiet.hasLasted(name, fingerprint)) {
+        isSettled = false;
+        continue;
+      }
+      this.#load(name, fingerprint, { changed, warnings });
+      // A file is read again if it names other dependencies, because those may have changed meanwhile.
+      const current = withDependencies(own, this.#loaded.get(name)?.dependencies ?? []);
+      if (current !== fingerprint) this.quiet.hasLasted(name, current);
     }
-    this.#isSettled = isSettled;
-    const problems = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.problems ?? []);
-    if (isSettled) problems.push(...this.#forgetDeleted(listing));
+    for (const names of [this.#known, this.#loaded.keys()])
+      for (const name of names)
+        if (!files.has(name) && !this.quiet.hasLasted(name, "deleted")) isSettled = false;
+    this.isSettled = isSettled;
+    const present = [...this.#loaded].flatMap(([name, file]) => (files.has(name) ? file : []));
+    const problems = present.flatMap((file) => file.problems);
+    if (isSettled) problems.push(...this.#forgetDeleted(files));
+    this.dependencies = [...new Set(present.flatMap((file) => file.dependencies))];
+    this.listing.setDependencies(this.dependencies);
     const units = [...this.#known];
-    const unread = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.unread ?? []);
+    const unread = present.flatMap((file) => file.unread);
     if (!isSettled) unread.push({ apps: null, reason: null });
     const appByMessage = new Map(this.#loaded.values().flatMap(appsOfMessages));
     return this.#ifNew({
@@ -209,12 +174,13 @@ export class FileSource {
     });
   }
 
-  /** Returns the new warnings about skipped files. A temporary file that one scan sees causes none. */
-  #reportSkipped(skipped: ReadonlySet<string>): string[] {
+  /** Returns the new warnings about skipped files. A temporary file causes none. */
+  #reportSkipped(): string[] {
     const before = this.#skipWarnings;
-    const lasting = [...skipped.intersection(this.#skipped)].toSorted();
+    const lasting = [...this.listing.skipped]
+      .filter((name) => this.quiet.hasLasted(name, "skipped"))
+      .toSorted();
     const all = lasting.flatMap((name) => skippedFileWarning(join(this.#directory, name)) ?? []);
-    this.#skipped = skipped;
     this.#skipWarnings = firstLines(this.#directory, all);
     return this.#skipWarnings.filter((line) => !before.includes(line));
   }
@@ -307,7 +273,7 @@ export class FileSource {
   /** Holds new apps, because a missing or empty directory may be a volume that is not mounted yet. */
   #failed(reason: string, state: string, warnings: readonly string[] = []): SourceUpdate | null {
     const unread = [{ apps: null, reason: `${this.#directory} ${state}` }];
-    this.#previous = new Map();
+    this.isSettled = true;
     const problems = [`${reason}; the published objects stay as they are`];
     return this.#ifNew({ units: null, changed: new Map(), unread, problems, warnings });
   }
@@ -333,6 +299,12 @@ export class FileSource {
   }
 }
 
+function withDependencies(fingerprint: string, dependencies: readonly string[]): string {
+  return dependencies.length === 0
+    ? fingerprint
+    : `${fingerprint} ${fingerprintFiles(dependencies)}`;
+}
+
 function appsOfMessages({ apps, app, problems }: LoadedFile): LoadedFile["apps"] {
   return app === undefined ? apps : [...apps, ...problems.map((line) => [line, app] as const)];
 }
@@ -347,6 +319,5 @@ function firstLines(path: string, lines: readonly string[]): readonly string[] {
   return [...lines.slice(0, LINES_MAX - 1), rest];
 }
 
-const SCAN_MAX_MS = 2_000;
 /** Maximum number of errors, and of warnings, that are reported for one file. */
 const LINES_MAX = 20;

@@ -3,12 +3,13 @@ import type { StoredObject } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import { unpublishedApp } from "../app-holds.ts";
 import { ObjectAudit } from "../object-audit.ts";
+import type { PassScope } from "../passes/pass-scope.ts";
 import type { SharedSites } from "../sites/coordination/shared-sites.ts";
 import { SiteWaits } from "../sites/coordination/site-waits.ts";
 import { SiteMachines } from "../sites/site-machines.ts";
 import { keepAccessOfUnedited, rejectStaleEdits } from "../sites/stale-edits.ts";
 import type { PassDraft, PassSteps, Review, SourceContext } from "../source-policy.ts";
-import { copiesIn, machinesOf, type Wanted } from "../source-update.ts";
+import { copiesIn, machinesOf, type SourceError, type Wanted } from "../source-update.ts";
 import type { EditDates } from "./edit-dates.ts";
 import type { FilesPass, UnappliedRules } from "./unapplied-rules.ts";
 import { UnusedRuleLog } from "./unused-rule-log.ts";
@@ -44,17 +45,31 @@ export class FileSteps implements PassSteps {
     this.#unusedRules = new UnusedRuleLog(publisher.backend, warn);
   }
 
-  /** Skips the outdated edits of sites, and the objects that another host's definition of a site decides. */
+  async findDue(): Promise<readonly string[] | "all"> {
+    const appIds = (await this.#sites?.findDue()) ?? [];
+    if (appIds === "all") return appIds;
+    return [...appIds.map((id) => objectKey("apps", id)), ...this.audit.warnedKeys];
+  }
+
   async review(draft: PassDraft): Promise<Review> {
-    const { wanted, unread } = draft;
+    const conflicts = await this.#siteMachines.assign(draft.wanted, draft.scope);
+    const declared = new Map(draft.wanted);
+    const review =
+      this.#sites === undefined || this.#dates === undefined
+        ? { machines: machinesOf(declared), obsolete: draft.findObsolete(), conflicts: [] }
+        : await this.#reviewSites(draft, this.#sites, this.#dates);
+    this.audit.keepOnly(draft.wanted, draft.scope);
+    return { ...review, declared, conflicts: [...conflicts, ...review.conflicts] };
+  }
+
+  /** Skips the outdated edits of sites, and the objects that another host's definition of a site decides. */
+  async #reviewSites(draft: PassDraft, sites: SharedSites, dates: EditDates) {
+    const { wanted, unread, scope } = draft;
     const publisher = this.#publisher;
-    const conflicts = await this.#siteMachines.assign(wanted);
-    const objects = wanted.size;
-    if (this.#sites === undefined || this.#dates === undefined)
-      return { objects, machines: machinesOf(wanted), obsolete: draft.findObsolete(), conflicts };
+    const conflicts: SourceError[] = [];
     const declared = [...wanted.values(), ...draft.ignoredApps];
     const copies = copiesIn(declared, (app) => ({ isPublished: draft.isPublished(app) }));
-    const edits = await this.#dates.review(draft);
+    const edits = await dates.review(draft);
     const { frozen, problems: stale } = await rejectStaleEdits(
       publisher,
       wanted,
@@ -65,7 +80,8 @@ export class FileSteps implements PassSteps {
     const findObsolete = () =>
       draft.findObsolete().filter(({ kind, id }) => !frozen.has(objectKey(kind, id)));
     this.#waits.sweep();
-    const { skipped, outdated, problems, warnings } = await this.#sites.review({
+    const { skipped, outdated, problems, warnings } = await sites.review({
+      scope,
       wanted,
       findObsolete,
       ambiguous: draft.ignoredApps,
@@ -73,7 +89,10 @@ export class FileSteps implements PassSteps {
       waits: this.#waits,
       edits,
     });
-    problems.push(...(await this.#dates.save()));
+    problems.push(...(await dates.save()));
+    // A finished wait must end before the app's next change, which would otherwise reuse it.
+    scope.needsRetry ||= this.#waits.size > 0;
+    scope.revisit(edits.outdated.union(edits.unchecked));
     const waits = new Map(this.#waits.reasons);
     for (const id of edits.outdated.union(edits.unchecked)) {
       const key = objectKey("apps", id);
@@ -85,7 +104,7 @@ export class FileSteps implements PassSteps {
       if (edits.unchecked.has(id)) waits.set(id, () => "this host is catching up with its cluster");
       else conflicts.push({ text: outdatedText(app), apps: [id] });
     }
-    this.#reviewed = unread && { copies, unread, outdated };
+    this.#reviewed = unread && { copies, unread, outdated, scope };
     // The review has claimed the objects that it took over.
     const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
     // The owner of a site publishes the machines of a staged change before the app.
@@ -99,7 +118,6 @@ export class FileSteps implements PassSteps {
     for (const key of skipped) wanted.delete(key);
     await keepAccessOfUnedited(publisher, wanted);
     return {
-      objects,
       machines,
       obsolete,
       conflicts: [...conflicts, ...stale],
@@ -115,8 +133,8 @@ export class FileSteps implements PassSteps {
     return (this.#reviewed && (await this.#unapplied?.update(this.#reviewed))) ?? [];
   }
 
-  afterWrites(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
-    return this.#unusedRules.update(wanted.values());
+  afterWrites(wanted: ReadonlyMap<string, Wanted>, scope: PassScope): Promise<void> {
+    return this.#unusedRules.update(wanted.values(), scope.appIds);
   }
 
   stop(): void {

@@ -16,6 +16,8 @@ import { protectionDigestsOf } from "../../../filters/protection-changes.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { writePrivately } from "../../hosts/enrollment/record-files.ts";
 import { type AppHolds, lackedRules } from "../app-holds.ts";
+import { forEachObject } from "../passes/each-object.ts";
+import type { PassScope } from "../passes/pass-scope.ts";
 import type { AppCopy, UnreadUnit } from "../source-update.ts";
 
 interface UnappliedRulesOptions {
@@ -30,6 +32,7 @@ interface UnappliedRulesOptions {
 
 /** The state of the file source after it has tried to write its apps. */
 export interface FilesPass {
+  readonly scope: PassScope;
   /** The apps of the valid files, including those that the pass has skipped. */
   readonly copies: readonly AppCopy[];
   readonly unread: readonly UnreadUnit[];
@@ -52,6 +55,8 @@ interface State {
 export class UnappliedRules {
   readonly #options: UnappliedRulesOptions;
   readonly #accepted: Map<string, Accepted>;
+  /** The apps in `#accepted` that no file defines. */
+  readonly #absent: Set<string>;
   /** True until a new or upgraded host has read its files, which are then not edits. */
   #isFirstRead: boolean;
   #withdrawn: ReadonlySet<string>;
@@ -66,6 +71,7 @@ export class UnappliedRules {
     const state = readStateFileSync(options.path, readState, policy);
     this.#options = options;
     this.#accepted = new Map(state?.accepted);
+    this.#absent = new Set(this.#accepted.keys());
     this.#isFirstRead = state === null;
     this.#withdrawn = new Set(state?.withdrawn);
     options.holds.setClosed("files", this.#withdrawn);
@@ -74,7 +80,10 @@ export class UnappliedRules {
   /** Updates the withdrawn apps, and returns a problem for each. Rejects if the store fails. */
   async update(pass: FilesPass): Promise<string[]> {
     const { holds, isCurrent, nowMs } = this.#options;
-    const rejected = pass.unread.flatMap(({ copies = [] }) => copies);
+    const { scope } = pass;
+    const rejected = pass.unread.flatMap(({ copies = [] }) =>
+      copies.filter(({ document }) => scope.hasApp(document.id)),
+    );
     const copiesByApp = Map.groupBy([...pass.copies, ...rejected], ({ document }) => document.id);
     const problemByApp = await this.#review(copiesByApp, pass);
     const mayBeUnread = (id: string): boolean =>
@@ -98,9 +107,14 @@ export class UnappliedRules {
         `this host's machines of the app ${id} stay withdrawn until its files are valid`,
       );
     }
+    for (const id of scope.appIds) {
+      if (copiesByApp.has(id)) this.#absent.delete(id);
+      else if (this.#accepted.has(id)) this.#absent.add(id);
+    }
     // A site whose first hostname changes is compared with the copies of its former app.
-    for (const id of problemByApp.size === 0 ? this.#accepted.keys() : []) {
-      if (copiesByApp.has(id) || mayBeUnread(id)) continue;
+    for (const id of problemByApp.size === 0 ? this.#absent : []) {
+      if (mayBeUnread(id)) continue;
+      this.#absent.delete(id);
       this.#accepted.delete(id);
       this.#isSaved = false;
     }
@@ -121,10 +135,10 @@ export class UnappliedRules {
     pass: FilesPass,
   ): Promise<Map<string, string>> {
     const problemByApp = new Map<string, string>();
-    for (const [id, copies] of copiesByApp) {
+    await forEachObject(copiesByApp, async ([id, copies]) => {
       const accepted = this.#accepted.get(id)?.copies ?? [];
       const edited = copies.filter((one) => !accepted.includes(this.#summarize(one)));
-      if (edited.length === 0 && copies.length >= accepted.length) continue;
+      if (edited.length === 0 && copies.length >= accepted.length) return;
       let isInEffect = true;
       const history = this.#isFirstRead
         ? null
@@ -144,11 +158,12 @@ export class UnappliedRules {
       }
       // A correction of an invalid file is compared with the last valid version.
       const isValid = this.#isFirstRead || copies.every(({ isRejected }) => isRejected !== true);
-      if (!isInEffect || !isValid) continue;
+      if (!isInEffect) pass.scope.revisit([id]);
+      if (!isInEffect || !isValid) return;
       const summaries = copies.map((one) => this.#summarize(one));
       this.#accepted.set(id, { copies: summaries, generation: history?.generation ?? 0 });
       this.#isSaved = false;
-    }
+    });
     return problemByApp;
   }
 

@@ -50,6 +50,41 @@ test("the first audit removes a certificate whose Secret was deleted while no se
   expect(removed).toEqual(["old.test"]);
 });
 
+test.each([
+  [100, 10],
+  [5_000, 3],
+])(
+  "with %i objects, ten minutes have %i audits of them, and ten of the certificates",
+  async (count, audits) => {
+    const calls = { lists: 0, certificates: 0 };
+    const done = () => Promise.resolve();
+    const writer = new ObjectWriter({
+      store: {
+        list: (kind) => {
+          if (kind === "hostnames") calls.lists += 1;
+          return Promise.resolve({ objects: [], next: null });
+        },
+        put: done,
+        remove: done,
+        putCertificate: done,
+        removeCertificate: done,
+        listCertificates: () => Promise.resolve(((calls.certificates += 1), [])),
+      },
+      onFailure: () => undefined,
+    });
+    const outputs = Array.from({ length: count }, (_, at): Output => ({
+      kind: "hostnames",
+      id: `${at}.test`,
+      body: { app: "a" },
+    }));
+    writer.update(new Map(outputs.map((one) => [outputKey(one), one])));
+    while (await writer.step(0));
+    Object.assign(calls, { lists: 0, certificates: 0 });
+    for (let minute = 1; minute <= 10; minute += 1) while (await writer.step(minute * 60_000));
+    expect(calls).toEqual({ lists: audits, certificates: 10 });
+  },
+);
+
 const APP = "k8s:service:a:web";
 const LIMITS = { rate_limits: [{ requests: 1, window_ms: 1_000, path_prefix: "/login/*" }] };
 const ROUTES = { routes: [{ match: { headers: { a: "b,c" } }, to: { app: APP } }] };

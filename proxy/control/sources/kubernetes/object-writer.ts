@@ -64,6 +64,8 @@ export class ObjectWriter {
   /** The audit in progress, or null. */
   #audit: AsyncGenerator<void> | null = null;
   #auditDueMs = 0;
+  /** The time from which an audit includes the apps, hostnames and machines, and not only the certificates. */
+  #objectsDueMs = 0;
   #hasAudited = false;
 
   constructor(options: ObjectWriterOptions) {
@@ -103,7 +105,7 @@ export class ObjectWriter {
       return true;
     }
     if (this.#audit === null && nowMs < this.#auditDueMs) return false;
-    const audit = this.#audit ?? this.#runAudit();
+    const audit = this.#audit ?? this.#runAudit(nowMs);
     this.#audit = null;
     if ((await audit.next()).done !== true) this.#audit = audit;
     else {
@@ -129,8 +131,16 @@ export class ObjectWriter {
     return isServiceApp(id) ? "put service app" : "put host app";
   }
 
+  async *#runAudit(nowMs: number): AsyncGenerator<void> {
+    if (nowMs >= this.#objectsDueMs) {
+      yield* this.#auditObjects();
+      this.#objectsDueMs = nowMs + this.#wanted.size * AUDIT_MS_PER_OBJECT;
+    }
+    await this.#auditCertificates();
+  }
+
   /** Yields after each page. An object that changes in between is at worst written once more. */
-  async *#runAudit(): AsyncGenerator<void> {
+  async *#auditObjects(): AsyncGenerator<void> {
     let rival: string | null = null;
     for (const kind of DECLARED_KINDS) {
       const unseen = new Set(
@@ -162,7 +172,6 @@ export class ObjectWriter {
       for (const id of unseen)
         if (!this.#failed.has(outputKey({ kind, id }))) this.#enqueue({ kind, id });
     }
-    await this.#auditCertificates();
     this.#options.onFailure(
       "rival",
       rival &&
@@ -269,4 +278,6 @@ function subjectOf(key: string): Subject {
 /** Number of concurrent writes, small enough that the API's writes are not delayed. */
 const BATCH_SIZE = 16;
 const AUDIT_PERIOD_MS = 60_000;
+/** Above 2,000 objects, this makes their audits less frequent, so that the cost for each second stays constant. */
+const AUDIT_MS_PER_OBJECT = 30;
 const RETRY_BACKOFF = { firstMs: 1_000, maxMs: 16_000 };

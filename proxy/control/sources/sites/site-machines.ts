@@ -6,6 +6,8 @@ import type { MachineDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { digestOf } from "../document-digest.ts";
+import { forEachObject } from "../passes/each-object.ts";
+import type { PassScope } from "../passes/pass-scope.ts";
 import { appsOf, type Declaration, type SourceError, type Wanted } from "../source-update.ts";
 
 export function isSiteMachine({ kind, id }: { kind: string; id: string }): boolean {
@@ -50,31 +52,30 @@ export function withMachineId<One extends Declaration>(machine: One, id: string)
 
 export class SiteMachines {
   readonly #publisher: Publisher;
-  /** Caches the published machines whose IDs are not declared, because every pass needs them. */
-  #undeclared = new Map<string, Backend>();
 
   constructor(publisher: Publisher) {
     this.#publisher = publisher;
   }
 
   /** Updates the sites' machines in `wanted`, and returns the conflicts. Rejects if the store cannot be read. */
-  async assign(wanted: Map<string, Wanted>): Promise<SourceError[]> {
+  async assign(wanted: Map<string, Wanted>, scope: PassScope): Promise<SourceError[]> {
     const conflicts = this.#dropDuplicates(wanted);
     const { origins, backend } = this.#publisher;
     const unclaimed = machinesIn(wanted).filter((one) => !origins.get(keyIn(one))?.claim);
-    const undeclared = new Map<string, Backend>();
-    for (const [key, origin] of unclaimed.length > 0 ? origins : []) {
-      if (origin.claim?.source !== "files" || !isSiteMachine(origin) || wanted.has(key)) continue;
-      const stored = this.#undeclared.get(key) ?? (await backend.get("machines", origin.id));
-      if (stored !== null) undeclared.set(key, stored);
-    }
-    this.#undeclared = undeclared;
+    const undeclared = (unclaimed.length > 0 ? scope.claimed() : []).filter(
+      (origin) => isSiteMachine(origin) && !wanted.has(objectKey(origin.kind, origin.id)),
+    );
+    const stored = await forEachObject(undeclared, ({ id }) => backend.get("machines", id));
     const documents = unclaimed.map(({ document }) => document as MachineDocument);
-    const ids = findPublishedIds(documents, [...undeclared.values()]);
+    const ids = findPublishedIds(
+      documents,
+      stored.filter((one) => one !== null),
+    );
     for (const one of unclaimed) {
       const id = ids.get(one.document.id);
       if (id === undefined) continue;
       wanted.delete(keyIn(one));
+      scope.satisfied.add(keyIn(one));
       wanted.set(objectKey("machines", id), withMachineId(one, id));
     }
     return conflicts;

@@ -11,6 +11,7 @@ import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { hasDigest } from "../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
+import { forEachObject } from "../passes/each-object.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
@@ -36,9 +37,9 @@ export async function rejectStaleEdits(
 ): Promise<StaleEdits> {
   const sites = new Set<string>();
   const problems: SourceError[] = [];
-  for (const [id, definition] of definitionsIn(wanted.values())) {
-    if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) continue;
-    if (publisher.origins.get(objectKey("apps", id))?.claim?.digest.endsWith(HELD)) continue;
+  await forEachObject(definitionsIn(wanted.values()), async ([id, definition]) => {
+    if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) return;
+    if (publisher.origins.get(objectKey("apps", id))?.claim?.digest.endsWith(HELD)) return;
     for (const appId of await findReplacedApps(publisher, definition)) {
       if (appId === id && outdated.has(id)) continue;
       const problem = await findProblem(publisher, appId, definition);
@@ -46,7 +47,7 @@ export async function rejectStaleEdits(
       problems.push({ text: problem, apps: [id, appId] });
       sites.add(id).add(appId);
     }
-  }
+  });
   const frozen = new Set<string>();
   for (const [key, { site }] of sites.size > 0 ? wanted : [])
     if (sites.has(site ?? "") && wanted.delete(key)) frozen.add(key);

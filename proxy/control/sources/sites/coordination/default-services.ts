@@ -9,6 +9,7 @@ import { DIGEST_INTERIM } from "../../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { sampleMachines } from "../../app-holds.ts";
+import { forEachObject } from "../../passes/each-object.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import type { SitesReview } from "./site-states.ts";
@@ -27,12 +28,12 @@ export class DefaultServices {
   /** Adds the stored default to the apps in `wanted` that still need it. Other hosts' backends count too. */
   async keep(wanted: Map<string, Wanted>, review: SitesReview): Promise<void> {
     const kept = new Map<string, readonly string[]>();
-    for (const [key, app] of this.#changedApps(wanted)) {
+    const machinesOf = groupMachines(wanted);
+    await forEachObject(this.#changedApps(wanted), async ([key, app]) => {
       const next = app.document as AppDocument;
-      if (next.defaultService) continue;
+      if (next.defaultService) return;
       const defaultService = (await this.#publisher.backend.get("apps", next.id))?.defaultService;
-      if (!defaultService || servicesOf(machinesIn(wanted, next.id)).join() !== defaultService)
-        continue;
+      if (!defaultService || servicesOf(machinesOf(next.id)).join() !== defaultService) return;
       const machines = await sampleMachines(this.#publisher.backend, { appId: next.id });
       const ofSites = machines.filter(({ id }) => isSiteMachine({ kind: "machines", id }));
       const named = ofSites.filter((one) =>
@@ -41,44 +42,44 @@ export class DefaultServices {
       const hosts = [
         ...new Set([...(this.#kept.get(key) ?? []), ...named.map(({ nodeId }) => nodeId)]),
       ];
-      if (hosts.length === 0) continue;
+      if (hosts.length === 0) return;
       if (named.length === 0 && (await review.waits.hasReachedEdges(next.id, "unnamed", hosts)))
-        continue;
+        return;
       kept.set(key, hosts);
+      review.scope.revisit([next.id]);
       wanted.set(key, {
         ...app,
         document: { ...next, defaultService },
         digest: `${app.digest}+default`,
       });
-    }
+    });
     this.#kept = kept;
   }
 
   /** Writes only the new default of a live site, which changes no route, and skips its machines until the edges have it. */
   async add(wanted: ReadonlyMap<string, Wanted>, review: SitesReview): Promise<void> {
     const { backend, nodeId } = this.#publisher;
-    for (const [key, { document, unit }] of this.#changedApps(wanted)) {
+    const machinesOf = groupMachines(wanted);
+    await forEachObject(this.#changedApps(wanted), async ([key, { document, unit }]) => {
       const { id, defaultService } = document as AppDocument;
-      if (!defaultService || review.skipped.has(key)) continue;
+      if (!defaultService || review.skipped.has(key)) return;
       const stored = await backend.get("apps", id);
-      if (stored?.nodeId !== nodeId || stored.defaultService) continue;
+      if (stored?.nodeId !== nodeId || stored.defaultService) return;
       // The reconciler must check whether the site may replace another source's app.
-      if (this.#publisher.origins.get(key)?.claim?.source !== "files") continue;
-      if (servicesOf(machinesIn(wanted, id)).every((name) => name === defaultService)) continue;
+      if (this.#publisher.origins.get(key)?.claim?.source !== "files") return;
+      if (servicesOf(machinesOf(id)).every((name) => name === defaultService)) return;
       if (servicesOf(await sampleMachines(backend, { appId: id })).join() !== defaultService)
-        continue;
+        return;
       await this.#publisher.putClaimed(
         "apps",
         { ...stored, defaultService },
         { source: "files", unit, digest: DIGEST_INTERIM },
       );
       this.#added.add(id);
-    }
+    });
     for (const appId of this.#added) {
       if (await review.waits.hasReachedEdges(appId, "default")) this.#added.delete(appId);
-      else
-        for (const { id } of machinesIn(wanted, appId))
-          review.skipped.add(objectKey("machines", id));
+      else for (const { id } of machinesOf(appId)) review.skipped.add(objectKey("machines", id));
     }
   }
 
@@ -91,10 +92,13 @@ export class DefaultServices {
   }
 }
 
-function machinesIn(wanted: ReadonlyMap<string, Wanted>, appId: string): MachineDocument[] {
-  return [...wanted.values()].flatMap(({ document }) =>
-    "services" in document && document.appId === appId ? document : [],
-  );
+/** Returns a function that lists the declared machines of an app. */
+function groupMachines(wanted: ReadonlyMap<string, Wanted>): (appId: string) => MachineDocument[] {
+  const machines = wanted
+    .values()
+    .flatMap(({ document }) => ("services" in document ? [document] : []));
+  const byApp = Map.groupBy(machines, ({ appId }) => appId);
+  return (appId) => byApp.get(appId) ?? [];
 }
 
 /** Returns the distinct services that could receive any request. */

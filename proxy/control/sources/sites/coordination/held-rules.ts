@@ -7,6 +7,8 @@ import type { AppDocument } from "#replica/store/write/objects.ts";
 import type { Origin } from "#replica/store/write/origins.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
+import { forEachObject } from "../../passes/each-object.ts";
+import type { PassScope } from "../../passes/pass-scope.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine, serviceOf } from "../site-machines.ts";
 import { isDeclaring } from "./site-role.ts";
@@ -31,9 +33,10 @@ export class HeldRules {
   async detect(
     wanted: ReadonlyMap<string, Wanted>,
     obsolete: readonly Origin[],
+    scope: PassScope,
   ): Promise<Set<string>> {
-    const { backend, origins, nodeId } = this.#publisher;
-    for (const { kind, id, claim } of origins.values())
+    const { backend, nodeId } = this.#publisher;
+    for (const { kind, id, claim } of scope.claimed())
       if (kind === "apps" && claim?.digest.endsWith(HELD)) this.sites.add(id);
     const old = obsolete.filter(isSiteMachine);
     const declared = new Set(
@@ -44,32 +47,33 @@ export class HeldRules {
         : [],
     );
     const awaited = new Set<string>();
-    for (const { id } of old) {
+    await forEachObject(old, async ({ id }) => {
       const machine = await backend.get("machines", id);
-      if (machine === null || !declared.has(serviceOf(machine))) continue;
+      if (machine === null || !declared.has(serviceOf(machine))) return;
       this.sites.add(machine.appId);
       const hold = await this.#findHold(wanted.get(objectKey("apps", machine.appId)));
       if (hold?.isAgreed && hold.owner !== nodeId) awaited.add(machine.appId);
-    }
+    });
     return awaited;
   }
 
   /** Call it after the owners are assigned. Restores the rules in `wanted`. Rejects if the store fails. */
   async apply(wanted: Map<string, Wanted>, review: SitesReview): Promise<void> {
-    for (const id of this.sites) {
+    await forEachObject(this.sites, async (id) => {
       const key = objectKey("apps", id);
       const declared = wanted.get(key);
       const hold = await this.#findHold(declared);
       if (declared === undefined || hold === null || hold.hosts.length === 0) {
         this.sites.delete(id);
-        continue;
+        return;
       }
-      if (review.skipped.has(key) && !hold.isAgreed) continue;
+      review.scope.revisit([id]);
+      if (review.skipped.has(key) && !hold.isAgreed) return;
       wanted.set(key, { ...declared, document: hold.app, digest: declared.digest + HELD });
       const text = `${declared.unit}: the site ${id} keeps its stricter ${hold.names.join(" and ")}, which protects the old backends of other hosts; to finish the change, make the same edit on ${hold.hosts.join(", ")}`;
       review.problems.push(text);
       review.warnings.set(id, text);
-    }
+    });
   }
 
   /** Returns the app with the published rules that a definition weakens, and the other hosts that lack the edit. */

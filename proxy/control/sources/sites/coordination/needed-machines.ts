@@ -9,6 +9,7 @@ import { type ServiceUse, useOf } from "../../../apps/objects/documents/service-
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { sampleMachines } from "../../app-holds.ts";
+import { forEachObject } from "../../passes/each-object.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { siteIdOf, usesAuthServer } from "./service-use.ts";
@@ -50,18 +51,18 @@ export class NeededMachines {
     const candidates = obsolete.filter(isSiteMachine);
     const declared = new Set(candidates.length > 0 ? wanted.values().flatMap(serviceKeysOf) : []);
     const retained: RetainedMachine[] = [];
-    for (const origin of candidates) {
+    await forEachObject(candidates, async (origin) => {
       const machine = await this.#publisher.backend.get("machines", origin.id);
       if (machine === null || serviceKeysOf({ document: machine }).some((key) => declared.has(key)))
-        continue;
+        return;
       const need = await this.#needOf(machine, wanted);
-      if (need === null) continue;
+      if (need === null) return;
       if (
         need.kind === "needed" ||
         !(await waits.hasReachedEdges(need.siteId, origin.id, need.hosts))
       )
         retained.push({ origin, siteId: need.siteId, appId: machine.appId });
-    }
+    });
     return retained;
   }
 

@@ -12,6 +12,7 @@ import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
 import { readSettings, unmetRules } from "../../docker/label-settings.ts";
 import { authAppOf } from "../../../apps/objects/auth-app.ts";
+import { forEachObject } from "../../passes/each-object.ts";
 import type { Wanted } from "../../source-update.ts";
 import { findDeclaringSites, type SitesReview } from "./site-states.ts";
 
@@ -42,6 +43,8 @@ export class ReturnedHostnames {
       if (heir === undefined || sites.some(({ appId }) => appId === stored.appId)) continue;
       if (await this.#hasRulesOf(heir.appId, stored.appId)) {
         await this.#handOver(stored, heir.appId, unit);
+        // The next pass includes the heir, and decides whether this host keeps the hostname.
+        review.skipped.add(objectKey("hostnames", id));
         continue;
       }
       kept.add(stored.appId);
@@ -64,12 +67,12 @@ export class ReturnedHostnames {
   async #findOrphans(wanted: ReadonlyMap<string, Wanted>, obsolete: readonly Origin[]) {
     const { backend, nodeId, origins } = this.#publisher;
     const orphans = new Map<string, { stored: HostnameDocument; unit: string }>();
-    for (const { kind, id, claim } of obsolete) {
+    await forEachObject(obsolete, async ({ kind, id, claim }) => {
       const stored = kind === "hostnames" ? await backend.get(kind, id) : null;
-      if (stored?.nodeId !== nodeId || wanted.has(objectKey("apps", stored.appId))) continue;
+      if (stored?.nodeId !== nodeId || wanted.has(objectKey("apps", stored.appId))) return;
       if (origins.has(objectKey("apps", siteRecordId(stored.appId, nodeId))))
         orphans.set(id, { stored, unit: claim?.unit ?? "" });
-    }
+    });
     return orphans;
   }
 

@@ -1,54 +1,31 @@
 /**
  * Coordinates the hosts whose files declare the same site. Before each pass of the file source's reconciler, it
- * moves the site's app and hostnames to the host that `site-role.ts` selects, without changing their content. The
- * reconciler then writes them as usual, or skips them if another host's definition is in use.
- *
- * The claim on this host's record of a site holds the definition that the host last saw. It is not replicated,
- * and a restore or a rollback clears it, so neither can make an old file look like a change.
+ * assigns the sites' owners with `site-owners.ts`, and delays the parts of a change that must wait for other hosts
+ * or for the edges. The reconciler then writes the objects as usual, apart from those that the review skips.
  */
-import { isDeepStrictEqual } from "node:util";
-import { errorText, PatinaError } from "#base/errors.ts";
-import type { Logger } from "#base/logger.ts";
-import {
-  encodeSiteRecord,
-  parseSiteRecordId,
-  siteRecordId,
-  type SiteRecord,
-} from "#model/rows/site-records.ts";
+import { errorText } from "#base/errors.ts";
+import { parseSiteRecordId, siteRecordId } from "#model/rows/site-records.ts";
 import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
-import type { AppDocument, StoredObject } from "#replica/store/write/objects.ts";
 import type { Origin } from "#replica/store/write/origins.ts";
-import { DIGEST_INTERIM, DIGEST_PENDING } from "../../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import type { Publisher } from "../../../apps/objects/publisher.ts";
-import { protectionDigestsOf } from "#proxy/filters/protection-changes.ts";
-import { isRestricted } from "../../app-holds.ts";
 import type { DatedEdits } from "../../files/edit-dates.ts";
+import { forEachObject } from "../../passes/each-object.ts";
+import type { PassScope } from "../../passes/pass-scope.ts";
 import type { Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
-import { findSeenEntries } from "../stale-edits.ts";
 import { findApiConflict } from "./api-apps.ts";
 import { DefaultServices } from "./default-services.ts";
 import { HeldRules } from "./held-rules.ts";
-import {
-  conflictingRulesOf,
-  findRival,
-  hasUnseenRule,
-  hasWinningRules,
-  isWeaker,
-} from "./merged-rules.ts";
 import { MovedHostnames } from "./moved-hostnames.ts";
 import { NeededMachines } from "./needed-machines.ts";
 import { ReturnedHostnames } from "./returned-hostnames.ts";
-import { formerOf, type History, isDeclaring, roleOf, unpublished } from "./site-role.ts";
+import { REPORT_MS, SiteOwners, type SiteOwnersOptions } from "./site-owners.ts";
 import {
   definitionsIn,
-  type HostRecord,
-  isSameFile,
   keysOf,
   readSiteStates,
-  settingsDigestOf,
   type SiteDefinition,
   type SitesReview,
   type SiteState,
@@ -57,17 +34,15 @@ import {
 import type { SiteWaits } from "./site-waits.ts";
 import { StagedChanges } from "./staged-changes.ts";
 
-interface SharedSitesOptions {
-  readonly publisher: Publisher;
+interface SharedSitesOptions extends SiteOwnersOptions {
   readonly store: Pick<StoreClient, "select" | "readContestedApps">;
   /** Returns false while the database may lack the changes that other hosts have made. */
   readonly isCurrent: () => boolean;
-  readonly nowMs: () => number;
-  readonly log: Logger;
 }
 
 /** The state of the file source at the start of a pass. */
 export interface SitesPass {
+  readonly scope: PassScope;
   /** The review may replace a site's app with an intermediate version. */
   readonly wanted: Map<string, Wanted>;
   /** Returns the objects that this host has published or taken over, and does not declare. */
@@ -80,25 +55,10 @@ export interface SitesPass {
   readonly edits: DatedEdits;
 }
 
-/** One site during one pass. */
-interface Site extends SiteState {
-  readonly appId: string;
-  /** The file that declares the site, or last did. */
-  readonly unit: string;
-  readonly own: HostRecord | undefined;
-  readonly others: readonly HostRecord[];
-  readonly obsoleteKeys: ReadonlySet<string>;
-  readonly contested: readonly ContestedApp[];
-  readonly review: SitesReview;
-  /** The result of `findSeenEntries`. */
-  readonly seenEntries?: readonly string[] | undefined;
-}
-
 export class SharedSites {
   readonly #options: SharedSitesOptions;
   readonly #publisher: Publisher;
-  /** The digests of each declared app's access rules, which would otherwise be validated in every pass. */
-  readonly #accessEntries = new WeakMap<object, string[]>();
+  readonly #owners: SiteOwners;
   readonly #needed: NeededMachines;
   readonly #staged: StagedChanges;
   readonly #held: HeldRules;
@@ -107,18 +67,14 @@ export class SharedSites {
   readonly #defaults: DefaultServices;
   /** The time since which a site has needed each machine that this host no longer declares. */
   #neededSinceMs = new Map<string, number>();
-  /** The sites of the last pass in which all files had been read. Null before the first such pass. */
-  #known: ReadonlySet<string> | null = null;
-  /** The sites whose file has appeared while this process was running, until they have a record. */
-  readonly #added = new Set<string>();
-  /** The time since which each site has been waiting for a new owner. */
-  readonly #vacantSinceMs = new Map<string, number>();
-  /** The reason why the owner's definition could not be replaced, by the app's ID. */
-  readonly #rejections = new Map<string, { digest: string; reason: string }>();
+  /** The result of `findDue`. */
+  #contested: readonly ContestedApp[] = [];
+  #wasCurrent = false;
 
   constructor(options: SharedSitesOptions) {
     this.#options = options;
     this.#publisher = options.publisher;
+    this.#owners = new SiteOwners(options);
     this.#needed = new NeededMachines(options.publisher, options.store);
     this.#staged = new StagedChanges(options.publisher);
     this.#returned = new ReturnedHostnames(options.publisher, options.store);
@@ -127,11 +83,21 @@ export class SharedSites {
     this.#moved = new MovedHostnames(options.publisher);
   }
 
+  /** Returns the apps that the next review must include. Call it before each one. Rejects if the store fails. */
+  async findDue(): Promise<readonly string[] | "all"> {
+    // The sweep finds a contested app some time after its rows have changed.
+    this.#contested = await this.#options.store.readContestedApps();
+    const wasCurrent = this.#wasCurrent;
+    this.#wasCurrent = this.#options.isCurrent();
+    return this.#wasCurrent && !wasCurrent ? "all" : this.#contested.map(({ app }) => app);
+  }
+
   /** Never rejects. A site whose state cannot be read or written is skipped. */
   async review(pass: SitesPass): Promise<SitesReview> {
-    const { wanted, findObsolete, waits } = pass;
+    const { scope, wanted, findObsolete, waits } = pass;
     const definitions = definitionsIn(wanted.values());
     const review: SitesReview = {
+      scope,
       skipped: new Set(),
       outdated: new Set(),
       problems: [],
@@ -155,6 +121,7 @@ export class SharedSites {
         review,
       );
     } catch (error) {
+      scope.revisit(scope.appIds);
       for (const id of this.#held.sites) review.skipped.add(objectKey("apps", id));
       review.problems.push(`the machines of changed sites could not be read: ${errorText(error)}`);
     }
@@ -183,6 +150,7 @@ export class SharedSites {
           );
       }
     } catch (error) {
+      review.scope.revisit(review.scope.appIds);
       review.problems.push(`the machines of sites could not be read: ${errorText(error)}`);
       for (const { kind, id } of obsolete.filter(isSiteMachine))
         review.skipped.add(objectKey(kind, id));
@@ -190,7 +158,7 @@ export class SharedSites {
   }
 
   async #assignOwners(
-    { wanted, findObsolete, ambiguous, isRead, edits }: SitesPass,
+    { scope, wanted, findObsolete, ambiguous, isRead, edits }: SitesPass,
     definitions: ReadonlyMap<string, SiteDefinition>,
     review: SitesReview,
   ): Promise<void> {
@@ -202,29 +170,32 @@ export class SharedSites {
     for (const [appId, { app }] of definitions) unitByApp.set(appId, app.unit);
     // Records are claimed, so that an older version deletes them after a downgrade.
     for (const appId of unitByApp.keys()) review.skipped.add(this.#recordKey(appId));
-    this.#track(new Set(definitions.keys()), unitByApp, isRead);
+    for (const appId of definitions.keys()) scope.satisfied.add(this.#recordKey(appId));
+    this.#owners.track(scope.appIds, { declared: definitions, all: unitByApp, isRead });
     const skippedUnits = new Set<string>();
     const skip = (appId: string, reason: string | null): void => {
       const definition = definitions.get(appId);
       const keys = definition ? keysOf(definition) : [objectKey("apps", appId)];
       const unit = unitByApp.get(appId);
       for (const key of keys) review.skipped.add(key);
+      scope.revisit([appId]);
       if (unit !== undefined) skippedUnits.add(unit);
       if (reason !== null) review.problems.push(`${unit}: ${reason}`);
     };
     let states = new Map<string, SiteState>();
-    let contested: readonly ContestedApp[] = [];
+    const contested = this.#contested;
     let awaited = new Set<string>();
     try {
-      awaited = await this.#held.detect(wanted, obsolete);
-      if (definitions.size > 0) contested = await this.#options.store.readContestedApps();
+      awaited = await this.#held.detect(wanted, obsolete, scope);
       states = await readSiteStates(this.#options.store, [...unitByApp.keys()]);
     } catch (error) {
       review.problems.push(`the published sites could not be read: ${errorText(error)}`);
       for (const appId of unitByApp.keys()) skip(appId, null);
     }
     const isCurrent = this.#options.isCurrent();
-    for (const [appId, stored] of states) {
+    const ambiguousIds = new Set(ambiguous.map(({ document }) => document.id));
+    const rejected = new Set<string>();
+    await forEachObject(states, async ([appId, stored]) => {
       const { nodeId } = this.#publisher;
       const definition = definitions.get(appId);
       const state = definition ? withDigestsOf(definition, stored) : stored;
@@ -233,353 +204,31 @@ export class SharedSites {
       const unit = unitByApp.get(appId) ?? "";
       const site = { ...state, appId, unit, own, others, obsoleteKeys, contested, review };
       const wasSite = state.records.length > 0 || obsoleteKeys.has(this.#recordKey(appId));
-      if (definition === undefined && !wasSite) continue;
-      const isAmbiguous = ambiguous.some(({ document }) => document.id === appId);
+      if (definition === undefined && !wasSite) return;
+      const isAmbiguous = ambiguousIds.has(appId);
       if (isCurrent) this.#moved.detect(appId, state, wanted);
       try {
         const conflict = definition && (await findApiConflict(this.#publisher, state, definition));
-        // The site's backends must not serve under the settings of the API's app.
-        for (const [key, one] of conflict ? wanted : [])
-          if (one.site === appId) review.skipped.add(key);
+        if (conflict) rejected.add(appId);
         if (conflict) skip(appId, conflict);
         else if (!isCurrent || edits.unchecked.has(appId))
-          skip(appId, this.#waitingText(site, definition));
+          skip(appId, this.#owners.describeWait(site, definition));
         else if (awaited.has(appId)) skip(appId, null);
-        else if (definition === undefined) await this.#leave(site, wanted);
-        else await this.#declare(site, definition, { isAmbiguous, edits });
+        else if (definition === undefined) await this.#owners.leave(site, wanted);
+        else await this.#owners.declare(site, definition, { isAmbiguous, edits });
       } catch (error) {
         skip(appId, `the site ${appId} could not be updated: ${errorText(error)}`);
       }
-    }
+    });
+    // A site's backends must not serve under the settings of the API's app.
+    for (const [key, { site = "" }] of wanted) if (rejected.has(site)) review.skipped.add(key);
     // An obsolete hostname may belong to a site that was skipped.
     for (const { kind, id, claim } of obsolete)
       if (kind === "hostnames" && skippedUnits.has(claim?.unit ?? ""))
         review.skipped.add(objectKey(kind, id));
   }
 
-  #track(declared: ReadonlySet<string>, all: ReadonlyMap<string, unknown>, isRead: boolean): void {
-    for (const appId of this.#known ? declared.difference(this.#known) : []) this.#added.add(appId);
-    if (isRead) this.#known = declared;
-    for (const entries of [this.#added, this.#vacantSinceMs, this.#rejections])
-      for (const appId of entries.keys()) if (!all.has(appId)) entries.delete(appId);
-  }
-
-  #waitingText({ appId, own }: Site, definition: SiteDefinition | undefined): string | null {
-    if (definition?.digest === own?.declared) return null;
-    return this.#waitedMs(appId) < REPORT_MS
-      ? null
-      : `the site ${appId} is not updated until this host has caught up with its cluster`;
-  }
-
-  /** Handles a site that this host's files declare. */
-  async #declare(
-    state: Site,
-    definition: SiteDefinition,
-    { isAmbiguous, edits }: { readonly isAmbiguous: boolean; readonly edits: DatedEdits },
-  ): Promise<void> {
-    const site = { ...state, seenEntries: await findSeenEntries(this.#publisher, definition) };
-    const { appId, owner, records } = site;
-    const { digest } = definition;
-    const isRepair =
-      !isAmbiguous && (await hasWinningRules(this.#publisher, site.contested, definition));
-    if (isRepair && owner === this.#publisher.nodeId) await this.#claim(site, "apps", appId);
-    const { backend, nodeId: host } = this.#publisher;
-    // The operator has taken the app over by hand.
-    if (owner === host && site.own?.published === null) edits.accept(appId);
-    const isOutdated = edits.outdated.has(appId);
-    const isChanged =
-      !isOutdated && (isRepair || (!isAmbiguous && (await this.#isChanged(site, definition))));
-    const isClosed = isChanged && conflictingRulesOf(await backend.get("apps", appId)).length > 0;
-    const role = roleOf({ host, digest, isChanged, isClosed, owner, records });
-    if (role.kind !== "inherit") this.#vacantSinceMs.delete(appId);
-    switch (role.kind) {
-      case "publish":
-        if (!isOutdated) return await this.#publish(site, definition);
-        return await this.#keep(site, definition, site.own ?? { published: "", former: [] });
-      case "keep":
-        if (await this.#isRestored(site, definition)) return await this.#publish(site, definition);
-        return await this.#keep(site, definition, site.own as HostRecord);
-      case "replace":
-        if (await this.#replace(site, definition, role.from))
-          return await this.#publish(site, definition);
-        return await this.#follow(site, definition, role.from);
-      case "inherit":
-        if (this.#waitedMs(appId) >= role.turn * TURN_MS)
-          return await this.#inherit(site, definition, role.from, isOutdated);
-        return await this.#follow(site, definition, role.from);
-      case "follow":
-        return await this.#follow(site, definition, role.from);
-      case "foreign":
-        return await this.#record(site, definition, unpublished(site.own));
-    }
-  }
-
-  /** A file that is added is a change too, unless it is a copy of an earlier version or lacks an access rule. */
-  async #isChanged({ appId, own, records }: Site, definition: SiteDefinition): Promise<boolean> {
-    const { digest } = definition;
-    if (own?.declared === digest) return false;
-    const seen = this.#publisher.origins.get(this.#recordKey(appId))?.claim?.digest ?? "";
-    if (seen !== "") return !isSameFile(definition, seen);
-    if (!this.#added.has(appId) || records.some(({ former }) => former.includes(digest)))
-      return false;
-    return !isWeaker(this.#publisher, definition, await this.#publisher.backend.get("apps", appId));
-  }
-
-  async #publish(site: Site, definition: SiteDefinition): Promise<void> {
-    const { own, others, owner, records } = site;
-    const { digest } = definition;
-    const isNew = own?.published !== digest || owner !== this.#publisher.nodeId;
-    const rival = isNew ? undefined : await findRival(this.#publisher, site, definition);
-    if (rival !== undefined && (await hasUnseenRule(this.#publisher, definition))) {
-      const former = formerOf(rival.declared, records);
-      return await this.#keep(site, definition, { published: rival.declared, former });
-    }
-    // A claim from before another host's definition was in use says nothing about the stored object.
-    if (others.length > 0 && (isNew || rival !== undefined))
-      for (const { kind, document } of [definition.app, ...definition.hostnames]) {
-        const origin = this.#publisher.origins.get(objectKey(kind, document.id));
-        if (origin?.claim?.source === SOURCE) await this.#claim(site, kind, document.id);
-      }
-    const former = isNew ? formerOf(digest, records) : own.former;
-    await this.#record(site, definition, { published: digest, former });
-    if (others.length > 0) await this.#collect(site, definition);
-  }
-
-  /** Keeps another host's definition published, and reports that this host's file is outdated. */
-  async #keep(site: Site, definition: SiteDefinition, from: History): Promise<void> {
-    const { appId, unit, review } = site;
-    await this.#collect(site, null);
-    const hostnames = await this.#hostnamesOf(appId);
-    const kept = hostnames.filter(({ id }) => this.#isClaimed("hostnames", id)).map(({ id }) => id);
-    const { published, former } = from;
-    await this.#record(site, definition, { published, former, hostnames: kept });
-    for (const key of [...keysOf(definition), ...kept.map((id) => objectKey("hostnames", id))])
-      review.skipped.add(key);
-    review.problems.push(
-      `${unit}: the site ${appId} is not applied, because it seems older than the published version;` +
-        " update this file, or apply it with patina apply",
-    );
-  }
-
-  /** Returns false if the owner rule protects the owner. The change is then not tried again. */
-  async #replace(site: Site, { digest }: SiteDefinition, from: HostRecord): Promise<boolean> {
-    try {
-      await this.#takeApp(site, from);
-      return true;
-    } catch (error) {
-      if (!(error instanceof PatinaError) || error.code !== "STORE_OWNER") throw error;
-      // Another host has just taken the app over, so the next pass tries again.
-      if (error.details["ownerId"] !== undefined) throw error;
-      this.#rejections.set(site.appId, { digest, reason: error.message });
-      return false;
-    }
-  }
-
-  async #inherit(
-    site: Site,
-    definition: SiteDefinition,
-    from: HostRecord,
-    isOutdatedEdit: boolean,
-  ): Promise<void> {
-    const stored = await this.#publisher.backend.get("apps", site.appId);
-    const { digest } = definition;
-    // Deleting a file must neither remove an access rule nor leave a site public that this file protects.
-    const isProtecting = isRestricted(definition.app.document) && !isRestricted(stored);
-    const isOutdated =
-      isOutdatedEdit ||
-      (digest !== from.published &&
-        !isProtecting &&
-        (isWeaker(this.#publisher, definition, stored) || from.former.includes(digest)));
-    await this.#takeApp(site, from);
-    if (!isOutdated) return await this.#publish(site, definition);
-    const published = from.published ?? "";
-    const former = formerOf(published, [{ published: digest, former: from.former }]);
-    await this.#keep(site, definition, { published, former });
-  }
-
-  async #follow(site: Site, definition: SiteDefinition, from: HostRecord): Promise<void> {
-    const { appId, unit, review } = site;
-    const { digest } = definition;
-    const { stored, owned } = await this.#yield(site);
-    const hostnames = [...definition.hostnames.map(({ document }) => document.id), ...owned];
-    await this.#record(site, definition, { ...unpublished(site.own), hostnames });
-    const agrees = digest === (from.published ?? from.declared);
-    review.skipped.add(objectKey("apps", appId));
-    for (const { id } of definition.hostnames.map(({ document }) => document)) {
-      // A hostname that moves here from another of this host's sites is switched without a gap.
-      const isMoving = agrees && !stored.has(id) && this.#isClaimed("hostnames", id);
-      if (!isMoving) review.skipped.add(objectKey("hostnames", id));
-    }
-    if (agrees) return;
-    if (from.former.includes(digest)) review.outdated.add(appId);
-    const rejection = this.#rejections.get(appId);
-    review.problems.push(
-      rejection?.digest === digest
-        ? `${unit}: the change to the site ${appId} is not applied: ${rejection.reason}`
-        : `${unit}: the site ${appId} differs from the version that ${from.host} has published; update` +
-            ` this file, or apply it with "patina apps take-over ${appId}"`,
-    );
-  }
-
-  /** Handles a site that this host no longer declares. Its objects stay while another host does. */
-  async #leave(site: Site, wanted: ReadonlyMap<string, Wanted>): Promise<void> {
-    const { appId, unit, owner, own, others, review } = site;
-    const { backend, nodeId } = this.#publisher;
-    const heirs = others.filter(isDeclaring).map(({ host }) => host);
-    const isOwner = owner === nodeId;
-    const isNeeded = review.skipped.has(objectKey("apps", appId));
-    const isShared = isOwner ? heirs.length > 0 || isNeeded : heirs.includes(owner ?? "");
-    // The files may now define the app in the long form.
-    if (isShared && !wanted.has(objectKey("apps", appId))) {
-      const { owned: hostnames } = await this.#yield(site);
-      if (isOwner || hostnames.length > 0) {
-        const history = isOwner ? { published: null, former: [], ...own } : unpublished(site.own);
-        await this.#record(site, null, { ...history, hostnames });
-        review.skipped.add(objectKey("apps", appId));
-        if (heirs.length === 0 || this.#waitedMs(appId) < REPORT_MS) return;
-        const text = `the deleted site ${appId} stays, because it is also declared on ${heirs.join(", ")}`;
-        return void review.problems.push(`${unit}: ${text}; start that host, or remove it`);
-      }
-    }
-    if (isOwner) for (const one of others) if (!one.isMember) await this.#removeRecord(site, one);
-    if (own !== undefined || this.#publisher.origins.has(this.#recordKey(appId)))
-      await backend.remove("apps", siteRecordId(appId, nodeId));
-  }
-
-  /**
-   * Drops the claims on the objects that another host has taken over. Returns the app's hostnames, and those
-   * that this host no longer declares but keeps until the site's owner takes them over.
-   */
-  async #yield(site: Site): Promise<{ stored: Set<string>; owned: string[] }> {
-    const { appId, owner, obsoleteKeys, review } = site;
-    const publisher = this.#publisher;
-    if (owner !== publisher.nodeId) await publisher.forget("apps", appId);
-    const hostnames = await this.#hostnamesOf(appId);
-    const owned: string[] = [];
-    for (const { id, nodeId } of hostnames) {
-      if (nodeId !== publisher.nodeId) await publisher.forget("hostnames", id);
-      else if (obsoleteKeys.has(objectKey("hostnames", id))) owned.push(id);
-    }
-    for (const id of owned) review.skipped.add(objectKey("hostnames", id));
-    return { stored: new Set(hostnames.map(({ id }) => id)), owned };
-  }
-
-  /**
-   * Takes over the hostnames that the site has on other hosts. The reconciler then removes those that this host
-   * does not declare. Also deletes the records of hosts that have left the cluster.
-   */
-  async #collect(site: Site, definition: SiteDefinition | null): Promise<void> {
-    const { backend, nodeId } = this.#publisher;
-    const hostnames = new Map((await this.#hostnamesOf(site.appId)).map((one) => [one.id, one]));
-    for (const { id } of definition?.hostnames.map(({ document }) => document) ?? []) {
-      const stored = hostnames.get(id) ?? (await backend.get("hostnames", id));
-      if (stored !== null) hostnames.set(id, stored);
-      // A concurrent owner may have removed the hostname, so the reconciler must write it again.
-      else await this.#publisher.forget("hostnames", id);
-    }
-    for (const { id, nodeId: takeOverFrom } of hostnames.values()) {
-      const record = site.others.find(({ host }) => host === takeOverFrom);
-      if (takeOverFrom === nodeId || record?.hostnames.includes(id) !== true) continue;
-      await this.#claim(site, "hostnames", id);
-      const action = { kind: "takeOver", objectKind: "hostnames", id } as const;
-      await backend.act(action, { takeOverFrom, isReleased: true });
-    }
-    for (const record of site.others)
-      if (!record.isMember && Date.now() - record.updatedAtMs > ABANDONED_MS)
-        await this.#removeRecord(site, record);
-  }
-
-  async #takeApp(site: Site, from: HostRecord): Promise<void> {
-    const { appId: id } = site;
-    const conditions = { takeOverFrom: from.host, isReleased: from.declared === null };
-    await this.#claim(site, "apps", id);
-    await this.#publisher.backend.act({ kind: "takeOver", objectKind: "apps", id }, conditions);
-    const text = `this host has taken over the site ${id} from ${from.host}`;
-    this.#options.log.info?.("site-taken-over", text, { app: id, node: from.host });
-  }
-
-  /** Detects that the operator has published this host's outdated definition through the API. */
-  async #isRestored({ appId }: Site, { app, hostnames }: SiteDefinition): Promise<boolean> {
-    const declared = new Set(hostnames.map(({ document }) => document.id));
-    const stored = await this.#publisher.backend.get("apps", appId);
-    if (stored === null || settingsDigestOf(stored) !== settingsDigestOf(app.document))
-      return false;
-    const published = new Map((await this.#hostnamesOf(appId)).map((one) => [one.id, one.tls]));
-    const hasExtra = published
-      .keys()
-      .some((id) => !declared.has(id) && this.#isClaimed("hostnames", id));
-    const isPublished = ({ document }: Wanted): boolean =>
-      published.has(document.id) &&
-      published.get(document.id) === ("tls" in document ? document.tls : undefined);
-    return !hasExtra && hostnames.every(isPublished);
-  }
-
-  /** Writes this host's record if it has changed. A record without a definition releases the site. */
-  async #record(
-    { appId, unit, own }: Site,
-    definition: SiteDefinition | null,
-    fields: History & Partial<Pick<SiteRecord, "hostnames">>,
-  ): Promise<void> {
-    const { hostnames = definition?.hostnames.map(({ document }) => document.id) ?? [] } = fields;
-    const name = encodeSiteRecord({
-      ...fields,
-      declared: definition?.digest ?? null,
-      settings: definition && settingsDigestOf(definition.app.document),
-      hostnames: [...new Set(hostnames)].toSorted(),
-    });
-    const claim = { source: SOURCE, unit, digest: definition?.digest ?? DIGEST_INTERIM };
-    const before = this.#publisher.origins.get(this.#recordKey(appId))?.claim;
-    const app = (definition?.app.document ?? {}) as Partial<AppDocument>;
-    const accessEntries = this.#accessEntries.getOrInsertComputed(app, () =>
-      protectionDigestsOf(app.settings, this.#publisher.appDefaults),
-    );
-    const isRecorded = isDeepStrictEqual(before, { ...before, ...claim, accessEntries });
-    if (!isRecorded || own === undefined || encodeSiteRecord(own) !== name) {
-      const id = siteRecordId(appId, this.#publisher.nodeId);
-      const { backend, nodeId } = this.#publisher;
-      // SQL that reassigns all of a host's apps also changes the owner of its records.
-      const takeOverFrom = (await backend.get("apps", id))?.nodeId ?? nodeId;
-      if (takeOverFrom !== nodeId) await backend.remove("apps", id, { takeOverFrom });
-      await this.#publisher.putClaimed("apps", { id, name }, { ...claim, accessEntries });
-    }
-    this.#added.delete(appId);
-  }
-
-  async #removeRecord({ appId }: Site, { host }: HostRecord): Promise<void> {
-    await this.#publisher.backend.remove("apps", siteRecordId(appId, host), { takeOverFrom: host });
-  }
-
-  /** Makes the reconciler write an object if it is declared, and remove it otherwise. */
-  #claim({ unit, seenEntries }: Site, kind: Wanted["kind"], id: string): Promise<void> {
-    const accessEntries = kind === "apps" ? seenEntries : undefined;
-    const claim = { source: SOURCE, unit, digest: DIGEST_PENDING, accessEntries };
-    return this.#publisher.saveOrigin({ kind, id, claim, names: [] });
-  }
-
-  #isClaimed(kind: Wanted["kind"], id: string): boolean {
-    return this.#publisher.origins.get(objectKey(kind, id))?.claim?.source === SOURCE;
-  }
-
-  #hostnamesOf(appId: string): Promise<readonly StoredObject<"hostnames">[]> {
-    return this.#publisher.backend.list("hostnames", { appId, after: "", limit: HOSTNAMES_MAX });
-  }
-
   #recordKey(appId: string): string {
     return objectKey("apps", siteRecordId(appId, this.#publisher.nodeId));
   }
-
-  #waitedMs(appId: string): number {
-    const nowMs = this.#options.nowMs();
-    return nowMs - this.#vacantSinceMs.getOrInsert(appId, nowMs);
-  }
 }
-
-const SOURCE = "files";
-/** Time for a host to take a site over, and for that change to arrive, before the next host tries. */
-const TURN_MS = 5_000;
-/** Time after which a site that waits for another host is reported. */
-const REPORT_MS = 30_000;
-/** Minimum age of a record that is deleted because its host has no row in `nodes`. */
-const ABANDONED_MS = 3_600_000;
-/** Maximum number of a site's hostnames that change their owner with it. */
-const HOSTNAMES_MAX = 10_000;

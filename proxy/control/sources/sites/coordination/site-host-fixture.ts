@@ -29,6 +29,10 @@ export class Host {
     this.#open();
   }
 
+  get reconciler(): Reconciler {
+    return this.#reconciler;
+  }
+
   /** Writes version N of the site, which allows the network `10.N.0.0/16` and has the alias `vN`. */
   write(version: number, more: object = {}, others: object[] = []): void {
     const hostnames = [this.#app(), `v${version}.${this.#app()}`];

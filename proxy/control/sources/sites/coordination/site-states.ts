@@ -11,6 +11,7 @@ import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import type { AppDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import { appDigestOf } from "../../document-digest.ts";
+import type { PassScope } from "../../passes/pass-scope.ts";
 import type { Wanted } from "../../source-update.ts";
 import type { SiteWaits } from "./site-waits.ts";
 
@@ -38,6 +39,7 @@ export interface SiteState {
 }
 
 export interface SitesReview {
+  readonly scope: PassScope;
   /** The keys of the objects that the reconciler must neither write nor remove. */
   readonly skipped: Set<string>;
   /** The sites whose definition on this host was published, and has been replaced since. */

@@ -21,6 +21,10 @@ export class SiteWaits {
     this.#options = options;
   }
 
+  get size(): number {
+    return this.#waits.size;
+  }
+
   stop(): void {
     for (const { stop } of this.#waits.values()) stop.abort();
   }

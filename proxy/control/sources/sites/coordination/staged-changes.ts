@@ -13,6 +13,7 @@ import { authAppOf } from "../../../apps/objects/auth-app.ts";
 import { addressOf, isServing, type Machine } from "../../../deploys/machine-health.ts";
 import { copyToApp } from "../../../deploys/moved-machines.ts";
 import { sampleMachines } from "../../app-holds.ts";
+import { forEachObject } from "../../passes/each-object.ts";
 import { appIdOf, type Wanted } from "../../source-update.ts";
 import { isSiteMachine } from "../site-machines.ts";
 import { usesAuthServer } from "./service-use.ts";
@@ -58,10 +59,13 @@ export class StagedChanges {
     const moving = new Set<string>();
     const delayed = new Set<string>();
     const isDeleted = (appId: string): boolean => !pass.wanted.has(objectKey("apps", appId));
-    for (const definition of pending) {
+    const found = await forEachObject(pending, async (definition) => {
+      const all = bySite.get(definition.app.document.id) ?? [];
+      const machines = all.filter(({ kind }) => kind === "machines");
+      return { definition, change: await this.#changeOf(definition, machines) };
+    });
+    for (const { definition, change } of found) {
       const { id } = definition.app.document;
-      const machines = (bySite.get(id) ?? []).filter(({ kind }) => kind === "machines");
-      const change = await this.#changeOf(definition, machines);
       // A hostname that moves between two live sites has nothing to wait for.
       const isStaged = this.#delayed.has(id) || change.awaited.some((one) => this.#isPending(one));
       const isAlias = change.moving.length > 0 && !this.#isPending(definition.app);

@@ -5,8 +5,7 @@
 import { parentPort, workerData } from "node:worker_threads";
 import type { SourceWorkerData, SourceWorkerMessage } from "./source-worker.ts";
 
-const { settings, host, published, machines, idleMs, suspended, cause } =
-  workerData as SourceWorkerData;
+const { settings, host, published, machines, idleMs, suspended } = workerData as SourceWorkerData;
 const report = (message: SourceWorkerMessage): void => parentPort?.postMessage(message);
 
 switch (settings.source) {
@@ -19,7 +18,7 @@ switch (settings.source) {
     const onScanned = (scannedNs: bigint): void => report({ scannedNs });
     const loop = new ScanLoop({ source, directory: path, report, onScanned });
     parentPort?.on("message", () => loop.requestScan()).unref();
-    report({ suspended: await loop.run(idleMs, cause) });
+    report({ suspended: await loop.run(idleMs) });
     break;
   }
   case "docker": {

@@ -12,10 +12,9 @@ import { smallHeap } from "#watchdog/thread-heap.ts";
 import type { ConsulConfig } from "#replica/config.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { AppContainer } from "../apps/tokens/address-limits.ts";
-import { sharedNowMs } from "../../threads/shared-clock.ts";
 import { COALESCE_MS, fingerprintDirectory } from "./files/directory-fingerprint.ts";
 import { PathWatcher } from "./files/path-watcher.ts";
-import type { DatedFingerprint, SuspendedFiles } from "./files/scan-loop.ts";
+import type { SuspendedFiles } from "./files/scan-loop.ts";
 import type { HostIdentity } from "./labels.ts";
 import type { PublishedMachine, SourceUpdate } from "./source-update.ts";
 
@@ -51,7 +50,6 @@ export type SourceMessage = SourceUpdate | { readonly containers: readonly AppCo
 export interface SourceWorkerData extends SourceThreadData {
   readonly idleMs: number;
   readonly suspended: SuspendedFiles | null;
-  readonly cause: DatedFingerprint | null;
 }
 
 export type SourceWorkerMessage =
@@ -77,7 +75,7 @@ export class SourceWorker extends EventEmitter {
     super();
     this.#data = data;
     this.#timeout = timeout;
-    this.#start(null, null);
+    this.#start(null);
   }
 
   get hasThread(): boolean {
@@ -97,12 +95,12 @@ export class SourceWorker extends EventEmitter {
     await this.#worker?.terminate();
   }
 
-  #start(previous: SuspendedFiles | null, cause: DatedFingerprint | null): void {
+  #start(previous: SuspendedFiles | null): void {
     this.#timeout.recordStart(performance.now());
     const idleMs = this.#timeout.currentMs;
     this.#worker = new Worker(new URL("./source-thread.ts", import.meta.url), {
       name: this.#data.settings.source,
-      workerData: { ...this.#data, idleMs, suspended: previous, cause } satisfies SourceWorkerData,
+      workerData: { ...this.#data, idleMs, suspended: previous } satisfies SourceWorkerData,
       resourceLimits: smallHeap(YOUNG_GENERATION_MIB),
     });
     let suspended: SuspendedFiles | null = null;
@@ -131,7 +129,7 @@ export class SourceWorker extends EventEmitter {
         return this.#recordScan(startedNs);
       watch.stop();
       this.emit("message", pendingUpdate);
-      this.#start(suspended, { fingerprint: current, atMs: sharedNowMs() });
+      this.#start(suspended);
     });
     const fail = (error: unknown): void => {
       watch.stop();

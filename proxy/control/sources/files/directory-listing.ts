@@ -35,6 +35,8 @@ export class DirectoryListing {
   #dependencies: readonly string[] = [];
   #dependencyState = "";
   #notifications = 0;
+  /** The Unix time of the latest change to any file or directory, as of the last complete listing. */
+  #changedAtMs = 0;
 
   constructor(root: string) {
     this.#root = resolve(root);
@@ -50,6 +52,11 @@ export class DirectoryListing {
     return (
       !this.#isWatched || this.#isRootLinked || this.#polled.size + this.#dependencies.length > 1
     );
+  }
+
+  /** The time since the last change that the complete listing has seen, or 0 if another host's clock may have dated it. */
+  get quietMs(): number {
+    return this.#isWatched ? Math.max(Date.now() - this.#changedAtMs, 0) : 0;
   }
 
   /** Calls `onChange` when a call of `update` has something to find. Without this call, each update is complete. */
@@ -120,6 +127,7 @@ export class DirectoryListing {
     this.#devices = new Map();
     this.#polled = new Map();
     const visit = (name: string, stats: Stats | undefined, isLink: boolean): void => {
+      this.#changedAtMs = Math.max(this.#changedAtMs, stats?.ctimeMs ?? 0);
       const isDirectory = stats?.isDirectory() === true;
       const isPolled = isLink || (stats?.isFile() === true && this.#isShared(name, stats));
       if (!isDirectory && !isPolled) return;

@@ -21,12 +21,6 @@ export interface SuspendedFiles extends FileSourceState {
   readonly pendingUpdate: SourceUpdate;
 }
 
-/** A result of `fingerprintDirectory`, and the value of `sharedNowMs` when it was complete. */
-export interface DatedFingerprint {
-  readonly fingerprint: string | null;
-  readonly atMs: number;
-}
-
 interface ScanLoopOptions {
   readonly source: FileSource;
   readonly directory: string;
@@ -56,17 +50,14 @@ export class ScanLoop {
     this.#woken.resolve();
   }
 
-  /**
-   * Scans until nothing has changed for `idleMs`, or for as long as the directory has no fingerprint.
-   * `cause` is the change for which this thread has been started.
-   */
-  async run(idleMs: number, cause: DatedFingerprint | null): Promise<SuspendedFiles> {
+  /** Scans until nothing has changed for `idleMs`, or for as long as the directory has no fingerprint. */
+  async run(idleMs: number): Promise<SuspendedFiles> {
     const { source, directory } = this.#options;
     source.listing.watch(() => this.#woken.resolve());
     this.#scan();
-    // A change need not be quiet for longer because its thread took time to start.
-    if (cause?.fingerprint && cause.fingerprint === (await this.#fingerprint()))
-      source.quiet.backdate(cause.atMs);
+    // Files need not be quiet for longer because this thread took time to start.
+    if (source.dependencies.length === 0)
+      source.quiet.backdate(sharedNowMs() - source.listing.quietMs);
     for (let idleAtMs = sharedNowMs() + idleMs; ;) {
       await this.#awaitWork(idleAtMs);
       const isIdle = sharedNowMs() >= idleAtMs && source.quiet.dueMs === Infinity;

@@ -65,8 +65,8 @@ const REMEDIES: Readonly<Record<string, Evidence>> = {
   "cluster/cluster-tokens.ts: patina tokens":
     "patina tokens confirm ends the rejection of cluster tokens",
   "coordination/api-apps.ts: patina apply": "patina apply replaces an app from the API with a site",
-  "coordination/shared-sites.ts: patina apply": "patina apply applies an outdated copy",
-  "coordination/shared-sites.ts: patina apps":
+  "coordination/site-owners.ts: patina apply": "patina apply applies an outdated copy",
+  "coordination/site-owners.ts: patina apps":
     "patina apps take-over applies a host's different copy",
   "docker/label-apps.ts: patina apps": "an access rule outlives its label until it is unset",
   "docker/settings-labels.ts: patina apps": NEEDS_EDIT,

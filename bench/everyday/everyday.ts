@@ -21,8 +21,9 @@ import { commands } from "./commands.ts";
 import { memory } from "./memory.ts";
 import type { Part } from "./part.ts";
 import { sites } from "./sites.ts";
+import { traffic } from "./traffic.ts";
 
-const PARTS = { sites, commands, memory } satisfies Record<string, Part>;
+const PARTS = { sites, traffic, commands, memory } satisfies Record<string, Part>;
 
 export const bench: Bench = {
   about:

@@ -104,7 +104,7 @@ class Turn<Result> {
  * Returns the time since which no thread of the servers has been runnable. One poll is not enough, because
  * a proxy also sleeps briefly while it waits for its upstream.
  */
-async function waitUntilIdle(threads: readonly string[]): Promise<number> {
+export async function waitUntilIdle(threads: readonly string[]): Promise<number> {
   const deadlineMs = performance.now() + BACKLOG_MS_MAX;
   let idleSinceMs: number | null = null;
   for (let nowMs = performance.now(); nowMs < deadlineMs; nowMs = performance.now()) {

@@ -47,6 +47,17 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     },
   );
 
+  test("a stream copies a write that has to wait, so the caller can reuse its buffer", async () => {
+    const link = await (await setUp(sockets, {})).open();
+    const bytes = Buffer.alloc(262_144, "a");
+    link.connection.write(bytes);
+    expect(link.connection).toMatchObject({ isCongested: true, copiesWrites: true });
+    bytes.fill("b");
+    link.connection.end();
+    expect(await link.ending).toBe("end");
+    expect(Buffer.concat(link.received).equals(bytes.fill("a"))).toBe(true);
+  });
+
   test("a service with TLS has its own verified handshake inside the relay's", async () => {
     const [cert, key] = ["server.pem", "host.key"].map((file) =>
       platform.read("other", `tls/${file}`),

@@ -104,4 +104,4 @@ const READ_BYTES = 65_536;
  */
 export const STREAM_BYTES = 262_144;
 /** Maximum number of pooled private buffers, which is 4 MiB per thread. */
-const SPARE_MAX = 16;
+export const SPARE_MAX = 16;

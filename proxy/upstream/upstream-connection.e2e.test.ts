@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, expect, test, vi } from "vitest";
 
 import type { HandleSocket } from "../sockets/handle-socket.ts";
-import { ReadBuffers } from "../sockets/read-buffers.ts";
+import { ReadBuffers, SPARE_MAX } from "../sockets/read-buffers.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
@@ -37,6 +37,16 @@ test("writeCopy batches the writes of one event-loop iteration and keeps them in
   const all = Buffer.concat(came);
   expect(all).toHaveLength(140_000);
   expect([1, 2, 3, 4, 5, 6, 7].every((value, at) => isAll(all, at * 20_000, value))).toBe(true);
+});
+
+test("writeCopy batches for only as many connections as the pool has buffers, and writes the others immediately", async () => {
+  const all = await Promise.all(Array.from({ length: SPARE_MAX + 3 }, () => connected()));
+  for (const round of [1, 2]) {
+    for (const { connection } of all) connection.writeCopy(Buffer.from("x"), false);
+    expect(all.filter(({ written }) => written() < round)).toHaveLength(SPARE_MAX);
+    await nextTurn();
+    expect(all.filter(({ written }) => written() !== round)).toEqual([]);
+  }
 });
 
 test.for([

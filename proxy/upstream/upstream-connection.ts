@@ -4,7 +4,7 @@
  */
 import { PassThrough } from "node:stream";
 import { type ConnectAs, sourceIpOf } from "#model/rows/source-address.ts";
-import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buffers.ts";
+import { type ReadBuffers, ReadTarget, SPARE_MAX, STREAM_BYTES } from "../sockets/read-buffers.ts";
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import { isSocketMemoryFull, waitingCopyOf } from "../sockets/socket-memory.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";
@@ -194,15 +194,12 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
 
   writeCopy(bytes: Buffer, isLast: boolean): boolean {
     const socket = this.#socket;
-    const mayBatch = bytes.length <= STREAM_BYTES && !isSocketMemoryFull();
-    if (this.#copies !== null && (!mayBatch || this.#copiedBytes + bytes.length > STREAM_BYTES))
-      this.#flush();
-    const isAlone = isLast && this.#copies === null && socket.writeCopy !== undefined;
-    if (isAlone || !mayBatch) this.#writeBorrowed(bytes);
+    const isFull = this.#copiedBytes + bytes.length > STREAM_BYTES || isSocketMemoryFull();
+    if (this.#copies !== null && isFull) this.#flush();
+    const copies = this.#copies ?? this.#startBatch(bytes, isLast);
+    if (copies === null) this.#writeBorrowed(bytes);
     else {
-      if (this.#copies === null && !isLast) this.#sockets.afterTurn(this.#flush);
-      this.#copies ??= this.#buffers.take();
-      this.#copiedBytes += bytes.copy(this.#copies, this.#copiedBytes);
+      this.#copiedBytes += bytes.copy(copies, this.#copiedBytes);
       if (isLast) this.#flush();
     }
     return !socket.writableNeedDrain || socket.writableLength === 0;
@@ -256,6 +253,11 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     return this.#head !== null || this.#copies !== null || this.#socket.writableLength > 0;
   }
 
+  /** TLS encrypts a write immediately, and a relay's stream has its own queue. */
+  get copiesWrites(): boolean {
+    return this.upstream.isTls || this.sharedPath !== undefined;
+  }
+
   pause(): void {
     this.#socket.pause();
   }
@@ -286,6 +288,15 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.owner?.upstreamSpliced?.(length);
   }
 
+  /** Returns the buffer for a batch that starts with these bytes, or null if they should be written now. */
+  #startBatch({ length }: Buffer, isLast: boolean): Buffer | null {
+    if (isLast && this.#socket.writeCopy !== undefined) return null;
+    if (length > STREAM_BYTES || batchCount >= SPARE_MAX || isSocketMemoryFull()) return null;
+    if (!isLast) this.#sockets.afterTurn(this.#flush);
+    batchCount += 1;
+    return (this.#copies = this.#buffers.take());
+  }
+
   /** Writes the delayed head and the batched bytes. */
   readonly #flush = (): void => {
     const copies = this.#copies;
@@ -294,12 +305,12 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     const bytes = copies.subarray(0, this.#copiedBytes);
     this.#copies = null;
     this.#copiedBytes = 0;
+    batchCount -= 1;
     // A write that has to queue gets an exact-size copy, or each short write would pin a large buffer.
     if (this.#head !== null || socket.writableLength > 0) this.#writeBorrowed(bytes);
     else if (!socket.destroyed) {
       socket.write(bytes);
-      // TLS reports the write later, but it encrypts immediately when nothing else is queued.
-      if (socket.writableLength > 0 && !this.upstream.isTls) return;
+      if (socket.writableLength > 0 && !this.copiesWrites) return;
     }
     this.#buffers.give(copies);
   };
@@ -392,3 +403,9 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.#onIdleBroken(this);
   }
 }
+
+/**
+ * Number of batches that this thread has not written yet. It stays within the size of the buffer pool, or many
+ * concurrent uploads would allocate a large buffer for each of their frames.
+ */
+let batchCount = 0;

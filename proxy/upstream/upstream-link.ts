@@ -66,6 +66,8 @@ export interface UpstreamLink {
   mayBeLate?(): boolean;
   /** True if earlier writes are still queued. */
   readonly isCongested: boolean;
+  /** A link that is not congested copies the bytes of a write, even those that have to wait. Default false. */
+  readonly copiesWrites?: boolean;
   /** The machine may still refuse the request without processing it. HTTP/2 only. */
   readonly mayBeRefused?: boolean;
   /** The trailers that follow a response body with a Content-Length. HTTP/2 only. */

@@ -215,7 +215,7 @@ export class RequestUpload {
       return connection.writeCopy(piece, this.body.isComplete);
     }
     const keepsUp = connection.write(piece);
-    if (connection.isCongested) readTarget.release(bytes);
+    if (connection.isCongested && connection.copiesWrites !== true) readTarget.release(bytes);
     return keepsUp;
   }
 

@@ -59,6 +59,13 @@ describe("the dashboard in Chromium", needs("chromium"), () => {
     expect(await tab.page.evaluate("sessionStorage.length")).toBe(0);
   });
 
+  test("the overview shows a dead backend's address, and links to its app", async () => {
+    const tab = await signIn(ADMIN_TOKEN);
+    await tab.shows(/127\.0\.0\.1:\d+ on worker does not accept connections/);
+    await tab.page.getByRole("link", { name: "Show dead" }).click();
+    await tab.page.waitForURL(/#\/apps\/dead$/);
+  });
+
   test("the overview lists the sessions of outbound-only hosts", async () => {
     const sessions = [
       { edge: "near", state: "connected", rtt_ms: 12 },

@@ -79,7 +79,14 @@ export function classify(health: HealthCells, at: number, nowMs: number): void {
 export interface RetestQuery {
   nowMs: number;
   /** The request. Only the rare picks that consider a retest evaluate its property. */
-  traits: { readonly defersRetest?: boolean; readonly isDryRun?: boolean };
+  traits: RetestTraits;
+}
+
+export interface RetestTraits {
+  /** Whether the request leaves retests to requests that can be hedged. */
+  readonly defersRetest?: boolean;
+  /** Whether the pick is a prediction, which takes no turn, no retest and no place among the waiting requests. */
+  readonly isDryRun?: boolean;
 }
 
 /**

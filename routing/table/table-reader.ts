@@ -42,6 +42,7 @@ import {
 } from "./memory/layout.ts";
 import { isName, textOfName } from "./memory/names.ts";
 import { Picker, type PickContext, type PickQuery, type PickResult } from "../pick/pick.ts";
+import type { RetestTraits } from "../pick/response-estimate.ts";
 import type { ReaderEpochs } from "./memory/reader-epochs.ts";
 import type { ServiceCells } from "./cells/service-cells.ts";
 import { activeBufferIndex, ROOT, type TableMemory } from "./memory/table-memory.ts";
@@ -92,15 +93,11 @@ export interface CandidateFilter {
 }
 
 /** The properties of a request that affect a pick. */
-export interface PickTraits {
+export interface PickTraits extends RetestTraits {
   /** Whether other regions' clusters are ruled out. */
   readonly isLocal: boolean;
   readonly isTunnel?: boolean;
   readonly mayOverflow?: boolean;
-  /** Whether the request leaves retests to requests that can be hedged. */
-  readonly defersRetest?: boolean;
-  /** Whether the pick is a prediction, which takes no turn, no retest and no place among the waiting requests. */
-  readonly isDryRun?: boolean;
 }
 
 /** One thread's read-only view of the routing table. */
@@ -225,11 +222,10 @@ export class TableReader implements PickContext {
     if (!isSameTable || this.#blockOf(host) !== block) return false;
     if (app === 0) result.reason = "noApp";
     else this.#pickOtherRegion(app, isLocal);
-    const { reason } = result;
-    const isWaiting = reason === "allFull" || reason === "lastResort";
+    const isWaiting = result.reason === "allFull" || result.reason === "lastResort";
     if (isWaiting && question.traits.isDryRun !== true) noteWaiting(block, this, question.nowMs);
     // A hostname can move in the same batch that adds its new machines. Its requests wait in the queue.
-    if (reason === "noMachine" && block === 0 && isRebuilding) result.reason = "allFull";
+    if (result.reason === "noMachine" && block === 0 && isRebuilding) result.reason = "allFull";
     return true;
   }
 

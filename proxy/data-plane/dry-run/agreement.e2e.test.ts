@@ -20,6 +20,7 @@ import {
   type LookupResult,
 } from "../../certificates/topics.ts";
 import { FILTERS } from "../../filters/chain.ts";
+import { APP_SETTINGS } from "../../filters/settings.ts";
 import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
 import { TestClient } from "../../testing/test-client.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
@@ -57,13 +58,19 @@ afterAll(() => stack.close());
 test("the variations name every filter, and use each setting that a filter denies requests for", () => {
   expect(Object.keys(VARIATIONS)).toEqual(FILTERS.map(({ name }) => name));
   const used = ALL.flatMap(({ settings }) => settings).flatMap((one) =>
-    Object.keys(typeof one === "function" ? one("name") : one),
+    Object.keys(typeof one === "function" ? one(0) : one),
   );
   const accessRules = FILTERS.flatMap(({ onInvalid, settings }) => {
     if (typeof onInvalid === "object") return onInvalid.deny;
     return onInvalid === "deny" ? Object.keys(settings) : [];
   });
   expect(accessRules.filter((name) => !used.includes(name))).toEqual([]);
+});
+
+test("the filters' variations are valid settings, because an edge would ignore or deny others", () => {
+  const all = Object.values(VARIATIONS).flatMap(({ settings }) => settings);
+  const values = all.map((one) => (typeof one === "function" ? one(0) : one));
+  expect(values.flatMap((one) => APP_SETTINGS.read(one).problems)).toEqual([]);
 });
 
 test("explain predicts the handshake, the edge's response or the machine of random requests", async () => {
@@ -75,8 +82,8 @@ test("explain predicts the handshake, the edge's response or the machine of rand
     // One filter is always present, so that each meets the others although most are absent.
     const ofA = [ALL[seed % ALL.length] as Variations, ...random.sample(ALL, random.below(5))];
     const ofB = random.sample(ALL, random.below(4));
-    const a = settingsOf(random, ofA, `a${seed}`);
-    const b = { ...settingsOf(random, ofB, `b${seed}`), route_from: ["a"], replay_from: ["a"] };
+    const a = settingsOf(random, ofA, seed);
+    const b = { ...settingsOf(random, ofB, seed), route_from: ["a"], replay_from: ["a"] };
     edge.apply([settingsRow(a), settingsRow(b, "b")]);
     for (let count = 0; count < 3; count += 1) {
       const visit = visitOf(random, [...ofA, ...ofB]);
@@ -97,9 +104,9 @@ test("explain predicts the handshake, the edge's response or the machine of rand
   expect(kinds).toEqual(new Set(["machine", "response", "handshake_failure", "no_connection"]));
 }, 600_000);
 
-function settingsOf(random: Prng, chosen: readonly Variations[], name: string): object {
+function settingsOf(random: Prng, chosen: readonly Variations[], serial: number): object {
   const parts = chosen.map(({ settings }) => random.pick(settings) ?? {});
-  return Object.assign({}, ...parts.map((one) => (typeof one === "function" ? one(name) : one)));
+  return Object.assign({}, ...parts.map((one) => (typeof one === "function" ? one(serial) : one)));
 }
 
 function visitOf(random: Prng, chosen: readonly Variations[]): Visit {

@@ -54,6 +54,12 @@ test("a dry run sends no request, and changes no metric, usage, rate limit or ca
   });
 });
 
+test("the check of an app that is its own auth app counts against its rate limit, as in a real request", async () => {
+  const limits = [{ requests: 1, window_ms: "1h" }];
+  const edge = await edgeWith({ rate_limits: limits, forward_auth: { app: "a", path: "/check" } });
+  expect([(await edge.explain()).outcome.status, (await edge.ask()).status]).toEqual([429, 429]);
+});
+
 test("a dry run names the next machine without taking its turn, and depends on load", async () => {
   const edge = await TestEdge.start(stack);
   for (const id of ["m1", "m2"]) await edge.machine(id, (_request, response) => response.end());

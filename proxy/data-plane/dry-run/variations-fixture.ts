@@ -3,8 +3,8 @@ import { hashSync } from "bcryptjs";
 import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
 
 export interface Variations {
-  /** An app gets at most one of these. A function is called for each case, with a unique name. */
-  readonly settings: readonly (object | ((name: string) => object))[];
+  /** An app gets at most one of these. A function is called for each case, with a unique number. */
+  readonly settings: readonly (object | ((serial: number) => object))[];
   /** A request gets at most one of these. */
   readonly requests: readonly RequestPart[];
   /** The filter can respond itself, so the cases must include such a response. */
@@ -37,8 +37,11 @@ function preflightFrom(origin: string): RequestPart {
   return { method: "OPTIONS", headers: { origin, "access-control-request-method": "PUT" } };
 }
 
-function limits(...all: readonly object[]): (name: string) => object {
-  return (name) => ({ rate_limits: all.map((one) => ({ name, window_ms: "1h", ...one })) });
+/** A limit with another window starts without usage. */
+function limits(...all: readonly object[]): (serial: number) => object {
+  return (serial) => ({
+    rate_limits: all.map((one) => ({ window_ms: 3_600_000 + serial, ...one })),
+  });
 }
 
 export const VARIATIONS: Readonly<Record<string, Variations>> = {
@@ -84,7 +87,6 @@ export const VARIATIONS: Readonly<Record<string, Variations>> = {
       limits({ requests: 1 }),
       limits({ requests: 2, by: "app" }),
       limits({ requests: 1, path_prefix: "/admin" }, { requests: 3, by: "header:x-user" }),
-      limits({ requests: 3 }, { requests: 3 }),
     ],
     requests: [{ target: "/admin" }, { headers: { "x-user": "1" } }],
     responds: true,

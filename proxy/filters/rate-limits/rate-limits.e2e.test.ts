@@ -5,7 +5,6 @@ import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";
 import { TestStack } from "../../testing/test-stack.ts";
-import { APP_SETTINGS } from "../settings.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());

@@ -9,7 +9,7 @@ export interface RateCounter {
 }
 
 export function previewRates(table: RateTable, dryRun: DryRun): RateCounter {
-  // A key counts twice if two limits are equal, or if the app is its own auth app.
+  // A key counts twice if the app is its own auth app.
   const countByKey = COUNTS.getOrInsertComputed(dryRun, () => new Map());
   const add = ({ appLow, appHigh, low, high }: RateLimit, change: number): number => {
     const key = `${appLow} ${appHigh} ${low} ${high}`;

@@ -5,7 +5,6 @@ import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "#routin
 import type { RowChange } from "#routing/types.ts";
 import { viewMachines, viewSettings, type ViewContext } from "./table-views.ts";
 import { viewHealth } from "./health-views.ts";
-import { settingText } from "./setting-text.ts";
 
 function contextOf(...rows: readonly (RowChange | readonly RowChange[])[]): ViewContext {
   const table = new RoutingTable({ standpoint: { region: "ams" } });

@@ -89,7 +89,7 @@ export const SERVICES: readonly ServiceEntry[] = [
     load: async () => (await import("./lifecycle/apps-service.ts")).APP_LIFECYCLE_SERVICE,
   },
   { load: async () => (await import("./lifecycle/drains-service.ts")).DRAINS_SERVICE },
-  { load: async () => (await import("./apps/apply/service.ts")).APPLY_SERVICE },
+  { load: async () => (await import("./sources/apply/service.ts")).APPLY_SERVICE },
   { load: async () => (await import("./apps/regions/service.ts")).REGIONS_SERVICE },
   { load: async () => (await import("./monitoring/problems/service.ts")).PROBLEMS_SERVICE },
   {

@@ -102,7 +102,7 @@ export const REVIEWED_READS = {
   },
   /** The time is written to a row or a manifest, which other hosts read. */
   rows: {
-    "proxy/control/apps/apply/set-routes.ts": 1,
+    "proxy/control/sources/apply/set-routes.ts": 1,
     "proxy/control/lifecycle/app-removal.ts": 3,
     "proxy/control/lifecycle/suspensions.ts": 1,
     "cli/commands/apps/consul.ts": 1,

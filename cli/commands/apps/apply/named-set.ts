@@ -5,8 +5,8 @@
  * next one can therefore tell this set's objects from those that another writer has replaced.
  */
 import type { SetObject } from "#model/rows/set-records.ts";
-import { IDS_MAX, type SetMember } from "#proxy/control/apps/apply/requests.ts";
-import { contentDigestOf } from "#proxy/control/apps/objects/documents/object-diff.ts";
+import { IDS_MAX, type SetMember } from "#proxy/control/sources/apply/requests.ts";
+import { contentDigestOf } from "#proxy/control/sources/apply/content-digest.ts";
 import { objectKey } from "#proxy/control/apps/objects/object-key.ts";
 import type { ApiOptions } from "../../client/api-client.ts";
 import { callJson } from "../../client/objects-client.ts";

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorCode, PatinaError } from "#base/errors.ts";
 import type { SetObject } from "#model/rows/set-records.ts";
-import type { PruneResult } from "#proxy/control/apps/apply/requests.ts";
+import type { PruneResult } from "#proxy/control/sources/apply/requests.ts";
 import { differingFields } from "#proxy/control/apps/objects/documents/object-diff.ts";
 import { objectKey } from "#proxy/control/apps/objects/object-key.ts";
 import { COUNTED_PARTS } from "#replica/store/write/write-conditions.ts";

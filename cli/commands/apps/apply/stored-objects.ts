@@ -1,8 +1,8 @@
 /** Reads the stored objects with which `patina apply` compares its files. */
 import { PatinaError } from "#base/errors.ts";
 import type { SetObject } from "#model/rows/set-records.ts";
-import type { LookupFacts } from "#proxy/control/apps/apply/lookup-route.ts";
-import { IDS_MAX } from "#proxy/control/apps/apply/requests.ts";
+import type { LookupFacts } from "#proxy/control/sources/apply/lookup-route.ts";
+import { IDS_MAX } from "#proxy/control/sources/apply/requests.ts";
 import { objectKey } from "#proxy/control/apps/objects/object-key.ts";
 import { digestOf } from "#proxy/control/sources/document-digest.ts";
 import { isSiteMachine } from "#proxy/control/sources/sites/site-machines.ts";

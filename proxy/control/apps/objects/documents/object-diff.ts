@@ -1,7 +1,6 @@
 /** Compares two objects in the form in which the API returns them. */
 import { isObject } from "#model/settings/setting-values.ts";
 import { redactSetting, redactValue } from "#proxy/filters/redacted-settings.ts";
-import { digestOf } from "../../../sources/document-digest.ts";
 
 /** A field that differs. A value is absent if the field is, and has its secrets redacted. */
 export interface FieldChange {
@@ -32,19 +31,8 @@ export function differingFields(current: unknown, wanted: unknown): string[] {
   );
 }
 
-/**
- * Returns a digest of the fields that a writer has chosen. It omits a machine's state and the status of its checks,
- * which autostart and health reports change.
- */
-export function contentDigestOf(object: unknown): string {
-  const fields = [...flatten(object)].filter(
-    ([path]) => !/^state$|^checks\..*\.status$/.test(path),
-  );
-  return digestOf(fields.toSorted(([one], [other]) => (one < other ? -1 : 1)));
-}
-
 /** Returns the published values as JSON, by path. Services and checks are keyed by name. */
-function flatten(
+export function flatten(
   object: unknown,
   convert = (_field: string, value: unknown): unknown => value,
 ): Map<string, string> {

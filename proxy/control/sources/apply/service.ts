@@ -11,9 +11,9 @@ import { HttpProblem } from "#replica/api/server/http-problem.ts";
 import type { Replica } from "#replica/replica.ts";
 import { COUNTED_PARTS, type DryRun } from "#replica/store/write/write-conditions.ts";
 import type { ControlService, ServiceRequest, ServiceRoute } from "../../service.ts";
-import { OBJECT_ROUTES, paceRead } from "../objects/object-routes.ts";
-import { objectRequestOf, type Objects, OBJECTS_SERVICE } from "../objects/service.ts";
-import { forwardingOf } from "../objects/write-hosts.ts";
+import { OBJECT_ROUTES, paceRead } from "../../apps/objects/object-routes.ts";
+import { objectRequestOf, type Objects, OBJECTS_SERVICE } from "../../apps/objects/service.ts";
+import { forwardingOf } from "../../apps/objects/write-hosts.ts";
 
 export interface ApplyState {
   readonly objects: Objects;

@@ -16,9 +16,9 @@ import type { DryRun } from "#replica/store/write/write-conditions.ts";
 import type { Statement } from "#replica/types.ts";
 import type { ServiceRequest } from "../../service.ts";
 import type { AppGrant } from "../../token-info.ts";
-import { paceRead } from "../objects/object-routes.ts";
-import { machinesOnlyError } from "../objects/restricted-backend.ts";
-import { chargeForSize, countWrite } from "../tokens/write-quota.ts";
+import { paceRead } from "../../apps/objects/object-routes.ts";
+import { machinesOnlyError } from "../../apps/objects/restricted-backend.ts";
+import { chargeForSize, countWrite } from "../../apps/tokens/write-quota.ts";
 import { readBody, type SetMember, SetPatch } from "./requests.ts";
 import type { ApplyState } from "./service.ts";
 

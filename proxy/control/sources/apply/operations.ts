@@ -3,7 +3,10 @@ import { z } from "zod";
 import type { ApiDescription, Operation } from "#replica/api/api-description.ts";
 import { COUNTED_PARTS } from "#replica/store/write/write-conditions.ts";
 import { after, emptyObject, WRITE_HEADERS } from "../../shared-schemas.ts";
-import { OPERATIONS as OBJECT_OPERATIONS, SCHEMAS as OBJECTS } from "../objects/operations.ts";
+import {
+  OPERATIONS as OBJECT_OPERATIONS,
+  SCHEMAS as OBJECTS,
+} from "../../apps/objects/operations.ts";
 import { LookupRequest, PruneResult, SetMember, SetPatch } from "./requests.ts";
 
 const SET_WRITES: Readonly<Record<string, Operation>> = {

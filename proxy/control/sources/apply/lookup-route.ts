@@ -2,10 +2,10 @@
 import { writeText } from "#replica/api/server/api-request.ts";
 import type { StoredObject } from "#replica/store/write/objects.ts";
 import type { ServiceRequest } from "../../service.ts";
-import { digestOf } from "../../sources/document-digest.ts";
-import { DECLARED_KINDS } from "../../sources/source-update.ts";
-import { paceRead, printAll } from "../objects/object-routes.ts";
-import { objectRequestOf } from "../objects/service.ts";
+import { digestOf } from "../document-digest.ts";
+import { DECLARED_KINDS } from "../source-update.ts";
+import { paceRead, printAll } from "../../apps/objects/object-routes.ts";
+import { objectRequestOf } from "../../apps/objects/service.ts";
 import { LookupRequest, readBody } from "./requests.ts";
 import type { ApplyState } from "./service.ts";
 

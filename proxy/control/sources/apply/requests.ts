@@ -3,8 +3,8 @@ import { z } from "zod";
 import { OBJECT_ID } from "#model/rows/object-id.ts";
 import { sendJson } from "#replica/api/server/api-request.ts";
 import type { ServiceRequest } from "../../service.ts";
-import { readHostnameOrPort } from "../objects/documents/hostname.ts";
-import { parse } from "../objects/documents/validation.ts";
+import { readHostnameOrPort } from "../../apps/objects/documents/hostname.ts";
+import { parse } from "../../apps/objects/documents/validation.ts";
 
 /** Maximum number of IDs in a list. A request with that many hostnames fits the API's limit for small bodies. */
 export const IDS_MAX = 150;

@@ -176,10 +176,12 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
     // A flag that is turned off restricts nothing.
     const isOn = (name: string, value: unknown): boolean =>
       value !== null && (typeof value === "object" || this.readerOf(name).read(value) !== false);
+    const named = Object.entries(stored).map(([typed, value]) => ({
+      name: this.nameOf(typed),
+      value,
+    }));
     return this.#accessRules.filter((name) =>
-      Object.entries(stored).some(
-        ([typed, value]) => this.nameOf(typed) === name && isOn(name, value),
-      ),
+      named.some((one) => one.name === name && isOn(name, one.value)),
     );
   }
 }

@@ -47,7 +47,7 @@ export function checkApp(
   document: AppDocument,
 ): Result<CheckedApp, readonly string[]> {
   const written = JSON.parse(document.settings ?? "{}") as AppSettings;
-  const read = parse(z.object({ settings: appSettings(schema) }), { settings: written });
+  const read = parse(APP_SCHEMAS.getOrInsertComputed(schema, appSchemaOf), { settings: written });
   if (!read.ok) return read;
   const empty = typeof document.settings === "string" ? EMPTY_SETTINGS : null;
   const { settings } = read.value;
@@ -100,6 +100,13 @@ export function checkPatch(
   const names = Object.keys(partial);
   return names.length === 0 ? read : success({ ...read.value, set: all, partial: names });
 }
+
+function appSchemaOf(schema: SettingsSchema) {
+  return z.object({ settings: appSettings(schema) });
+}
+
+/** Building a schema takes longer than checking a small app with it. */
+const APP_SCHEMAS = new WeakMap<SettingsSchema, ReturnType<typeof appSchemaOf>>();
 
 function withoutBigint(_key: string, value: unknown): unknown {
   if (typeof value !== "bigint") return value;

@@ -28,7 +28,6 @@ import { DeclaredUnits } from "./passes/declared-units.ts";
 import { forEachObject } from "./passes/each-object.ts";
 import { ObjectWriter } from "./passes/object-writer.ts";
 import { PassPlanner, type PlannerOptions } from "./passes/pass-planner.ts";
-import type { PassScope } from "./passes/pass-scope.ts";
 import { ScopeResults } from "./passes/scope-results.ts";
 import { ProblemLog } from "./problem-log.ts";
 import type {

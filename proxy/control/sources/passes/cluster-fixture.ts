@@ -55,7 +55,7 @@ export class TwoHosts implements AsyncDisposable {
     const site = this.#pickSite(random);
     const changes = Object.entries(this.#changes);
     // About half of all changes are edits.
-    const [name, change] = random.next() < 0.4 ? changes[0]! : pick(random, changes);
+    const [name, change] = pick(random, random.next() < 0.4 ? changes.slice(0, 1) : changes);
     const detail = await change(random, host, site);
     await host.run();
     return `${name} ${site} on ${host.fixture.publisher.nodeId} ${JSON.stringify(detail) ?? ""}`;
@@ -126,7 +126,7 @@ export class TwoHosts implements AsyncDisposable {
     },
     delete: (random, host, site) => this.#edit(random, host, (sites) => sites.delete(site)),
     "copy the files": (_, host) => {
-      const other = this.hosts.find((one) => one !== host)!;
+      const other = this.hosts[1 - this.hosts.indexOf(host)] as Host;
       for (const name of FILES) {
         const sites = this.#files.get(join(other.directory, name));
         this.#write(join(host.directory, name), new Map(sites));

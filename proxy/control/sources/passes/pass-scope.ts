@@ -8,18 +8,19 @@
  */
 import type { Origin } from "#replica/store/write/origins.ts";
 import { idInKey, objectKey } from "../../apps/objects/object-key.ts";
-import type { DeclarationsByUnit } from "../source-policy.ts";
+import type { Declaration } from "../source-update.ts";
 
 interface ScopeParts {
   readonly keys: Set<string>;
-  readonly declarations: DeclarationsByUnit;
+  /** The declarations of those objects, by unit. */
+  readonly declarations: ReadonlyMap<string, readonly Declaration[]>;
   /** Returns the origin of an object that the source has claimed. */
   readonly findClaimed: (key: string) => Origin | undefined;
 }
 
 export class PassScope {
   readonly keys: Set<string>;
-  readonly declarations: DeclarationsByUnit;
+  readonly declarations: ScopeParts["declarations"];
   /** The IDs of the apps among `keys`, whether or not they are declared. */
   readonly appIds: readonly string[];
   /** The objects that the next pass must include. */

@@ -43,6 +43,7 @@ function appAffectedBy(rowId: string): string | null {
     case "grant":
     case "approval":
     case "deletion":
+    case "set":
       return null;
   }
 }

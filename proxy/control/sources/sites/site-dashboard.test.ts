@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { readDocumentFile } from "../files/document-file.ts";
 import { createFilesPolicy } from "../files/files-policy.ts";
+import { PassScope } from "../passes/pass-scope.ts";
 
 test.each([
   [{ backends: ["dashboard", 3000] }, "only backend"],
@@ -36,7 +37,12 @@ test("a host whose API requires no token publishes nothing of a dashboard site, 
     hasGaps: false,
     apps: [],
   };
-  const admission = await createFilesPolicy(undefined).admit?.(state);
+  const scope = new PassScope({ ...state, keys: new Set(), findClaimed: () => undefined });
+  const admission = await createFilesPolicy(undefined).admit({
+    ...state,
+    scope,
+    isUnread: () => false,
+  });
   const sites = admission?.admitted.get("a.json")?.map(({ site }) => site);
   expect(sites).toEqual(["shop.test", "shop.test", "shop.test"]);
   expect(admission?.problems).toEqual([

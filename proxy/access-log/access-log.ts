@@ -5,6 +5,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
+import { type PeriodicTask, repeat } from "#base/periodic-task.ts";
 import {
   commonTime,
   setMilliseconds,
@@ -44,8 +45,9 @@ export class AccessLog {
   #timeMs = 0;
   /** `#timeMs` formatted for the log. */
   #time = bytesOf("");
-  #lastCheckMs = 0;
-  readonly #timer: NodeJS.Timeout;
+  /** Set while lines wait for a flush. */
+  #timer: NodeJS.Timeout | undefined;
+  readonly #rotationChecks: PeriodicTask;
 
   /** Opens the file for appending. Throws `CONFIG_INVALID` if its path is unusable. */
   constructor(options: AccessLogOptions) {
@@ -53,8 +55,7 @@ export class AccessLog {
     this.#format = options.format ?? "json";
     const { stdout, path, onDiskFault } = options;
     this.#target = stdout ? new RecordRing(stdout) : new LogFile(path, onDiskFault);
-    this.#timer = setInterval(() => this.#onTimer(performance.now()), FLUSH_MS);
-    this.#timer.unref();
+    this.#rotationChecks = repeat(ROTATION_CHECK_MS, () => void this.checkRotation());
   }
 
   /** Logs one finished request. */
@@ -64,6 +65,7 @@ export class AccessLog {
     const cause = summary.cause || (this.#options.causes?.get(summary.errorCode) ?? "");
     writeAccessLine(this.#out, this.#format, { summary, cause, time });
     this.#lines += 1;
+    if (this.#timer === undefined) this.#flushLater();
     if (this.#out.at > FLUSH_BYTES) this.#flush();
   }
 
@@ -74,7 +76,8 @@ export class AccessLog {
 
   /** Flushes pending lines and closes the file. Lines that a stalled disk does not accept are dropped. */
   async close(): Promise<void> {
-    clearInterval(this.#timer);
+    clearTimeout(this.#timer);
+    this.#rotationChecks.stop();
     for (let left = CLOSE_POLLS_MAX; left > 0 && (this.#lines > 0 || this.#isWriting); left--) {
       this.#flush();
       await sleep(CLOSE_POLL_MS);
@@ -87,11 +90,12 @@ export class AccessLog {
     return this.#target instanceof LogFile && this.#target.isWriting;
   }
 
-  #onTimer(nowMs: number): void {
-    this.#flush();
-    if (nowMs - this.#lastCheckMs < ROTATION_CHECK_MS) return;
-    this.#lastCheckMs = nowMs;
-    void this.checkRotation();
+  #flushLater(): void {
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined;
+      this.#flush();
+      if (this.#lines > 0) this.#flushLater();
+    }, FLUSH_MS).unref();
   }
 
   #flush(): void {
@@ -105,7 +109,8 @@ export class AccessLog {
     this.#spare = bytes.length === BLOCK_BYTES ? bytes : null;
     const batch = bytes.subarray(0, at);
     if (this.#target instanceof LogFile) this.#target.write(batch, () => this.#drop(lines));
-    else if (!this.#target.push(batch)) this.#drop(lines);
+    else if (this.#target.push(batch)) this.#target.notifyReader();
+    else this.#drop(lines);
   }
 
   #drop(lines: number): void {

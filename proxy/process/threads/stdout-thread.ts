@@ -2,6 +2,7 @@
  * Entry point of the thread that writes the access log to standard output. It is the only thread that
  * waits if the reader is slow.
  */
+import { setImmediate } from "node:timers/promises";
 import { parentPort, workerData } from "node:worker_threads";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import { writeLines } from "#watchdog/log/write-lines.ts";
@@ -9,17 +10,25 @@ import type { CounterIncrement } from "../output-thread.ts";
 import type { StdoutThreadData } from "../request-outputs.ts";
 
 const STDOUT = 1;
-const POLL_MS = 25;
 
 const { rings: memories, isWriting } = workerData as StdoutThreadData;
 const rings = memories.map((memory) => new RecordRing(memory));
 
-setInterval(flush, POLL_MS);
+for (const ring of rings) void follow(ring);
 // The only message is the command to stop. In a thread, `exit` ends only that thread.
 parentPort?.once("message", () => {
   flush();
   process.exit(0);
 });
+
+async function follow(ring: RecordRing): Promise<never> {
+  for (;;) {
+    await ring.whenNotEmpty();
+    flush();
+    // The command to stop must get through while the rings are never empty.
+    await setImmediate();
+  }
+}
 
 function flush(): void {
   const batches = rings.flatMap((ring) => ring.takeAll());

@@ -12,6 +12,8 @@ export class RecordRing {
   readonly #totals: Uint32Array;
   /** Always 0. The reader waits on it in `whenFilling`. */
   readonly #signal: Int32Array;
+  /** The total bytes written, in a type on which a thread can wait. */
+  readonly #written: Int32Array;
   readonly #bytes: Uint8Array;
   readonly #length = new Uint32Array(1);
   readonly #lengthBytes = new Uint8Array(this.#length.buffer);
@@ -24,6 +26,7 @@ export class RecordRing {
 
   constructor(memory: SharedArrayBuffer) {
     this.#totals = new Uint32Array(memory, 0, 2);
+    this.#written = new Int32Array(memory, 0, 1);
     this.#signal = new Int32Array(memory, this.#totals.byteLength, 1);
     this.#bytes = new Uint8Array(memory, HEADER_BYTES);
   }
@@ -49,6 +52,16 @@ export class RecordRing {
    */
   async whenFilling(timeoutMs: number): Promise<void> {
     await Atomics.waitAsync(this.#signal, 0, 0, timeoutMs).value;
+  }
+
+  /** Resolves `whenNotEmpty`. Call it after `push`. */
+  notifyReader(): void {
+    Atomics.notify(this.#written, WRITTEN);
+  }
+
+  /** Resolves immediately if the ring has a record, and otherwise at the next `notifyReader`. */
+  async whenNotEmpty(): Promise<void> {
+    await Atomics.waitAsync(this.#written, WRITTEN, Atomics.load(this.#totals, READ) | 0).value;
   }
 
   /** Removes and returns the records that the ring holds at the time of the call, oldest first. */

@@ -2,6 +2,9 @@
  * Finds the guards and versions that no longer have an effect, one page at a time. They remain after changes by
  * SQL, by an older release, or by two hosts concurrently. It also notes the apps that such changes have left
  * unsettled or closed, for the status.
+ *
+ * A round of full pages covers all rows at startup, and after more changes than fit in a page. Otherwise a sweep
+ * checks the changed apps, those that a guard may be closing, and a small page for the rows that have expired.
  */
 import {
   ACCESS_PREFIX,
@@ -58,7 +61,11 @@ export class AccessSweep {
   readonly #access: AccessWrites;
   /** The ID after which the next sweep continues, by the prefix of the rows. */
   readonly #cursors = new Map<string, string>();
+  /** Number of times that each cursor must still reach its end before the round of full pages is complete. */
+  readonly #lapsLeft = new Map(PREFIXES.map((prefix) => [prefix, 1]));
   readonly #contested = new Set<string>();
+  /** The apps that have a route whose guard names a missing rule. Deleting the route makes that guard obsolete. */
+  readonly #closed = new Set<string>();
 
   constructor(rows: ObjectRows, guards: GuardRows, access: AccessWrites) {
     this.#rows = rows;
@@ -66,27 +73,37 @@ export class AccessSweep {
     this.#access = access;
   }
 
+  /** Whether a sweep can find something that matters to visitors, although no app has changed. */
+  get hasWork(): boolean {
+    return this.#closed.size + this.#contested.size + this.#lapsLeft.size > 0;
+  }
+
   /** A mirror has none to sweep, because it copies the deletes of its cluster. */
   hasRows(): boolean {
     if (this.#access.reader.isMirror) return false;
     const any = this.#access.reader.prepare(ANY_IN_RANGE);
-    return [GUARD_PREFIX, ACCESS_PREFIX].some((prefix) => any.get(rangeOf(prefix)) !== undefined);
+    return PREFIXES.some((prefix) => any.get(rangeOf(prefix)) !== undefined);
   }
 
   /** Checks the next page of guards and of versions. Returns null if all are needed. Needs no transaction. */
-  findObsolete(writer: Writer): Obsolete | null {
+  findObsolete(writer: Writer, changedApps?: readonly string[]): Obsolete | null {
+    const apps = changedApps && new Set([...changedApps, ...this.#closed, ...this.#contested]);
+    this.#closed.clear();
     const historyByApp = new Map<string, AccessHistory>();
     const historyOf = (appId: string) =>
       historyByApp.getOrInsertComputed(appId, () => this.#access.reader.history(appId));
-    const guardIds = this.#nextPage(GUARD_PREFIX, GUARDS_PER_SWEEP).flatMap((row) => {
+    const guardIds = this.#nextRows(GUARD_PREFIX, GUARDS_PER_SWEEP, apps).flatMap((row) => {
       const guard = idToGuard(row.id);
       if (guard === null || guard.kind === "regions") return [];
       const history = historyOf(guard.appId);
-      if (isRuleRow(guard) && lacksRule(history, row)) this.#note(guard.appId);
+      if (guard.kind !== "deleted" && lacksRule(history, row)) {
+        if (isRuleRow(guard)) this.#note(guard.appId);
+        else this.#closed.add(guard.appId);
+      }
       return this.#isObsolete({ ...row, guard }, history, writer) ? row.id : [];
     });
     const planByApp = new Map<string, VersionPlan>();
-    const page = this.#nextPage(ACCESS_PREFIX, VERSIONS_PER_SWEEP);
+    const page = this.#nextRows(ACCESS_PREFIX, VERSIONS_PER_SWEEP, apps);
     for (const appId of new Set(page.flatMap(({ id }) => appOfVersionRow(id) ?? []))) {
       const history = historyOf(appId);
       if (history.unsettled !== null) this.#note(appId);
@@ -165,11 +182,29 @@ export class AccessSweep {
     return (this.#rows.prepare(OWNER).pluck().get(appId) as string | undefined) ?? "";
   }
 
+  /** Returns the rows of `apps` and a small page, or a full page during a round. */
+  #nextRows(prefix: string, size: number, apps: ReadonlySet<string> | undefined): GuardRow[] {
+    if (apps === undefined) return this.#nextPage(prefix, size);
+    const rows: GuardRow[] = [];
+    const ofApp = this.#rows.prepare(`${RANGE} LIMIT ${size}`);
+    for (const appId of apps) {
+      if (rows.length < size)
+        rows.push(...(ofApp.all(rangeOf(`${prefix}${appId}/`)) as GuardRow[]));
+    }
+    // The cursor may already have passed the rows that do not fit.
+    if (apps.size > CHANGED_APPS_MAX || rows.length >= size) this.#lapsLeft.set(prefix, 2);
+    rows.push(...this.#nextPage(prefix, this.#lapsLeft.has(prefix) ? size : size / AUDIT_DIVISOR));
+    return [...new Map(rows.map((row) => [row.id, row])).values()];
+  }
+
   #nextPage(prefix: string, size: number): GuardRow[] {
     const after = this.#cursors.get(prefix) ?? prefix;
     const page = this.#rows.prepare(`${RANGE} ORDER BY id LIMIT ${size}`);
     const rows = page.all(after, rangeOf(prefix)[1]) as GuardRow[];
     this.#cursors.set(prefix, rows[size - 1]?.id ?? prefix);
+    const lapsLeft = (this.#lapsLeft.get(prefix) ?? 0) - Number(rows.length < size);
+    if (lapsLeft > 0) this.#lapsLeft.set(prefix, lapsLeft);
+    else this.#lapsLeft.delete(prefix);
     return rows;
   }
 }
@@ -191,6 +226,10 @@ export const DELETED_RETENTION_MS = 3_600_000;
 /** These numbers of rows take the store a few milliseconds. */
 const GUARDS_PER_SWEEP = 500;
 const VERSIONS_PER_SWEEP = 250;
+const AUDIT_DIVISOR = 25;
+/** With more changed apps than this, a sweep starts a round, so the caller may omit the others. */
+export const CHANGED_APPS_MAX = 250;
+const PREFIXES = [GUARD_PREFIX, ACCESS_PREFIX];
 /** Number of contested apps that are reported at a time. */
 const CONTESTED_MAX = 100;
 const RANGE =

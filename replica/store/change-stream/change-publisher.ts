@@ -73,7 +73,7 @@ export class ChangePublisher {
   committed(tables: ReadonlySet<string> | null = null): void {
     this.updates.committed(tables);
     this.streams.committed();
-    this.watchers.committed(this.#position(), tables);
+    this.watchers.committed(this.#position());
   }
 
   /**

@@ -19,8 +19,6 @@ export interface CommitWatch {
   readonly port: MessagePort;
   /** Shared flag that is 1 while a notification is unacknowledged. */
   readonly isNotified: Int32Array;
-  /** If set, commits that are known not to have changed this table are skipped. */
-  readonly table?: string | undefined;
 }
 
 export class CommitWatchers {
@@ -34,13 +32,9 @@ export class CommitWatchers {
     watch.port.on("message", () => undefined);
   }
 
-  /**
-   * Notifies the watchers after a commit or a schema change. `position` is the latest local
-   * `db_version`. `tables` lists the changed tables, or is null if they are unknown.
-   */
-  committed(position: number, tables: ReadonlySet<string> | null = null): void {
-    for (const { port, isNotified, table } of this.#watches) {
-      if (table !== undefined && tables?.has(table) === false) continue;
+  /** Notifies the watchers after a commit or a schema change. `position` is the latest local `db_version`. */
+  committed(position: number): void {
+    for (const { port, isNotified } of this.#watches) {
       if (Atomics.exchange(isNotified, 0, 1) === 0) port.postMessage(position);
     }
   }

@@ -18,6 +18,8 @@ type Transfer = MessagePort | ArrayBuffer;
 type Timing = "alone" | "urgent" | "mayWait";
 
 export class CallPort {
+  /** Number of calls so far. */
+  count = 0;
   readonly #port: MessagePort;
   readonly #channel = new CallChannel<StoreRequest & { timing: Timing }, unknown, Transfer>({
     send: (id, { name, args, timing }, transfer) => {
@@ -59,6 +61,7 @@ export class CallPort {
     args: StoreCalls[Name]["args"],
     transfer?: Transfer[],
   ): Promise<StoreCalls[Name]["reply"]> {
+    this.count += 1;
     const request = { name, args, timing: "alone" } as StoreRequest & { timing: Timing };
     return this.#channel.call(request, transfer) as Promise<StoreCalls[Name]["reply"]>;
   }
@@ -69,6 +72,7 @@ export class CallPort {
     args: StoreCalls[Name]["args"],
     timing: Exclude<Timing, "alone"> = "urgent",
   ): Promise<StoreCalls[Name]["reply"]> {
+    this.count += 1;
     const request = { name, args, timing } as StoreRequest & { timing: Timing };
     return this.#channel.call(request) as Promise<StoreCalls[Name]["reply"]>;
   }

@@ -469,14 +469,16 @@ export class StoreClient implements ChangeStore {
     return isKnown ? port2 : null;
   }
 
-  /**
-   * Returns a handle that signals each commit, or only those that may have changed `table`. The handle
-   * can be transferred to another thread.
-   */
-  async watchCommits(table?: string): Promise<CommitWatch> {
+  /** Number of calls that this client has made. */
+  get callCount(): number {
+    return this.#calls.count;
+  }
+
+  /** Returns a handle that signals each commit. The handle can be transferred to another thread. */
+  async watchCommits(): Promise<CommitWatch> {
     const { port1, port2 } = new MessageChannel();
     const isNotified = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
-    await this.#calls.call("watchCommits", [{ port: port1, isNotified, table }], [port1]);
+    await this.#calls.call("watchCommits", [{ port: port1, isNotified }], [port1]);
     return { port: port2, isNotified };
   }
 

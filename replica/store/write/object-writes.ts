@@ -74,9 +74,9 @@ export class ObjectWrites {
     }
     const { sweep } = objects;
     const existed = tables.has("apps") && sweep.hasRows();
-    const obsolete = existed ? sweep.findObsolete(writer) : null;
+    const obsolete = existed ? sweep.findObsolete(writer, action.changedApps) : null;
     const commit = obsolete && this.#context.write(ts, () => sweep.remove(obsolete, writer));
-    return { commit, existed };
+    return { commit, existed: existed && (action.changedApps === undefined || sweep.hasWork) };
   }
 
   /**

@@ -56,7 +56,11 @@ export type CustomerCondition = "count" | "hostname" | "prefix" | "deleted" | "c
 /** A change other than to an object's document. */
 export type ObjectAction =
   | { readonly kind: "blockList"; readonly change: BlockListChange }
-  | { readonly kind: "sweepGuards" }
+  /**
+   * With `changedApps`, it checks those apps and only a few other rows, and the result has `existed` if the next
+   * sweep should follow soon. Otherwise it checks a full page, and `existed` means that there are any rows.
+   */
+  | { readonly kind: "sweepGuards"; readonly changedApps?: readonly string[] }
   /** Repeat it while the result has `existed`, which means that more machines may remain. */
   | { readonly kind: "drainHost"; readonly isDrained: boolean }
   | { readonly kind: "cordon"; readonly id: string; readonly isCordoned: boolean }

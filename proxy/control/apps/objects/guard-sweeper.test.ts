@@ -1,40 +1,44 @@
-import { EventEmitter } from "node:events";
-import type { MessagePort } from "node:worker_threads";
-import { afterEach, expect, test, vi } from "vitest";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
+import { BLOCK_LIST_ROWS } from "#model/rows/block-list.ts";
+import { guardToId } from "#model/rows/route-guards.ts";
 import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { GUARD_SWEEP_MS, GuardSweeper } from "./guard-sweeper.ts";
 
 afterEach(() => void vi.useRealTimers());
 
-test("without guards, the sweeper runs once, and again only after a commit to apps", async () => {
-  const { act, commit } = start(() => false);
-  expect(await sweepsWithin(10, act)).toBe(1);
-  commit();
-  commit();
-  expect(await sweepsWithin(10, act)).toBe(1);
+test("without work, the sweeper runs every five seconds, and within a second of a change", async () => {
+  const { act, sweeper } = start(() => false);
+  expect(await sweepsWithin(11, act)).toBe(3);
+  const guard = guardToId({ appId: "blog", kind: "hostnames", id: "blog.test" }, "ip_allow");
+  sweeper.rowsChanged(["shop", "shop", guard, ...BLOCK_LIST_ROWS]);
+  expect(await sweepsWithin(1, act)).toBe(1);
+  expect(act).toHaveBeenLastCalledWith({ kind: "sweepGuards", changedApps: ["shop", "blog"] });
+  expect(await sweepsWithin(4, act)).toBe(0);
 });
 
-test("while guards exist, the sweeper runs every second until it is stopped", async () => {
+test("while the store has work, the sweeper runs every second until it is stopped", async () => {
   const { act, sweeper } = start(() => true);
   expect(await sweepsWithin(5, act)).toBe(5);
   sweeper.stop();
   expect(await sweepsWithin(5, act)).toBe(0);
 });
 
-test("a commit during a sweep that finds no guards causes another sweep", async () => {
-  const { act, commit } = start((): boolean => {
-    if (act.mock.calls.length === 1) commit();
+test("a change during a sweep that finds no guards causes another sweep", async () => {
+  const { act, sweeper } = start((): boolean => {
+    if (act.mock.calls.length === 1) sweeper.rowsChanged(["shop"]);
     return false;
   });
-  expect(await sweepsWithin(10, act)).toBe(2);
+  expect(await sweepsWithin(4, act)).toBe(2);
 });
 
-test("a sweep that fails is retried", async () => {
-  const { act } = start(() => false);
+test("a sweep that fails is retried with the same apps", async () => {
+  const { act, sweeper } = start(() => false);
+  sweeper.rowsChanged(["shop"]);
   act.mockRejectedValueOnce(new Error("the store is busy"));
-  expect(await sweepsWithin(10, act)).toBe(2);
+  expect(await sweepsWithin(4, act)).toBe(2);
+  expect(act).toHaveBeenLastCalledWith({ kind: "sweepGuards", changedApps: ["shop"] });
 });
 
 test.each([
@@ -78,21 +82,16 @@ test("the status names every closed app, although it shows only three conflicts"
 
 function start(hasGuards: () => boolean) {
   vi.useFakeTimers();
-  const port = Object.assign(new EventEmitter(), { close: () => undefined });
-  const isNotified = new Int32Array(new SharedArrayBuffer(4));
   const act = vi.fn(() => Promise.resolve({ version: null, existed: hasGuards() }));
   const host = new ConditionsFixture();
   const lost: ContestedApp[] = [];
   const sweeper = new GuardSweeper({
     backend: { act },
     store: { readContestedApps: () => Promise.resolve([...lost]) },
-    appCommits: { port: port as unknown as MessagePort, isNotified },
     log: host.log,
   });
-  const commit = (): void => {
-    if (Atomics.exchange(isNotified, 0, 1) === 0) port.emit("message", 1);
-  };
-  return { act, sweeper, commit, host, lost };
+  onTestFinished(() => sweeper.stop());
+  return { act, sweeper, host, lost };
 }
 
 async function sweepsWithin(periods: number, act: { mock: { calls: unknown[] } }): Promise<number> {

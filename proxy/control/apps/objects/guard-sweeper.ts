@@ -1,14 +1,19 @@
 /**
  * Removes obsolete guards and versions periodically, and reports the apps that concurrent writes have left
- * unsettled. While no such row exists, it sleeps until the table `apps` changes, because they are rows of that table.
+ * unsettled. Guards and versions are rows of `apps`, so it sweeps soon after a change of that table, and
+ * otherwise rarely.
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { clearCondition, listCondition, setCondition } from "#model/conditions/conditions.ts";
+import { appOfVersionRow } from "#model/rows/access-versions.ts";
+import { appOfRow } from "#model/rows/app-rows.ts";
+import { idToGuard } from "#model/rows/route-guards.ts";
 import { accessNamesOf, accessSettingsOf } from "#model/settings/access-settings.ts";
 import { parseObject } from "#model/settings/setting-values.ts";
 import type { AppSettings } from "#model/settings/settings-schema.ts";
-import type { ContestedApp } from "#replica/store/access/access-sweep.ts";
+import { CHANGED_APPS_MAX, type ContestedApp } from "#replica/store/access/access-sweep.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
 import { resolveUnsettled } from "./access-checks.ts";
 import type { ObjectBackend } from "./object-backend.ts";
@@ -18,8 +23,6 @@ interface GuardSweeperOptions {
   readonly store: Pick<StoreClient, "readContestedApps">;
   /** The value of `proxy.app_defaults`. */
   readonly defaults?: AppSettings;
-  /** Signals commits that change `apps`. The sweeper closes it. */
-  readonly appCommits: Awaited<ReturnType<StoreClient["watchCommits"]>>;
   /** Called after each sweep with each app that is contested. */
   readonly onContested?: (appId: string) => void;
   readonly log: Logger;
@@ -33,43 +36,50 @@ interface Finding {
 
 export class GuardSweeper {
   readonly #options: GuardSweeperOptions;
-  #timer: NodeJS.Timeout | undefined;
-  #isStopped = false;
+  readonly #task: PeriodicTask;
+  readonly #changedApps = new Set<string>();
+  /** Number of periods until the next sweep, unless an app changes. */
+  #periodsLeft = 0;
   /** The findings of the last sweep, by the JSON of their app, because comparing rules can be slow. */
   #findings: ReadonlyMap<string, Finding | null> = new Map();
   #reported: readonly Finding[] = [];
 
   constructor(options: GuardSweeperOptions) {
     this.#options = options;
-    options.appCommits.port.on("message", () => this.#schedule());
-    this.#schedule();
+    // The store reports its own failures, and a later sweep finds the same guards.
+    const logFailure = (error: unknown) =>
+      options.log.debug?.("guards-not-swept", errorText(error));
+    this.#task = every(GUARD_SWEEP_MS, () => this.#sweep(), logFailure);
+  }
+
+  /** Receives the IDs of the rows of `apps` that have changed. */
+  rowsChanged(ids: readonly string[]): void {
+    for (const id of ids) {
+      if (this.#changedApps.size > CHANGED_APPS_MAX) return;
+      const app = appOfVersionRow(id) ?? idToGuard(id)?.appId ?? appOfRow(id);
+      if (app !== null) this.#changedApps.add(app);
+    }
   }
 
   stop(): void {
-    this.#isStopped = true;
-    clearTimeout(this.#timer);
-    this.#options.appCommits.port.close();
-  }
-
-  #schedule(): void {
-    if (!this.#isStopped) this.#timer ??= setTimeout(() => void this.#sweep(), GUARD_SWEEP_MS);
+    this.#task.stop();
   }
 
   async #sweep(): Promise<void> {
-    const { backend, store, appCommits, log } = this.#options;
-    let mayHaveGuards = true;
-    Atomics.exchange(appCommits.isNotified, 0, 0);
+    const { backend, store } = this.#options;
+    const changedApps = [...this.#changedApps];
+    if (--this.#periodsLeft > 0 && changedApps.length === 0) return;
+    this.#changedApps.clear();
     try {
-      ({ existed: mayHaveGuards } = await backend.act({ kind: "sweepGuards" }));
+      const { existed: hasWork } = await backend.act({ kind: "sweepGuards", changedApps });
       const contested = await store.readContestedApps();
       for (const { app } of contested) this.#options.onContested?.(app);
       this.#report(await this.#examine(contested));
+      this.#periodsLeft = hasWork ? 0 : AUDIT_PERIODS;
     } catch (error) {
-      // The store reports its own failures, and a later sweep finds the same guards.
-      log.debug?.("guards-not-swept", errorText(error));
+      for (const app of changedApps) this.#changedApps.add(app);
+      throw error;
     }
-    this.#timer = undefined;
-    if (mayHaveGuards || Atomics.load(appCommits.isNotified, 0) === 1) this.#schedule();
   }
 
   async #examine(apps: readonly ContestedApp[]): Promise<Finding[]> {
@@ -139,3 +149,5 @@ function findDifferences(columns: readonly string[]): string[] {
 
 /** An obsolete guard closes its app, so the interval is short. */
 export const GUARD_SWEEP_MS = 1_000;
+/** Number of periods between the sweeps that only delete rows without an effect. */
+const AUDIT_PERIODS = 5;

@@ -4,7 +4,7 @@ import { CONNECT_AS_SERVICE } from "#model/rows/service-attributes.ts";
 import { splitVia } from "#model/rows/service-via.ts";
 import { serialTask } from "#base/serial-task.ts";
 import type { StoreClient } from "#replica/store/thread/store-client.ts";
-import type { ServiceDocument } from "#replica/store/write/objects.ts";
+import type { MachineDocument } from "#replica/store/write/objects.ts";
 import type { SqlValue } from "#replica/types.ts";
 
 export interface OwnService {
@@ -18,16 +18,21 @@ export interface OwnService {
   readonly connectAs?: string | undefined;
 }
 
-/** Receives the services of a machine that this host has written, or nothing if only addresses have changed. */
-export type MachineListener = (services?: readonly ServiceDocument[]) => void;
+/** Receives a machine that this host has written, or nothing if only addresses have changed. */
+export type MachineListener = (machine?: Pick<MachineDocument, "id" | "services">) => void;
 
-/** Yields the services of a node's machines, in any state. */
+/** Yields the services of a node's machines in any state, or only of those in `ids`. */
 export async function* readOwnServices(
   store: Pick<StoreClient, "select">,
   node: string,
+  ids?: readonly string[],
 ): AsyncGenerator<OwnService> {
+  const sql = pageOf(
+    ids ? "id IN (SELECT value FROM json_each(?)) AND +node_id = ?" : "node_id = ?",
+  );
+  const params = ids ? [JSON.stringify(ids), node] : [node];
   for (let after: SqlValue | undefined = 0n; after !== undefined;) {
-    const rows: SqlValue[][] = await store.select(PAGE, [node, after]);
+    const rows: SqlValue[][] = await store.select(sql, [...params, after]);
     const machines = new Set(rows.map((row) => row.at(-1)));
     after = machines.size < PAGE_MACHINES ? undefined : rows.at(-1)?.at(-1);
     for (const row of rows.filter(([, , name]) => name !== null)) {
@@ -51,9 +56,11 @@ export function pacedScan(scan: () => Promise<void>): () => void {
 
 /** The store thread does nothing else during a query. */
 const PAGE_MACHINES = 500;
-const PAGE = `SELECT m.id, m.app_id, s.name, s.address, s.protocol, coalesce(c.status, ''), m.state, m.position
+const pageOf = (
+  condition: string,
+): string => `SELECT m.id, m.app_id, s.name, s.address, s.protocol, coalesce(c.status, ''), m.state, m.position
   FROM (SELECT id, app_id, state, rowid AS position FROM patina_machines
-    WHERE node_id = ? AND rowid > ? ORDER BY rowid LIMIT ${PAGE_MACHINES}) m
+    WHERE ${condition} AND rowid > ? ORDER BY rowid LIMIT ${PAGE_MACHINES}) m
   LEFT JOIN patina_services s ON s.machine_id = m.id
   LEFT JOIN patina_checks c ON c.machine_id = m.id AND c.service = '${CONNECT_AS_SERVICE}' AND c.name = s.name
   ORDER BY m.position`;

@@ -1,6 +1,7 @@
 /** Publishes this host's apps, hostnames and machines, and serves the routes for all objects. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { watchKeys } from "#replica/store/thread/table-follower.ts";
 import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import type { DryRun } from "#replica/store/write/write-conditions.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
@@ -82,7 +83,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       onCommit: (commit) => replica.committed(commit),
       onMachine: (machine) => {
         find(CHECKS_SERVICE)?.runner.machineWritten(machine);
-        for (const listener of machineListeners) listener(machine.services);
+        for (const listener of machineListeners) listener(machine);
       },
       stamp: () => replica.stamp(),
       log,
@@ -113,7 +114,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       write: async (statements) => {
         const { commit } = await store.transact(statements, replica.stamp());
         if (commit) replica.committed(commit);
-        find(CHECKS_SERVICE)?.runner.refresh();
+        find(CHECKS_SERVICE)?.runner.committed(commit);
         for (const listener of machineListeners) listener();
       },
       log,
@@ -122,16 +123,18 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     const addresses = new AddressLimits({ config, targets, store, publisher, listTokens, log });
     resources.defer(() => addresses.stop());
     machineListeners.add(addresses.machineWritten);
-    const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({
       backend: publisher.backend,
       store,
-      appCommits,
       onContested: (appId) => publisher.records.notify("apps", appId),
       defaults: config.proxy.app_defaults,
       log,
     });
     resources.defer(() => sweeper.stop());
+    const appWatch = await watchKeys(store, "apps", {
+      onKeys: (keys) => sweeper.rowsChanged(keys.map(([id]) => String(id))),
+    });
+    resources.defer(() => appWatch?.close());
     resources.use(followNames(publisher, dns.interval_ms, log));
     resources.use(reviewCordons(publisher, log));
     return {

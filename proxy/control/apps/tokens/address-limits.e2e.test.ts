@@ -90,7 +90,7 @@ test("a token's machine is cordoned when another app's container receives its ad
   await until("the first machine is cordoned", () => isCordoned(labelled));
   const other = machineOf("other", "198.51.100.3:80");
   await host.publisher.backend.put("machines", other);
-  limits.machineWritten(other.services);
+  limits.machineWritten(other);
   await until("the second machine is cordoned", () => isCordoned(declared));
   for (const machine of [innocent, ofOperator, other])
     expect(await isCordoned(machine)).toBe(false);

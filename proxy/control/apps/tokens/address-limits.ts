@@ -111,12 +111,13 @@ export class AddressLimits {
     this.#review();
   }
 
-  readonly machineWritten: MachineListener = (services) => {
+  readonly machineWritten: MachineListener = (machine) => {
     // A bound machine can outlive its token.
     if (this.#options.listTokens().length === 0 && this.#containersByIp === null) return;
     const isRelevant = ({ address }: { readonly address: string }): boolean =>
       this.#options.targets.isOnBridge(parseAddress(address)?.host ?? "");
-    if (this.#containersByIp !== null || (services?.some(isRelevant) ?? true)) this.#review();
+    if (this.#containersByIp !== null || (machine?.services.some(isRelevant) ?? true))
+      this.#review();
   };
 
   stop(): void {

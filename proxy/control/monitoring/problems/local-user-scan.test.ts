@@ -25,13 +25,30 @@ test.each([
   },
 );
 
-/** Scans one service, which follows more than a page of machines without services. */
-function scan(service: {
+test("after a write, only the machines at risk are read again, and a fixed one is dropped", async () => {
+  const service = { address: "[::1]:5432", protocol: "tcp", connectAs: null } as const;
+  const { database, listener, reports, rowCounts } = watch({ ...service, configured: "remote" });
+  await expect.poll(() => reports.at(-1)?.length).toBe(1);
+  rowCounts.length = 0;
+  database.exec("UPDATE patina_services SET address = '127.0.0.1:5432'");
+  listener({ id: "1", services: [] });
+  await expect.poll(() => reports.at(-1), { timeout: 60_000 }).toEqual([]);
+  expect(rowCounts).toEqual([1]);
+});
+
+async function scan(service: Parameters<typeof watch>[0]): Promise<readonly Problem[]> {
+  const { reports } = watch(service);
+  await expect.poll(() => reports, { interval: 1 }).toHaveLength(1);
+  return reports[0] ?? [];
+}
+
+/** Watches one service, which follows more than a page of machines without services. */
+function watch(service: {
   readonly address: string;
   readonly protocol: string;
   readonly connectAs: ConnectAs | null;
   readonly configured: ConnectAs;
-}): Promise<readonly Problem[]> {
+}) {
   const { address, protocol, connectAs, configured } = service;
   const database = new Database(":memory:");
   database.exec(`CREATE TABLE patina_machines (id, app_id, node_id, state AS ('started'));
@@ -43,9 +60,14 @@ function scan(service: {
     INSERT INTO patina_services VALUES ('db-1', 'pg', '${address}', '${protocol}'), ('far-1', 'pg', '[::1]:1', 'tcp')`);
   if (connectAs !== null)
     database.exec(`INSERT INTO patina_checks VALUES ('db-1', '@connect', 'pg', '${connectAs}')`);
-  const select = (sql: string, params: unknown[]) =>
-    Promise.resolve(database.prepare(sql).raw().all(params));
-  return new Promise((report) => {
-    watchLocalUsers({ store: { select } as never, node: "w", configured, report });
-  });
+  const rowCounts: number[] = [];
+  const select = (sql: string, params: unknown[]) => {
+    const rows = database.prepare(sql).raw().all(params);
+    rowCounts.push(rows.length);
+    return Promise.resolve(rows);
+  };
+  const reports: (readonly Problem[])[] = [];
+  const report = (problems: readonly Problem[]): void => void reports.push(problems);
+  const listener = watchLocalUsers({ store: { select } as never, node: "w", configured, report });
+  return { database, listener, reports, rowCounts };
 }

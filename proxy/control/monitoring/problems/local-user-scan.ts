@@ -22,41 +22,52 @@ interface LocalUserScanOptions {
   readonly report: (problems: readonly Problem[]) => void;
 }
 
-/** Scans this host's services now. Returns the listener that repeats the scan after a relevant write. */
+/** Scans this host's services now. Returns the listener that checks the machines at risk again after a write. */
 export function watchLocalUsers(options: LocalUserScanOptions): MachineListener {
-  let hasProblems = true;
+  /** The machines that have or may have a problem. Null if any may. */
+  let suspects: Set<string> | null = null;
+  let isScanning = false;
   const request = pacedScan(async () => {
-    const problems = await findProblems(options);
-    hasProblems = problems.length > 0;
+    const ids = suspects ? [...suspects] : undefined;
+    suspects = new Set();
+    isScanning = true;
+    const { problems, machines } = await findProblems(options, ids);
+    isScanning = false;
+    if (machines === null) suspects = null;
+    else for (const id of machines) suspects?.add(id);
     options.report(firstProblems(problems, REPORTED_MAX, options.node));
   });
   request();
-  return (services) => {
-    const isAtRisk =
-      services?.some((one) => describeRisk(one, options.configured) !== null) ?? true;
-    hasProblems ||= isAtRisk;
-    if (hasProblems) request();
+  return (machine) => {
+    if (machine === undefined) suspects = null;
+    else if (machine.services.some((one) => describeRisk(one, options.configured) !== null))
+      suspects?.add(machine.id);
+    if (isScanning || suspects?.size !== 0) request();
   };
 }
 
-/** Returns one problem for each such service of an app. A failure is also reported as a problem. */
-async function findProblems({ store, node, configured }: LocalUserScanOptions): Promise<Problem[]> {
+/** Returns one problem for each such service of an app, and their machines. A failure is a problem without machines. */
+async function findProblems(
+  { store, node, configured }: LocalUserScanOptions,
+  ids: readonly string[] | undefined,
+): Promise<{ problems: Problem[]; machines: string[] | null }> {
+  const machines: string[] = [];
   const common = { kind: "source", severity: "warning", subject: node } as const;
   const byService = new Map<string, Problem>();
   try {
-    for await (const service of readOwnServices(store, node)) {
+    for await (const service of readOwnServices(store, node, ids)) {
       const { machine, app, name, address } = service;
       const text = describeRisk(service, configured);
       if (text === null) continue;
+      machines.push(machine);
       const message = `The service ${name} of the app ${app} (${machine} at ${address} on ${node}) ${text}`;
       byService.getOrInsert(`${app}/${name}`, { ...common, app, message });
     }
   } catch (error) {
-    return [
-      { ...common, message: `The services of ${node} cannot be checked: ${errorText(error)}` },
-    ];
+    const message = `The services of ${node} cannot be checked: ${errorText(error)}`;
+    return { problems: [{ ...common, message }], machines: null };
   }
-  return [...byService.values()];
+  return { problems: [...byService.values()], machines };
 }
 
 /** Returns the end of a sentence about a service, or null if nothing is to be reported. */

@@ -9,6 +9,7 @@ import {
 } from "./driver/certificates/certificate-watch.ts";
 import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts";
 import type { ReplicaMetrics } from "./driver/monitors/replica-metrics.ts";
+import { StoreStatsReader } from "./driver/monitors/store-stats-reader.ts";
 import type { StoreWatch } from "./driver/monitors/store-watch.ts";
 import type { OwnNode } from "./driver/own-node.ts";
 import type { ReplicaDriver } from "./driver/replica-driver.ts";
@@ -70,11 +71,12 @@ export async function logFailure(
 
 function createMetricsTask(parts: TaskParts): () => Promise<void> {
   const { core, store, storeWatch, snapshots, metrics } = parts;
+  const reader = new StoreStatsReader(store);
   let isReadingStats = false;
   return async () => {
     if (isReadingStats) return metrics.report(parts, null); // Omit only store metrics.
     isReadingStats = true;
-    const stats = await store.stats().finally(() => (isReadingStats = false));
+    const stats = await reader.read().finally(() => (isReadingStats = false));
     storeWatch.update(stats, core.collection?.status);
     snapshots?.update(stats.usedBytes);
     metrics.report(parts, stats);

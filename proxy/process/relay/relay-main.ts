@@ -11,6 +11,7 @@ import { errorText } from "#base/errors.ts";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
+import { repeat } from "#base/periodic-task.ts";
 import { BoundListeners } from "#watchdog/bound-listeners.ts";
 import { RELAY_BEAT_MS, type RelayCommand } from "#watchdog/relay-messages.ts";
 import { shareConditions } from "#watchdog/process-conditions.ts";
@@ -24,6 +25,8 @@ import { shareAddonPath } from "../shared-addon.ts";
 import { AgentLink } from "./agent-link.ts";
 import type { ToRelay } from "./messages.ts";
 import { SupervisorLink } from "./supervisor-link.ts";
+
+const REPORT_MS = 1_000;
 
 const supervisor = new SupervisorLink();
 process.on("uncaughtException", (error) => {
@@ -79,10 +82,8 @@ for (const signal of ["SIGTERM", "SIGINT"] as const)
 process.on("SIGHUP", () => undefined);
 
 supervisor.beat();
-setInterval(() => {
-  supervisor.beat();
-  agent.report();
-}, RELAY_BEAT_MS);
+setInterval(() => supervisor.beat(), RELAY_BEAT_MS);
+repeat(REPORT_MS, () => agent.report());
 void listener.start().then(() => {
   agent.report();
   supervisor.send({ kind: "started" });

@@ -174,7 +174,7 @@ export class SignerHost {
         problem ??= `the signer cannot read its files: ${errorText(error)}`;
       }
       this.#options.reportSigner(problem);
-      await alarm.wait(CHECK_INTERVAL_MS, signal);
+      await alarm.wait(problem === null ? CHECK_INTERVAL_MS : RECHECK_INTERVAL_MS, signal);
     }
   }
 
@@ -247,6 +247,8 @@ function sharedSettingsOf({
 }
 
 const SILENT = createLogger({ level: "error", nowMs: Date.now, write: () => undefined });
-const CHECK_INTERVAL_MS = 2_000;
+/** A check reads and parses the signer's files, which is too much work for an idle host to do often. */
+const CHECK_INTERVAL_MS = 10_000;
+const RECHECK_INTERVAL_MS = 2_000;
 const SURVEY_INTERVAL_MS = 10_000;
 const PEER_INTERVAL_MS = 60_000;

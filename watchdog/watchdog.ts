@@ -48,6 +48,8 @@ export interface Watchdog {
    * keeps running without that loop.
    */
   recordCrash(loop: string, thrown: unknown, action?: StallAction): void;
+  /** Sets whether the process only waits for a command. Its resting loops are then checked once a second. */
+  setParked(isParked: boolean): void;
   /** Changes the action to take when loop `name` stalls. */
   setAction(name: string, action: StallAction): void;
   /**
@@ -133,6 +135,10 @@ class RunningWatchdog implements Watchdog {
 
   setReady(state: ReadyState): void {
     this.#post({ kind: "ready", state });
+  }
+
+  setParked(isParked: boolean): void {
+    this.#post({ kind: "park", isParked });
   }
 
   setAction(name: string, action: StallAction): void {

@@ -88,8 +88,9 @@ export class App {
     });
   }
 
-  load(): Promise<void> {
-    return this.#run(this.#lifecycle.load());
+  async load(): Promise<void> {
+    await this.#run(this.#lifecycle.load());
+    this.#components?.watchdog.setParked(true);
   }
 
   async cover(): Promise<void> {
@@ -159,6 +160,7 @@ export class App {
   }
 
   async #run(steps: LifecycleSteps, sinceMs = 0): Promise<void> {
+    this.#components?.watchdog.setParked(false);
     for (const step of steps) {
       const pending = this.#execute(step, sinceMs);
       // Consecutive synchronous steps run without any other code in between.

@@ -63,6 +63,7 @@ export type ToWatchdogThread =
   | { readonly kind: "ready"; readonly state: ReadyState }
   | { readonly kind: "crash"; readonly report: StallReport }
   | { readonly kind: "action"; readonly loop: number; readonly action: StallAction }
+  | { readonly kind: "park"; readonly isParked: boolean }
   /** Opens the health port. The reply is `started` or `failed`. */
   | ({ readonly kind: "serve" } & ServeOptions)
   /** Closes the health port, immediately or gracefully. The reply is `unserved`. */

@@ -48,6 +48,8 @@ class WatchdogThread implements HealthSource {
   readonly #data: WatchdogThreadData;
   readonly #regions: readonly LoopRegion[];
   readonly #resting: RestingLoops;
+  #tick: { readonly timer: NodeJS.Timeout; readonly periodMs: number } | undefined;
+  #isParked = false;
   /** The current stall action of each loop. */
   readonly #actions: StallAction[];
   readonly #detector: StallDetector;
@@ -172,6 +174,8 @@ class WatchdogThread implements HealthSource {
         return this.#post({ kind: "unserved" });
       case "retire":
         return void this.#healthPort.retire().then(() => this.#post({ kind: "unserved" }));
+      case "park":
+        return this.#setParked(message.isParked);
       case "action":
         this.#actions[message.loop] = message.action;
         return this.#detector.handle(message, performance.now());
@@ -227,19 +231,31 @@ class WatchdogThread implements HealthSource {
 
   /** A single timer drives all periodic work, because wake-ups are the main cost of an idle thread. */
   #scheduleTick(clockMs: number, periodMs: number): void {
-    setTimeout(() => {
+    clearTimeout(this.#tick?.timer);
+    const timer = setTimeout(() => {
       const isDue = (everyMs: number): boolean => (clockMs % everyMs) + periodMs >= everyMs;
       const areAllResting = this.#resting.check(performance.now());
-      const haveRested = periodMs === RESTING_POLL_PERIOD_MS;
+      const haveRested = periodMs > POLL_PERIOD_MS;
       if (haveRested && !areAllResting) this.#endRest(periodMs);
       if (!haveRested || !areAllResting) this.#poll(periodMs);
       this.#probe.tick(periodMs);
       if (isDue(this.#data.keepAliveMs)) this.#beatSupervisor();
       if (isDue(STARTUP_REPORT_MS)) this.#reportStartup();
-      if (isDue(ALERTS_READ_MS)) void this.#alertMetrics.read();
-      const nextMs = areAllResting ? RESTING_POLL_PERIOD_MS : POLL_PERIOD_MS;
-      this.#scheduleTick(clockMs + periodMs, nextMs);
+      if (isDue(ALERTS_READ_MS) && !this.#isParked) void this.#alertMetrics.read();
+      const restingMs = this.#isParked ? PARKED_POLL_PERIOD_MS : RESTING_POLL_PERIOD_MS;
+      this.#scheduleTick(clockMs + periodMs, areAllResting ? restingMs : POLL_PERIOD_MS);
     }, periodMs);
+    this.#tick = { timer, periodMs };
+  }
+
+  #setParked(isParked: boolean): void {
+    const wasParked = this.#isParked;
+    this.#isParked = isParked;
+    if (isParked || !wasParked) return;
+    this.#beatSupervisor();
+    void this.#alertMetrics.read();
+    if (this.#tick?.periodMs === PARKED_POLL_PERIOD_MS)
+      this.#scheduleTick(0, RESTING_POLL_PERIOD_MS);
   }
 
   #readStartup(): Parameters<StartupProgress["observe"]>[0] {
@@ -567,6 +583,7 @@ const POLL_PERIOD_MS = 100;
  * loop's beat period and poll period.
  */
 const RESTING_POLL_PERIOD_MS = 200;
+const PARKED_POLL_PERIOD_MS = 1_000;
 /** Poll period while a loop is close to its blocking time limit. */
 const CLOSE_POLL_MS = 20;
 /**

@@ -12,11 +12,16 @@ export async function chooseAddress(
   { port, ip: current }: { readonly port: number; readonly ip?: string | undefined },
 ): Promise<string> {
   const preferred = current !== undefined && answer.includes(current) ? current : answer[0];
-  if (answer.length === 1 || !answer.every(isLoopbackHost)) return preferred;
+  if (staysAt(preferred, answer)) return preferred;
   for (const ip of [...new Set([preferred, ...answer])].slice(0, PROBED_MAX)) {
     if (await isListening(ip, port)) return ip;
   }
   return preferred;
+}
+
+/** Returns whether `chooseAddress` keeps an address without a probe. */
+export function staysAt(ip: string, answer: readonly string[]): boolean {
+  return answer.includes(ip) && (answer.length === 1 || !answer.every(isLoopbackHost));
 }
 
 /** A loopback connection times out only if the listener's queue is full, so that counts as listening. */

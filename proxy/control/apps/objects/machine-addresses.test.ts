@@ -1,4 +1,8 @@
-import { expect, test } from "vitest";
+import { once } from "node:events";
+import { type AddressInfo, createServer, Socket } from "node:net";
+import { expect, test, vi } from "vitest";
+import { success } from "#base/result.ts";
+import { ConditionsFixture } from "#model/conditions/conditions-fixture.ts";
 import { LocalServices, recordOf } from "./local-services.ts";
 import { MachineAddresses } from "./machine-addresses.ts";
 import { OriginRecords } from "./origin-records.ts";
@@ -20,4 +24,29 @@ test("a restart keeps the record of a service that another writer has changed, a
   } as never);
   await addresses.markAgain("m", { adopts: false });
   expect(origins.get("machines", "m")?.local).toEqual(local);
+});
+
+test("following names reads only origins that have one, and probes each address once", async () => {
+  await using server = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  using connect = vi.spyOn(Socket.prototype, "connect");
+  const origins = new OriginRecords({ saveOrigin: async () => undefined }, []);
+  const addresses = new MachineAddresses({
+    origins,
+    resolver: { refresh: async () => success(["127.0.0.1", "::1"]) },
+    log: new ConditionsFixture().log,
+  } as never);
+  const names = [{ service: "web", host: "localhost", ip: "127.0.0.1", port }];
+  for (const id of ["a", "b", "c"])
+    await origins.save({ kind: "machines", id, claim: null, names });
+  const unnamed = { kind: "machines", id: "d", claim: null, names: [], local: ["x"] } as const;
+  const get = vi.fn(Reflect.get);
+  await origins.save(new Proxy(unnamed, { get }));
+  get.mockClear();
+  await addresses.followNames();
+  expect([connect.mock.calls.length, get.mock.calls.length]).toEqual([1, 0]);
+  for (const id of ["a", "b", "c"]) await origins.forget("machines", id);
+  await addresses.followNames();
+  expect(connect).toHaveBeenCalledOnce();
 });

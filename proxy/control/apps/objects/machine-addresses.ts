@@ -21,7 +21,7 @@ import type {
 } from "#replica/store/write/objects.ts";
 import type { NamedService, Origin } from "#replica/store/write/origins.ts";
 import type { Statement } from "#replica/types.ts";
-import { chooseAddress } from "./address-choice.ts";
+import { chooseAddress, staysAt } from "./address-choice.ts";
 import { type LocalServices, recordOf, type ServiceRecords } from "./local-services.ts";
 import type { LoopbackNames } from "./loopback-names.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
@@ -47,9 +47,14 @@ export class MachineAddresses {
   readonly #options: MachineAddressesOptions;
   /** The names whose last lookup failed, with the kind of failure, so that each failure is logged once. */
   #failing = new Set<string>();
+  readonly #named: ReadonlyMap<string, Origin>;
+  /** The origins with a name that has had a public address. A deploy creates a new machine with the same name. */
+  readonly #public: ReadonlyMap<string, Origin>;
 
   constructor(options: MachineAddressesOptions) {
     this.#options = options;
+    this.#named = options.origins.select(({ names }) => names.length > 0);
+    this.#public = options.origins.select(({ names }) => names.some(hasBeenPublic));
   }
 
   /** Resolves a machine's names. If a lookup fails, the machine keeps the name's last address. */
@@ -124,20 +129,30 @@ export class MachineAddresses {
 
   /** Looks up all names again, and updates the services whose address is gone. */
   async followNames(): Promise<void> {
-    const { origins, resolver } = this.#options;
-    const named = [...origins.all.values()].filter(({ names }) => names.length > 0);
-    const hosts = new Set(named.flatMap(({ names }) => names.map(({ host }) => host)));
+    const { resolver } = this.#options;
+    const named = [...this.#named.values()];
+    const hosts = new Set<string>();
+    for (const { names } of named) for (const { host } of names) hosts.add(host);
     const resolved = new Map(
       await Promise.all(
         [...hosts].map(async (host) => [host, await resolver.refresh(host)] as const),
       ),
     );
-    const publicHosts = this.#publicHosts();
+    let publicHosts: Set<string> | undefined;
     const answers = new Map<string, Answer>();
     for (const [host, answer] of resolved)
-      answers.set(host, await this.#restrict(host, answer, () => publicHosts));
+      answers.set(
+        host,
+        await this.#restrict(host, answer, () => (publicHosts ??= this.#publicHosts())),
+      );
     this.#reportFailures(answers, resolved);
-    for (const origin of named) await this.#follow(origin, answers);
+    const choices = new Map<string, Promise<string>>();
+    const mayMove = ({ host, ip }: NamedService): boolean => {
+      const answer = answers.get(host);
+      return answer?.ok === true && !staysAt(ip, answer.value);
+    };
+    for (const origin of named)
+      if (origin.names.some(mayMove)) await this.#follow(origin, answers, choices);
   }
 
   /** Removes the loopback addresses from the answer for a public name, and records that name. */
@@ -149,19 +164,25 @@ export class MachineAddresses {
     return allowed;
   }
 
-  /** Returns the names that have had a public address for any machine, because a deploy creates a new one. */
+  /** Returns the names that have had a public address for any machine. */
   #publicHosts(): Set<string> {
-    const names = this.#options.origins.all.values().flatMap((origin) => origin.names);
+    const names = this.#public.values().flatMap((origin) => origin.names);
     return new Set(names.filter(hasBeenPublic).map(({ host }) => host));
   }
 
-  async #follow(origin: Origin, answers: ReadonlyMap<string, Answer>): Promise<void> {
+  /** `choices` lets the services at one address share their probes. */
+  async #follow(
+    origin: Origin,
+    answers: ReadonlyMap<string, Answer>,
+    choices: Map<string, Promise<string>>,
+  ): Promise<void> {
     const { backend, origins, nodeId, log } = this.#options;
     const names = await Promise.all(
       origin.names.map(async (name) => {
         const answer = answers.get(name.host);
         if (answer?.ok !== true) return name;
-        const ip = await chooseAddress(answer.value, name);
+        const key = `${name.host} ${name.ip} ${name.port}`;
+        const ip = await choices.getOrInsertComputed(key, () => chooseAddress(answer.value, name));
         return { ...name, ip, ...historyAfter(name, ip) };
       }),
     );

@@ -55,6 +55,17 @@ export class OriginRecords {
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
   }
 
+  /** Returns the origins that match, by `objectKey`. The map follows all later changes. */
+  select(matches: (origin: Origin) => boolean): ReadonlyMap<string, Origin> {
+    const selected = new Map(this.#origins.entries().filter(([, origin]) => matches(origin)));
+    this.watch((key) => {
+      const origin = this.#origins.get(key);
+      if (origin !== undefined && matches(origin)) selected.set(key, origin);
+      else selected.delete(key);
+    });
+    return selected;
+  }
+
   /** Notifies the listeners that an object may differ from its declaration, for example after a write of the API. */
   notify(kind: ObjectKind, id: string): void {
     for (const listener of this.#listeners) listener(objectKey(kind, id), this.get(kind, id));

@@ -41,11 +41,9 @@ export async function watchAddressOwners(
   parts: RelayTaskParts,
 ): Promise<void> {
   const { publisher, signal, onError } = parts;
+  const bound = publisher.records.select(({ hostsByIp }) => hostsByIp !== undefined);
   const review = serialTask(async () => {
-    const origins = publisher.origins
-      .values()
-      .filter(({ hostsByIp }) => hostsByIp)
-      .toArray();
+    const origins = [...bound.values()];
     if (origins.length === 0 || signal.aborted) return;
     const residents = await readResidents(context);
     for (const { id } of origins) await reviewMachine(id, residents, parts);

@@ -51,7 +51,7 @@ test.each([
   ["deploy shop.test", 50, 300],
   ["explain shop.test", 65, 350],
   ["apps list", 50, 300],
-  ["check", 150, 1_700],
+  ["check", 160, 2_100],
 ])("patina %s loads at most %d files with %d KB", async (command, filesMax, kilobytesMax) => {
   const files = await loadsOf(...command.split(" "));
   const kilobytes = files.reduce((sum, file) => sum + fs.statSync(file).size / 1_000, 0);

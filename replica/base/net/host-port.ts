@@ -3,6 +3,7 @@
  */
 
 export const HOST_PORT = /^(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):\d{1,5}$/;
+/** TCP and UDP have 16 bits for a port. */
 export const PORT_MAX = 65_535;
 
 /**

@@ -25,6 +25,15 @@ test("an edge reports that only streams remain after a save, and never while ano
   expect(await reports.report(POLL)).toMatchObject({ inFlight: 2, hasOnlyStreams: true });
 });
 
+test("an edge whose store is stalled still reports why it cannot route to a machine", async () => {
+  const reports = new EdgeReports({
+    queryEdge: ({ kind }: { kind: string }) =>
+      kind === "obstacle" ? Promise.resolve({ reason: "unknown" }) : new Promise(() => undefined),
+  } as unknown as EdgeReportsOptions);
+  const report = await reports.report({ ...POLL, goal: "routed" });
+  expect(report).toMatchObject({ inFlight: null, reason: "unknown" });
+});
+
 function createEdge(count: { inFlight: number; streams: number }) {
   const saves: ((isSaved: boolean) => void)[] = [];
   const reports = new EdgeReports({

@@ -44,7 +44,8 @@ export class EdgeReports {
     }
     if (goal === "routed") {
       // The table is usually just behind the database, and a negative report would cost a further poll.
-      await queryEdge({ kind: "omissions", limitMs: RESPONSE_MS });
+      // The query's own limit does not cover a stalled store.
+      await withinLimit(queryEdge({ kind: "omissions", limitMs: RESPONSE_MS }), RESPONSE_MS, null);
       const obstacle = await queryEdge({ kind: "obstacle", machineId });
       return { ...obstacle, inFlight: obstacle && obstacle.reason === undefined ? 0 : null };
     }

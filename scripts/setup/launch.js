@@ -9,6 +9,7 @@
 import { accessSync, constants, statSync } from "node:fs";
 import { enableCompileCache } from "node:module";
 import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { PINNED_NODE, compileCacheFolder, isPacked, rootFolder } from "./paths.js";
 import { EXIT_SETUP_FAILED, SetupError, printFailure } from "./report.js";
 import { readSetupRecord } from "./setup-record.js";
@@ -89,7 +90,7 @@ async function runHere(nodePath, args, env) {
   process.execPath = nodePath;
   process.argv = [nodePath, ...args];
   enableCompileCache();
-  await import(new URL("../../cli/cli.ts", import.meta.url).href);
+  await import(pathToFileURL(CLI).href);
 }
 
 /** Returns the number of sockets that systemd passed to this process. @param {NodeJS.ProcessEnv} env */

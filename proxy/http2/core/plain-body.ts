@@ -50,9 +50,9 @@ export class PlainBody {
     this.trailers.length = 0;
   }
 
-  /** Setting an array's length calls into the V8 runtime, even if the length does not change. */
+  /** Setting an array's length would call into the V8 runtime, and free the memory that the next chunk needs. */
   #clearRanges(): void {
-    if (this.ranges.length > 0) this.ranges.length = 0;
+    while (this.ranges.length > 0) this.ranges.pop();
   }
 }
 

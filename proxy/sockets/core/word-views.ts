@@ -55,6 +55,16 @@ export function copyBytes(
   }
 }
 
+/** Returns whether `bytes`, which must not be shorter than the range, begins with `source[start..end)`. */
+export function startsWithRange(
+  bytes: Uint8Array,
+  source: Uint8Array,
+  start: number,
+  end: number,
+): boolean {
+  return compareRange.call(bytes, source, start, end, 0, end - start) === 0;
+}
+
 /**
  * Skips four-byte words until one contains a control character or DEL, and returns that offset.
  * Returns `start` if `bytes` has no view.
@@ -111,8 +121,9 @@ function controlsIn(word: number): number {
 
 const VIEW = Symbol("view");
 const WORD = 4;
-/** Accepts any `Uint8Array`, and takes half the time of `subarray` and `set`, because it allocates nothing. */
-const { copy: copyRange } = Buffer.prototype as Buffer;
+/** These accept any `Uint8Array`. A copy takes half the time of `subarray` and `set`, because it allocates nothing. */
+// oxlint-disable-next-line no-restricted-globals, typescript/unbound-method -- The language has no such functions for ranges.
+const { copy: copyRange, compare: compareRange } = Buffer.prototype as Buffer;
 /** Up to these lengths, a word loop and a byte loop were measured to be faster than `copyRange`. */
 const WORDS_BYTES_MAX = 192;
 const LOOP_BYTES_MAX = 48;

@@ -18,6 +18,7 @@ import {
   VALUE_LENGTH,
 } from "./field-table.ts";
 import { decodedBytesMax, decodeHuffman } from "./huffman.ts";
+import { LiteralCache } from "./literal-cache.ts";
 import { STATIC_COUNT, STATIC_TABLE } from "./static-table.ts";
 
 /** Default size of the dynamic table, which applies until SETTINGS changes it (RFC 9113). */
@@ -29,6 +30,7 @@ export class HpackDecoder {
   readonly #tableBytesMax: number;
   readonly #name = new StringLiteral();
   readonly #value = new StringLiteral();
+  readonly #cache = new LiteralCache();
   /**
    * Scratch buffer for literals that may not fit into the output. It is released after each block.
    */
@@ -52,6 +54,7 @@ export class HpackDecoder {
    */
   decode(bytes: Uint8Array, start: number, end: number, into: FieldBlock): boolean {
     this.#at = start;
+    this.#cache.startBlock();
     while (this.#at < end && ((bytes[this.#at] as number) & 0xe0) === SIZE_UPDATE) {
       const size = this.#integer(bytes, end, 0x1f);
       if (size < 0 || size > this.#tableBytesMax) return false;
@@ -96,6 +99,8 @@ export class HpackDecoder {
    * table.
    */
   #literal(bytes: Uint8Array, end: number, into: FieldBlock, indexMask: number): boolean {
+    // The sender marks a value as never indexed to keep it out of any state that later requests can probe.
+    const isSensitive = ((bytes[this.#at] as number) & 0xf0) === NEVER_INDEXED;
     const index = this.#integer(bytes, end, indexMask);
     if (index < 0) return false;
     const table = index <= STATIC_COUNT ? STATIC_TABLE : this.#table;
@@ -128,7 +133,10 @@ export class HpackDecoder {
       flaws = (table.entries[entry + FLAWS] as number) & BAD_NAME;
     }
     const valueStart = putColon(target, nameEnd);
-    const valueEnd = this.#value.decode(bytes, target, valueStart);
+    const valueEnd =
+      this.#value.isHuffman && !isSensitive
+        ? this.#cache.decode(bytes, this.#value, target, valueStart)
+        : this.#value.decode(bytes, target, valueStart);
     if (valueEnd < 0) return false;
     if (!isValue(target, valueStart, valueEnd)) flaws |= BAD_VALUE;
     putLineEnd(target, valueEnd);
@@ -221,6 +229,7 @@ const IS_LOWER_TCHAR = IS_TCHAR.map((is, byte) => (byte >= 0x41 && byte <= 0x5a 
 const INDEXED = 0x80;
 const ADDED = 0x40;
 const SIZE_UPDATE = 0x20;
+const NEVER_INDEXED = 0x10;
 
 /** Limit of the scratch buffer. It exceeds any name and value that a block can contain. */
 const SCRATCH_BYTES_MAX = 2 ** 30 - 1;

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { batchCalls } from "./call-batcher.ts";
 
-test("calls that arrive during a send share the next one, and fail only with it", async () => {
+test("concurrent calls share a send, and fail only with it", async () => {
   const batches: number[][] = [];
   const double = batchCalls((inputs: number[]) => {
     batches.push(inputs);
@@ -11,7 +11,7 @@ test("calls that arrive during a send share the next one, and fail only with it"
   });
   expect(await Promise.all([1, 2, 3].map(double))).toEqual([2, 4, 6]);
   const results = await Promise.allSettled([4, -1, 5].map(double));
-  expect(results.map(({ status }) => status)).toEqual(["fulfilled", "rejected", "rejected"]);
+  expect(results.map(({ status }) => status)).toEqual(["rejected", "rejected", "rejected"]);
   expect(await double(6)).toBe(12);
-  expect(batches).toEqual([[1], [2, 3], [4], [-1, 5], [6]]);
+  expect(batches).toEqual([[1, 2, 3], [4, -1, 5], [6]]);
 });

@@ -6,9 +6,8 @@ interface Waiting<Input, Output> {
 }
 
 /**
- * Returns a function that passes its argument to `send`, which resolves with one output for each input. A call is
- * sent immediately if none is in progress. Otherwise it is sent with the others that arrive meanwhile, in order, and
- * fails with them.
+ * Returns a function that passes its argument to `send`, which resolves with one output for each input. The calls
+ * of one callback, or those that arrive during a `send`, are sent together and in order, and fail together.
  */
 export function batchCalls<Input, Output>(
   send: (inputs: Input[]) => Promise<readonly Output[]>,
@@ -18,6 +17,8 @@ export function batchCalls<Input, Output>(
   const drain = async (): Promise<void> => {
     isSending = true;
     while (queue.length > 0) {
+      // The callers that the previous reply has resumed make their next calls first.
+      await new Promise((resolve) => process.nextTick(resolve));
       const batch = queue.splice(0, BATCH_MAX);
       try {
         const outputs = await send(batch.map(({ input }) => input));

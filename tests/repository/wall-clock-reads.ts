@@ -208,8 +208,8 @@ export const REVIEWED_READS = {
   clockChecks: {
     "proxy/certificates/clock-steps.ts": 2,
     "proxy/control/monitoring/diagnosis/clock-watch.ts": 1,
-    "watchdog/driver/watchdog-thread.ts": 1,
+    "watchdog/driver/watchdog-thread.ts": 2,
     "watchdog/supervisor/driver/supervised-relay.ts": 1,
-    "watchdog/supervisor/supervisor.ts": 1,
+    "watchdog/supervisor/edge-silence.ts": 1,
   },
 };

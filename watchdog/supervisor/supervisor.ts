@@ -2,7 +2,7 @@
  * The supervisor keeps the listening sockets open, runs one edge (proxy) process on them, restarts
  * it when needed, and raises alerts. It also runs the relay process, if the config has one.
  *
- * `RestartPolicy` decides when to start and stop the edge. `StallDetector` decides when an edge is
+ * `RestartPolicy` decides when to start and stop the edge. `EdgeSilence` decides when an edge is
  * unresponsive, so that a supervisor that was paused itself does not kill a healthy edge. This
  * module is their driver: it spawns, signals, reads stall reports and writes alerts. It imports no
  * npm packages, because it must start fast and never need a restart itself.
@@ -15,10 +15,10 @@ import { serialTask } from "#base/serial-task.ts";
 import { withinLimit } from "#base/time-limit.ts";
 import type { PipeMessage } from "../core/pipe-messages.ts";
 import { type RestartInput, type RestartOutput, RestartPolicy } from "../core/restart-policy.ts";
-import { type StallFacts, StallDetector } from "../core/stall-detector.ts";
+import type { StallFacts } from "../core/stall-detector.ts";
 import type { StartupReport } from "../core/startup-progress.ts";
 import { StartupScale } from "../core/startup-scale.ts";
-import { isExitBlocked, processTimes } from "../driver/proc-facts.ts";
+import { isExitBlocked } from "../driver/proc-facts.ts";
 import { startProcessLog } from "../log/process-log.ts";
 import { writeLogLine } from "../write-line.ts";
 import { Alerts } from "./driver/alerts.ts";
@@ -35,6 +35,7 @@ import type {
 } from "./driver/edge-process.ts";
 import { MachineLoop } from "../machine-loop.ts";
 import { ServiceNotifier } from "./driver/service-notifier.ts";
+import { EdgeSilence } from "./edge-silence.ts";
 import { EXIT, PERMANENT_EXIT_CODES } from "./exit-codes.ts";
 import {
   type HeldSocket,
@@ -133,13 +134,8 @@ class Supervisor {
   readonly #reports: EdgeReports;
   readonly #build: BuildFingerprint;
   readonly #policy: RestartPolicy;
-  readonly #silence: StallDetector;
-  readonly #silenceLimitMs: number;
-  readonly #pollPeriodMs: number;
-  readonly #keepAliveMs: number;
+  readonly #silence: EdgeSilence;
   readonly #startupScale = new StartupScale();
-  /** The count of the edge's keep-alives at the previous poll. */
-  #lastBeats = 0;
   #hasBeenReady = false;
   #run: EdgeRun | null = null;
   /** The previous edge process, from its exit until its alert is raised. */
@@ -153,7 +149,7 @@ class Supervisor {
 
   constructor(parts: SupervisorParts) {
     const { config, configPath, log, files } = parts;
-    const { silenceLimitMs = 10_000, drainLimitMs = 60_000 } = config;
+    const { drainLimitMs = 60_000 } = config;
     this.#parts = parts;
     this.#log = log;
     this.#startupFile = new StartupFile(config.stateFolder, log, files);
@@ -212,15 +208,7 @@ class Supervisor {
       buildOf: () => `${this.#build.current} ${parts.http3.activeIndex}`,
       drainLimitMs,
     });
-    this.#silenceLimitMs = silenceLimitMs;
-    const bootSilenceLimitMs = config.bootSilenceLimitMs ?? 30_000;
-    this.#pollPeriodMs = Math.min(500, silenceLimitMs / 4);
-    this.#keepAliveMs = Math.min(KEEP_ALIVE_MS_MAX, silenceLimitMs / 10);
-    this.#silence = new StallDetector({
-      loops: [{ action: "bounce", budgets: silenceBudgets(bootSilenceLimitMs, silenceLimitMs) }],
-      pollPeriodMs: this.#pollPeriodMs,
-      nextJitterMs: () => 0,
-    });
+    this.#silence = new EdgeSilence(config);
   }
 
   async run(): Promise<number> {
@@ -244,7 +232,7 @@ class Supervisor {
     process.on("SIGHUP", () => this.#reload());
     process.on("SIGUSR2", () => this.#upgrades.request(() => this.#policy.isReady));
     this.#parts.notifier.start();
-    const poll = setInterval(() => this.#pollSilence(), this.#pollPeriodMs);
+    const poll = setInterval(() => this.#pollSilence(), this.#silence.pollPeriodMs);
     this.#policyLoop.run({ kind: "start" });
     this.#relays.start();
     const code = await finished;
@@ -294,7 +282,7 @@ class Supervisor {
     const http3 =
       from.config.hasHttp3 === true ? this.#parts.http3.lease({ isUpgrade }) : undefined;
     const startupScale = this.#startupScale.factorAt(performance.now());
-    const keepAliveMs = this.#keepAliveMs;
+    const { keepAliveMs } = this.#silence;
     const isReturning = this.#parts.isReturning && !this.#hasBeenReady;
     const edge: EdgeProcess = startEdge(
       {
@@ -446,30 +434,13 @@ class Supervisor {
   #pollSilence(): void {
     const run = this.#run;
     void this.#standBy();
-    const isBooting = run !== null && run.beats === 0;
-    // Include the PID, so that a new process also counts as a sign of life.
-    const beats = run === null ? 0 : run.process.pid * 1e9 + run.beats;
-    // Reading every thread's times is expensive, so it waits until a keep-alive is overdue.
-    const isDue = this.#silence.unresponsiveMs(0) + this.#pollPeriodMs >= this.#keepAliveMs;
-    const isSilent = run !== null && (isBooting || (beats === this.#lastBeats && isDue));
-    this.#lastBeats = beats;
-    const reading = {
-      isWatched: run !== null,
-      beats,
-      phase: run === null || isBooting ? "boot" : "steady",
-      signs: null,
-      thread: isSilent ? processTimes(run.process.pid) : null,
-    } as const;
-    const startup = { startupScale: run?.startupScale ?? 1, isStarting: run?.isReady === false };
-    const input = { kind: "poll", wallMs: Date.now(), loops: [reading], ...startup } as const;
-    this.#silence.handle(input, performance.now());
-    const isLate = this.#silence.unresponsiveMs(0) * 2 >= this.#silenceLimitMs;
+    const stall = this.#silence.poll(run);
+    const { unresponsiveMs, limitMs } = this.#silence;
+    const isLate = unresponsiveMs * 2 >= limitMs;
     if (isLate && run !== null) this.#coverFor(run, true);
     if (isLate) this.#standbyEdge.coverAll();
-    if (run !== null && this.#silence.unresponsiveMs(0) >= EXIT_MS) this.#substituteIfDead(run);
-    for (const output of this.#silence.drain()) {
-      if (output.kind === "accuse" && run !== null) this.#killUnresponsive(run, output.stall);
-    }
+    if (run !== null && unresponsiveMs >= EXIT_MS) this.#substituteIfDead(run);
+    if (run !== null && stall !== null) this.#killUnresponsive(run, stall);
   }
 
   /**
@@ -563,10 +534,6 @@ class Supervisor {
   }
 }
 
-function silenceBudgets(bootMs: number, steadyMs: number) {
-  return { boot: bootMs, load: bootMs, apply: steadyMs, steady: steadyMs, drain: steadyMs };
-}
-
 function serviceStatusOf({ process: { pid }, outage }: EdgeRun): string {
   return `STATUS=process ${pid} is ${outage ? `not ready: ${outage}` : "serving"}`;
 }
@@ -582,8 +549,6 @@ const EXIT_BLOCKED =
   " serves requests, but the API and health endpoints are down until you restore the storage";
 /** On a healthy disk, a process exits within this time after its last keep-alive. */
 const EXIT_MS = 1000;
-/** Each keep-alive wakes the supervisor. The silence limit counts from the last one, so it is not delayed. */
-const KEEP_ALIVE_MS_MAX = 800;
 /** A second stop signal within this time is treated as a duplicate of the first. */
 const SIGNAL_ECHO_MS = 300;
 /** Maximum time that the supervisor waits for pending alerts before it exits. */

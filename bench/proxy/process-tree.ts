@@ -127,6 +127,16 @@ function signal(pid: number, name: "SIGSTOP" | "SIGCONT"): void {
   }
 }
 
+/** Returns the number of voluntary context switches of each thread in a tree, by its `/proc` directory. */
+export function sleepsByThread(pid: number): Map<string, number> {
+  const countByThread = new Map<string, number>();
+  for (const thread of threadsOf(pid)) {
+    const found = /^voluntary_ctxt_switches:\s+(\d+)/m.exec(readThreadFile(thread, "status") ?? "");
+    if (found !== null) countByThread.set(thread, Number(found[1]));
+  }
+  return countByThread;
+}
+
 function runNsByThread(pid: number): Map<string, number> {
   const nsByThread = new Map<string, number>();
   for (const thread of threadsOf(pid)) {

@@ -1,8 +1,9 @@
-/** Guards the memory of idle secure hosts with a site each, by their threads and the modules in those. */
+/** Guards the memory and CPU time of idle secure hosts with a site each, by their threads, modules and wake-ups. */
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { threadsOf } from "#bench/proxy/process-tree.ts";
+import { sleepsByThread, threadsOf } from "#bench/proxy/process-tree.ts";
 import { freePorts } from "#cli/demo/ports.ts";
 import { startHost, writeSites } from "../../peers/sources/sites-fixture.ts";
 import { freePortFlags, Platform } from "../../support/enrollment-fixture.ts";
@@ -48,6 +49,15 @@ test.each([
   expect(users).toEqual(expected);
 });
 
+test.each([
+  ["agent", "worker", 90],
+  ["edge", "first", 110],
+])("an idle %s (%s) wakes up fewer than %d times per second", async (_, host, wakeUpsMax) => {
+  // Load can only delay timers. Other work spoils some samples, so one quiet sample is enough.
+  const sample = () => wakeUpsPerSecond(hosts.get(host)!.child.pid!);
+  await expect.poll(sample, { timeout: 120_000 }).toBeLessThan(wakeUpsMax);
+});
+
 test("an idle agent publishes a new site", async () => {
   await until("the file source is idle", () => !workerNames("worker").includes("files"));
   await expect(publishSite("worker", "later")).resolves.toBeUndefined();
@@ -77,6 +87,15 @@ function workerNames(host: string): string[] {
   const threads = threadsOf(hosts.get(host)!.child.pid!);
   const names = new Set(threads.map((path) => readFileSync(`${path}/comm`, "utf8").trim()));
   return [...names].filter((name) => !RUNTIME_THREAD.test(name)).toSorted();
+}
+
+/** Counts how often the threads of a process tree go to sleep, which excludes their preemptions. */
+async function wakeUpsPerSecond(pid: number): Promise<number> {
+  const startMs = performance.now();
+  const before = sleepsByThread(pid);
+  await sleep(2_000);
+  const counts = [...sleepsByThread(pid)].map(([path, count]) => count - (before.get(path) ?? 0));
+  return (1_000 * counts.reduce((sum, count) => sum + count, 0)) / (performance.now() - startMs);
 }
 
 const RUNTIME_THREAD = /^(?:node|libuv|tokio|iou-|DelayedTask|SignalInspector)/;

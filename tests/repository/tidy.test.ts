@@ -583,6 +583,7 @@ const PUBLIC_FILES = [
   "proxy/exchange/core/unread-responses.ts",
   "proxy/sockets/core/client-address.ts",
   "replica/core/change-stream/owner-rule.ts",
+  "replica/core/wire/packed-key.ts",
   "replica/driver/advertised-host.ts",
   "replica/driver/api-streams.ts",
   "replica/driver/certificates/certificate-check.ts",

@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
-import type { StoreStats } from "../../store/store.ts";
-import { StoreStatsReader } from "./store-stats-reader.ts";
+import { type StoreStats, StoreStatsReader } from "./store-stats-reader.ts";
 
 test("the statistics of an unused store are read every fifth time, and immediately after a call", async () => {
   const { store, countCalls } = start({});

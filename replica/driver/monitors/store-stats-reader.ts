@@ -1,6 +1,7 @@
 /** Reads the store's statistics for a periodic report, without waking an unused store every time. */
-import type { StoreStats } from "../../store/store.ts";
 import type { StoreClient } from "../../store/thread/store-client.ts";
+
+export type StoreStats = Awaited<ReturnType<StoreClient["stats"]>>;
 
 export class StoreStatsReader {
   readonly #store: Pick<StoreClient, "stats" | "callCount">;

@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { MessageChannel } from "node:worker_threads";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import type { LocalCommit, Statement } from "../../types.ts";
@@ -75,15 +75,14 @@ test("a batch publishes its rows in one event, each with the version of its own 
   ]);
 });
 
-test("a commit watch for one table is notified only of batches that change that table", () => {
+test("a batch reports exactly the tables that it changes to the change publisher", () => {
   const store = folder.open("a", PATIENT);
   write(store, "INSERT INTO t (id) VALUES ('first')");
-  const isNotified = new Int32Array(new SharedArrayBuffer(4));
-  store.publisher.watchers.add({ port: new MessageChannel().port1, isNotified, table: "k" });
+  const committed = vi.spyOn(store.publisher, "committed");
   runAll(store, [[insert("a")], [insert("b")]]);
-  expect(isNotified[0]).toBe(0);
+  expect(committed).toHaveBeenLastCalledWith(new Set(["t"]));
   runAll(store, [[{ sql: "INSERT INTO k VALUES ('x')" }], [insert("c")]]);
-  expect(isNotified[0]).toBe(1);
+  expect(committed).toHaveBeenLastCalledWith(new Set(["k", "t"]));
 });
 
 test.each(FAILING)("a write that fails with %s leaves the others of its batch intact", (sql) => {

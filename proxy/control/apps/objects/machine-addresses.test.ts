@@ -42,7 +42,7 @@ test("following names reads only origins that have one, and probes each address 
     await origins.save({ kind: "machines", id, claim: null, names });
   const unnamed = { kind: "machines", id: "d", claim: null, names: [], local: ["x"] } as const;
   const get = vi.fn(Reflect.get);
-  await origins.save(new Proxy(unnamed, { get }));
+  await origins.save(new Proxy<typeof unnamed>(unnamed, { get }));
   get.mockClear();
   await addresses.followNames();
   expect([connect.mock.calls.length, get.mock.calls.length]).toEqual([1, 0]);

@@ -45,7 +45,8 @@ function viewsOf(code: string) {
 test.each(CONDITION_CODES)(
   "%s is in every view until it is cleared, and alerts by its severity",
   (code) => {
-    const { label, severity, subject = "none" } = CONDITIONS[code];
+    const { label, severity, isAppFault, subject = "none" } = CONDITIONS[code];
+    const isWarning = severity === "warning" || isAppFault === true;
     using directory = mkdtempDisposableSync(join(tmpdir(), "patina-conditions-"));
     const pipe = join(directory.path, "pipe");
     const beatFd = openSync(pipe, "w");
@@ -54,7 +55,7 @@ test.each(CONDITION_CODES)(
     closeSync(beatFd);
     expect(viewsOf(code)).toMatchObject({
       status: [`${label.padEnd(8)} the cause`, expect.stringMatching(/fix: [A-Z][^{]+$/)],
-      dashboard: [{ code, severity: severity === "warning" ? "warning" : "critical" }],
+      dashboard: [{ code, severity: isWarning ? "warning" : "critical" }],
       gauge: 1,
     });
     const alerts = ["critical", "error"].includes(severity) ? [{ alert: { kind: code } }] : [];

@@ -4,6 +4,7 @@
  *
  * Creating a `DataView` costs more than a copy, so only long-lived buffers get one.
  */
+import { compareRange, copyRange } from "#base/bytes/byte-ranges.ts";
 
 type Viewed = Uint8Array & { readonly [VIEW]?: DataView };
 
@@ -121,9 +122,6 @@ function controlsIn(word: number): number {
 
 const VIEW = Symbol("view");
 const WORD = 4;
-/** These accept any `Uint8Array`. A copy takes half the time of `subarray` and `set`, because it allocates nothing. */
-// oxlint-disable-next-line no-restricted-globals, typescript/unbound-method -- The language has no such functions for ranges.
-const { copy: copyRange, compare: compareRange } = Buffer.prototype as Buffer;
 /** Up to these lengths, a word loop and a byte loop were measured to be faster than `copyRange`. */
 const WORDS_BYTES_MAX = 192;
 const LOOP_BYTES_MAX = 48;

@@ -13,7 +13,8 @@ import { hasClusterToken } from "../../client/targets.ts";
 import { type DeployLimits, followDeploy, requestDeploy } from "../deploy.ts";
 import type { Handover } from "./applied-sites.ts";
 import { inBatches, REQUESTS_MAX, slicesOf } from "./batches.ts";
-import type { Declared, Plan } from "./plan.ts";
+import type { Declared } from "./declared-object.ts";
+import type { Plan } from "./plan.ts";
 import { documentOf } from "./site-hosts.ts";
 
 /** Waits until the machines are healthy, and writes nothing. Throws `DEPLOY_FAILED` otherwise. */

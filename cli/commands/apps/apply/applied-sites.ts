@@ -14,7 +14,7 @@ import type { ApiOptions } from "../../client/api-client.ts";
 import { callJson, listObjects, nodeQuery, objectPath } from "../../client/objects-client.ts";
 import { hasClusterToken } from "../../client/targets.ts";
 import { inBatches } from "./batches.ts";
-import type { Declared } from "./plan.ts";
+import type { Declared } from "./declared-object.ts";
 import { documentOf } from "./site-hosts.ts";
 import type { Printed, PrintedMachine, StoredObjects } from "./stored-objects.ts";
 

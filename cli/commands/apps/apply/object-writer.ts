@@ -10,7 +10,8 @@ import { remark } from "../../../terminal/output.ts";
 import { type ApiCall, type ApiOptions, callApi, getIfExists } from "../../client/api-client.ts";
 import { objectPath, requireSupported } from "../../client/objects-client.ts";
 import { inBatches, REQUESTS_MAX } from "./batches.ts";
-import type { Declared, Plan } from "./plan.ts";
+import type { Declared } from "./declared-object.ts";
+import type { Plan } from "./plan.ts";
 import { type Change, labelOf, type Report } from "./report.ts";
 import type { Printed } from "./stored-objects.ts";
 

@@ -7,7 +7,8 @@ import { awaitReplacement, confirm, handOver, probe, rehearse } from "./applied-
 import type { Handover } from "./applied-sites.ts";
 import { inBatches } from "./batches.ts";
 import { machinesOf, ObjectWriter } from "./object-writer.ts";
-import type { Declared, Plan } from "./plan.ts";
+import type { Declared } from "./declared-object.ts";
+import type { Plan } from "./plan.ts";
 import type { Report } from "./report.ts";
 
 export interface Run {

@@ -1,10 +1,7 @@
 /** Compares the files of `patina apply` with the stored objects, and lists the writes that make them equal. */
 import { isObject } from "#model/settings/setting-values.ts";
 import type { SetObject } from "#model/rows/set-records.ts";
-import {
-  diffObjects,
-  type FieldChange,
-} from "#proxy/control/apps/objects/documents/object-diff.ts";
+import { diffObjects } from "#proxy/control/apps/objects/documents/object-diff.ts";
 import { APP_TOKEN_SETTINGS } from "#proxy/control/apps/tokens/app-limits.ts";
 import { printDeclaration, readDeclaration } from "#proxy/control/sources/declaration.ts";
 import type { FileObject } from "#proxy/control/sources/files/document-file.ts";
@@ -13,20 +10,10 @@ import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { usageError } from "../../../errors.ts";
 import type { ApiOptions } from "../../client/api-client.ts";
 import { comparePrinted, type Handover, planHandovers } from "./applied-sites.ts";
+import type { Declared } from "./declared-object.ts";
 import { NamedSet } from "./named-set.ts";
 import { type PlacedObject, placeMachines } from "./site-hosts.ts";
 import { type Printed, StoredObjects, targetOf } from "./stored-objects.ts";
-
-/** An object in the files, compared with the stored one. */
-export interface Declared extends PlacedObject, SetObject {
-  /** The object as the API would return it. */
-  readonly wanted: Printed;
-  readonly stored: Printed | null;
-  readonly fields: readonly FieldChange[];
-  readonly needsWrite: boolean;
-  /** For an app, the access rules that the write removes or weakens. */
-  readonly weakens: readonly string[];
-}
 
 export interface Plan {
   /** The objects in publishing order. */

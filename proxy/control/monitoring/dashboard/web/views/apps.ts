@@ -42,10 +42,15 @@ export function Apps({ query }: ViewProps): ComponentChildren {
   });
   const title = filter.unhealthy ? "Unhealthy apps" : filter.q ? "Matching apps" : "All apps";
   return [
-    viewHeader({ title: "Apps", summary: "Find an app by its ID, name, hostname or URL." }),
+    viewHeader({
+      title: "Apps",
+      summary: "Find an app by its ID, name, hostname or URL.",
+      // It precedes the search, so that the Tab key leads from there to the first result.
+      actions: unhealthySwitch(filter),
+    }),
     h(SearchBox, { text: filter.q ?? "", unhealthy: filter.unhealthy }),
     card(
-      { title, aside: unhealthySwitch(filter) },
+      { title },
       whenLoaded(search, (page) => [
         page.apps.length > 0
           ? table(COLUMNS, page.apps, ({ id }) => id)

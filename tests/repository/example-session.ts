@@ -76,7 +76,7 @@ export class ExampleSession implements AsyncDisposable {
   /** Sets an environment variable for every later `patina` command on one computer. */
   async setVariable(host: string, name: string, value: string): Promise<void> {
     const file = this.#prepare(`${await this.#localize(host)}.env`);
-    fs.appendFileSync(file, `export ${name}='${value}'\n`);
+    fs.appendFileSync(file, `export ${name}='${await this.#localize(value)}'\n`);
   }
 
   /** Kills every process, and deletes the directories of these computers. */

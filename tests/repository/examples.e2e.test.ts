@@ -8,6 +8,7 @@ import { expect, test } from "vitest";
 import { LIMIT_MS } from "../support/request-fixture.ts";
 import { ExampleSession } from "./example-session.ts";
 import { isInstalled } from "../peers/http2/real-clients.ts";
+import { needs } from "../support/peer-tests.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 
@@ -28,8 +29,8 @@ const PAGES = [
     .filter((name) => name !== "from-traefik-and-caddy.md")
     // custom-domains.e2e.test.ts runs the page that needs a CA and a DNS server.
     .filter((name) => name !== "custom-domains.md")
-    // This page continues from another tutorial, and has its own test below.
-    .filter((name) => name !== "hosting-platform.md")
+    // These pages continue from other tutorials, and have their own tests below.
+    .filter((name) => name !== "hosting-platform.md" && name !== "load-testing.md")
     // This page has no examples.
     .filter((name) => name !== "relay.md")
     .map((name) => `docs/guides/${name}`)
@@ -85,6 +86,18 @@ test.runIf(hasTools)(
     await using session = new ExampleSession();
     await session.runPage("docs/getting-started/three-hosts.md");
     await expect(session.runPage("docs/guides/hosting-platform.md")).resolves.toBeUndefined();
+  },
+);
+
+test(
+  "the examples in docs/guides/load-testing.md load an edge from patina init without an error",
+  { ...options, ...needs("nghttp2") },
+  async () => {
+    await using session = new ExampleSession();
+    // The page reads the default metrics port, which the session replaces with a free one.
+    await session.setVariable("127.0.0.1", "PATINA__TELEMETRY__PROMETHEUS__ADDR", "127.0.0.1:9090");
+    await session.runPage("docs/getting-started/quick-start.md");
+    await expect(session.runPage("docs/guides/load-testing.md")).resolves.toBeUndefined();
   },
 );
 

@@ -126,7 +126,7 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
   },
   {
     name: "patina_upstream_ejections_total",
-    help: "Machines temporarily removed from routing because they were failing, by cause. The cause `latency` stays at 0.",
+    help: "Machines temporarily removed from routing because they were failing, by cause.",
     type: "counter",
     labels: { cause: [...OUTLIER_CAUSES] },
   },

@@ -62,5 +62,13 @@ const SHARED_FLAGS: ReadonlyMap<string, string> = new Map([
   ["--json", "print the result as JSON"],
   ["--token <token>", "bearer token for the replica's API"],
   ["--yes", "do not ask for confirmation"],
+  ["--set <key=value...>", "add a key to the config, such as proxy.http=0.0.0.0:80"],
+  ["--data-dir <dir>", "directory for keys and data (default: patina-data, next to the config)"],
+  ["--host <name>", "the restricted host (repeatable)"],
+  ["--pool <name>", "the pool of restricted hosts (repeatable)"],
+  ["--since <time>", "earliest time: an age (30m), a UTC time (14:03) or an ISO 8601 time"],
+  ["--ca-cert <file>", "path to the CA certificate (overrides --ca)"],
+  ["--ca-key <file>", "path to the CA key (overrides --ca)"],
+  ["--actor <id>", "bind the certificate to this actor ID (see patina actor init)"],
 ]);
 const HELP = new Help();

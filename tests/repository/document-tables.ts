@@ -105,7 +105,7 @@ export const TABLES: Readonly<Record<string, () => string>> = {
   "proxy errors": proxyErrorTables,
   "command errors": () =>
     table(
-      ["Code", "Meaning", "Effect", "Retryable"],
+      ["Code", "Meaning", "Retryable"],
       Object.entries({
         ...COMMAND_ERRORS,
         ...ADMIN_ERRORS,
@@ -113,14 +113,13 @@ export const TABLES: Readonly<Record<string, () => string>> = {
         ...serviceErrors({ hasStatus: false }),
       }).map(([code, { meaning, effect, retryable }]) => [
         `\`${code}\``,
-        meaning,
-        effect,
+        withEffect(meaning, effect),
         retryable ? "yes" : "no",
       ]),
     ),
   "api errors": () =>
     table(
-      ["Code", "Status", "Meaning", "Effect", "Retryable"],
+      ["Code", "Status", "Meaning", "Retryable"],
       Object.entries({
         ...STORE_ERRORS,
         ...QUERY_ERRORS,
@@ -130,12 +129,17 @@ export const TABLES: Readonly<Record<string, () => string>> = {
       }).map(([code, { httpStatus, meaning, effect, retryable }]) => [
         `\`${code}\``,
         String(httpStatus),
-        meaning,
-        effect,
+        withEffect(meaning, effect),
         retryable ? "yes" : "no",
       ]),
     ),
 };
+
+/** Appends an error's effect, unless nothing has changed, which the page states once for all errors. */
+function withEffect(meaning: string, effect: string): string {
+  const isNone = /^(?:none|nothing (?:changed|was written|was started or written))$/.test(effect);
+  return isNone ? meaning : `${meaning}<br>Effect: ${effect}`;
+}
 
 /** Returns the control services' errors that API clients can receive, or those that they cannot. */
 export function serviceErrors({ hasStatus }: { readonly hasStatus: boolean }) {

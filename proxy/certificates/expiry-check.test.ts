@@ -32,8 +32,8 @@ test("a hostname is a condition while all of its certificates are expiring, expi
   listExpiringCertificates(await new ExpirySurveyor(reader).survey(), host.log);
   expect(host.messages()).toEqual([
     "stored certificates have expired: a.test",
-    "stored certificates are not valid yet: e.test",
     "stored certificates are overdue for renewal: b.test",
+    "stored certificates are not valid yet: e.test",
   ]);
   stored.clear();
   listExpiringCertificates(await new ExpirySurveyor(reader).survey(), host.log);

@@ -109,22 +109,29 @@ function startOwnTimer(periodMs: number, task: () => void): () => void {
 
 /** Adds a task to the thread's shared timer, and returns the function that removes it. */
 function joinSharedTimer(periodSeconds: number, task: () => void): () => void {
+  const shared = sharedTimers.getOrInsertComputed(setInterval, () => ({ members: new Set() }));
+  const { members } = shared;
   const member = { task, periodSeconds, seconds: 0 };
-  if (sharedTasks.size === 0) sharedTimer = setInterval(runSharedTasks, SECOND_MS).unref();
-  sharedTasks.add(member);
+  if (members.size === 0) shared.stop = startOwnTimer(SECOND_MS, () => runSharedTasks(members));
+  members.add(member);
   return () => {
-    if (sharedTasks.delete(member) && sharedTasks.size === 0) clearInterval(sharedTimer);
+    if (members.delete(member) && members.size === 0) shared.stop?.();
   };
 }
 
-function runSharedTasks(): void {
+function runSharedTasks(members: SharedTimer["members"]): void {
   // A task may start or stop others.
-  for (const one of Array.from(sharedTasks))
-    if (++one.seconds % one.periodSeconds === 0 && sharedTasks.has(one)) one.task();
+  for (const one of Array.from(members))
+    if (++one.seconds % one.periodSeconds === 0 && members.has(one)) one.task();
 }
 
-const sharedTasks = new Set<{ task(): void; readonly periodSeconds: number; seconds: number }>();
-let sharedTimer: NodeJS.Timeout | undefined;
+interface SharedTimer {
+  readonly members: Set<{ task(): void; readonly periodSeconds: number; seconds: number }>;
+  stop?: () => void;
+}
+
+/** Tests replace `setInterval`. A task must not join the timer of another clock, which may never tick. */
+const sharedTimers = new WeakMap<typeof setInterval, SharedTimer>();
 const SECOND_MS = 1_000;
 /** A longer period causes too few wake-ups to matter. */
 const SHARED_MS_MAX = 10_000;

@@ -62,7 +62,8 @@ test("a machine is routed once every affected edge can use it, and at least one 
   hosts.get("a")!.obstacle = { reason: "a check is not passing" };
   expect(await wait()).toBe("waiting: a unsure, b drained");
   hosts.get("a")!.obstacle = { reason: "the address is loopback", isUnaffected: true };
-  expect(await wait()).toBe("drained: a down, b drained");
+  // The response to the previous wait's last poll may still arrive, so this wait can need a second poll.
+  expect(statesOf(await worker.wait("m", NEVER, "routed"))).toBe("drained: a down, b drained");
   hosts.get("b")!.obstacle = hosts.get("a")!.obstacle;
   expect(await wait()).toBe("waiting: a down, b down");
 });

@@ -3,7 +3,9 @@ import { describe, expect, test } from "vitest";
 import {
   createCertificateAuthority,
   issueClientCertificate,
+  issueLeaf,
   issueServerCertificate,
+  loadX509,
 } from "./certificates.ts";
 
 const NOW_MS = Date.UTC(2026, 0, 1);
@@ -37,6 +39,41 @@ describe.each(["P-256", "P-384"] as const)("with curve %s", (curve) => {
     expect(certificate.subjectAltName).toContain(`URI:urn:uuid:${ACTOR_ID}`);
     expect(certificate.keyUsage).toEqual(["1.3.6.1.5.5.7.3.1"]);
   });
+
+  test.each(["server", "client"] as const)(
+    "a %s certificate has the extensions that the X.509 library encodes",
+    async (usage) => {
+      const x509 = await loadX509();
+      const authority = await createCertificateAuthority({ nowMs: NOW_MS, curve });
+      const names = [
+        { type: "ip", value: "2001:db8::7" },
+        { type: "dns", value: "edge.example" },
+        { type: "url", value: `urn:uuid:${ACTOR_ID}` },
+      ] as const;
+      const comment = "x".repeat(300);
+      const leaf = await issueLeaf(authority, { nowMs: NOW_MS, curve, usage, names, comment });
+
+      const issuer = new x509.X509Certificate(authority.certificatePem);
+      const certificate = new x509.X509Certificate(leaf.certificatePem);
+      const expected = [
+        new x509.BasicConstraintsExtension(false, undefined, true),
+        new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+        new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage[`${usage}Auth`]]),
+        await x509.AuthorityKeyIdentifierExtension.create(issuer.publicKey),
+        await x509.SubjectKeyIdentifierExtension.create(certificate.publicKey),
+        new x509.SubjectAlternativeNameExtension([...names], usage === "client"),
+        new x509.Extension(
+          "2.16.840.1.113730.1.13",
+          false,
+          Uint8Array.of(0x16, 0x82, 1, 44, ...Buffer.from(comment)),
+        ),
+      ];
+      expect(certificate.extensions.map((one) => one.toString("hex"))).toEqual(
+        expected.map((one) => one.toString("hex")),
+      );
+      expect(certificate.signatureAlgorithm.hash.name).toBe(curve.replace("P", "SHA"));
+    },
+  );
 });
 
 test("a client certificate has an empty subject and is valid only for client authentication", async () => {

@@ -8,7 +8,7 @@
  *
  * The current time is a parameter so that tests can issue expired certificates. Nothing is written
  * to disk. `@peculiar/x509` is loaded on first use, because loading it takes about 100 ms and
- * replicas that only use certificates never need it.
+ * only new CAs and signing requests need it.
  */
 import {
   createPrivateKey,
@@ -23,6 +23,18 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { RELEASED_AT_MS } from "#base/net/renewal-rule.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import type { ActorId } from "../../types.ts";
+import {
+  altNamesExtension,
+  authorityKeyIdExtension,
+  commentExtension,
+  emptyName,
+  encodeName,
+  leafExtensions,
+  signCertificate,
+  type SubjectAltName,
+  subjectKeyIdExtension,
+  subjectOf,
+} from "./certificate-encoder.ts";
 import { CERTIFICATE_INPUT } from "./errors.ts";
 import { provideReflectMetadata } from "./reflect-metadata.ts";
 
@@ -132,39 +144,28 @@ export async function certifyKey(
   publicKey: KeyObject,
   request: LeafRequest,
 ): Promise<string> {
-  const signer = readAuthority(authority);
-  const x509 = await loadX509();
-  const issuer = new x509.X509Certificate(authority.certificatePem);
-  const subjectKey = new x509.PublicKey(publicKey.export({ type: "spki", format: "der" }));
+  const issuerKey = readAuthorityKey(authority);
   const isServer = request.usage === "server";
   const names = [...request.names];
   if (request.actorId !== undefined) {
     names.push({ type: "url", value: `urn:uuid:${request.actorId}` });
   }
-  const extensions: X509.Extension[] = [
-    new x509.BasicConstraintsExtension(false, undefined, true),
-    new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
-    new x509.ExtendedKeyUsageExtension([isServer ? SERVER_AUTH : CLIENT_AUTH]),
-    await x509.AuthorityKeyIdentifierExtension.create(issuer.publicKey),
-    await x509.SubjectKeyIdentifierExtension.create(subjectKey),
+  const extensions = [
+    ...leafExtensions(request.usage),
+    authorityKeyIdExtension(new X509Certificate(authority.certificatePem).publicKey),
+    subjectKeyIdExtension(publicKey),
   ];
-  if (names.length > 0) {
-    // RFC 5280, section 4.2.1.6: the extension must be critical if the subject is empty.
-    extensions.push(new x509.SubjectAlternativeNameExtension(names, !isServer));
-  }
-  if (request.comment !== undefined) {
-    extensions.push(new x509.Extension(COMMENT, false, ia5StringOf(request.comment)));
-  }
-  const certificate = await x509.X509CertificateGenerator.create({
-    subject: isServer ? [{ CN: [SERVER_COMMON_NAME] }] : "",
-    issuer: issuer.subject,
-    publicKey: subjectKey,
-    signingKey: signer.key,
-    signingAlgorithm: { name: "ECDSA", hash: hashOf(signer.curve) },
+  // RFC 5280, section 4.2.1.6: the extension must be critical if the subject is empty.
+  if (names.length > 0) extensions.push(altNamesExtension(names, { isCritical: !isServer }));
+  if (request.comment !== undefined) extensions.push(commentExtension(request.comment));
+  return signCertificate({
+    issuer: subjectOf(authority.certificatePem),
+    issuerKey,
+    subject: isServer ? encodeName("commonName", SERVER_COMMON_NAME) : emptyName(),
+    publicKey,
     ...validity(request.nowMs, request.validityDays ?? LEAF_DAYS),
     extensions,
   });
-  return pemText(certificate);
 }
 
 /** Generates a P-256 key, and a PKCS #10 signing request for it that contains no names. */
@@ -201,13 +202,9 @@ export async function keyOfSigningRequest(requestPem: string): Promise<KeyObject
 /** The purpose and subject alternative names of a leaf certificate. */
 interface LeafRequest extends LeafOptions {
   readonly usage: "server" | "client";
-  readonly names: readonly { readonly type: "ip" | "dns" | "url"; readonly value: string }[];
-  /** ASCII text of 256 to 65,535 bytes, for a non-critical extension that `openssl x509 -text` prints. */
+  readonly names: readonly SubjectAltName[];
+  /** ASCII text for a non-critical extension that `openssl x509 -text` prints. */
   readonly comment?: string | undefined;
-}
-
-function ia5StringOf(text: string): Uint8Array<ArrayBuffer> {
-  return Uint8Array.of(0x16, 0x82, text.length >> 8, text.length & 0xff, ...Buffer.from(text));
 }
 
 export async function loadX509(): Promise<typeof X509> {
@@ -225,11 +222,8 @@ export async function issueLeaf(
   return { certificatePem, keyPem: await exportKey(keys.privateKey) };
 }
 
-/** Parses the CA and verifies that its key matches its certificate. */
-function readAuthority(authority: CertificatePems): {
-  key: webcrypto.CryptoKey;
-  curve: CertificateCurve;
-} {
+/** Returns the CA's key, after verifying that it matches its certificate. */
+function readAuthorityKey(authority: CertificatePems): KeyObject {
   try {
     const certificate = new X509Certificate(authority.certificatePem);
     const keyObject = createPrivateKey(authority.keyPem);
@@ -241,8 +235,7 @@ function readAuthority(authority: CertificatePems): {
     if (!certificate.checkPrivateKey(keyObject)) {
       throw inputError("the CA key does not match the CA certificate", certificate.subject);
     }
-    const algorithm = { name: "ECDSA", namedCurve: curve };
-    return { key: keyObject.toCryptoKey(algorithm, false, ["sign"]), curve };
+    return keyObject;
   } catch (thrown) {
     if (thrown instanceof PatinaError) throw thrown;
     throw new PatinaError(CERTIFICATE_INPUT, "cannot read the certificate authority", {
@@ -301,8 +294,3 @@ const LEAF_DAYS = 365;
 const CLOCK_SKEW_MS = 300_000;
 /** The common name that Corrosion uses in its server certificates. */
 const SERVER_COMMON_NAME = "r.u.local";
-/** The "Netscape Comment" extension. */
-const COMMENT = "2.16.840.1.113730.1.13";
-/** Extended key usages, RFC 5280, section 4.2.1.12. */
-const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
-const CLIENT_AUTH = "1.3.6.1.5.5.7.3.2";

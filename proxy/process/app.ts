@@ -248,6 +248,8 @@ export class App {
         return components.listenForHttp3();
       case "reclaimHttp3":
         return components.http3?.reclaim();
+      case "preloadDataPlaneThreads":
+        return components.preloadDataPlaneThreads();
       case "startDataPlaneThreads":
         return components.startDataPlaneThreads();
       case "prepareDataPlaneThreads":

@@ -195,10 +195,10 @@ export class Components {
   async createDataPlane(): Promise<void> {
     const { effective, log, fds, shared } = this.#options;
     this.#quarantine = this.#readQuarantine();
-    // The first handshake waits for this thread, so it loads its code while this one does.
+    // The first request waits for these two threads, so they load their code while this one does.
     const certificates = this.#startCertificateThread();
-    const { DataPlane } = await import("../data-plane/data-plane.ts");
     await this.#startTable();
+    const { DataPlane } = await import("../data-plane/data-plane.ts");
     await this.#startUsageSaver();
     const plane = new DataPlane({
       loop: "main",
@@ -248,6 +248,18 @@ export class Components {
     const data = { isEarly: true, effective, logLevel: shared.logLevel, pauseFactor } as const;
     const warmUp = (name: string): Promise<void> => this.#earlyThreads.warmUp(name, data, signal);
     await Promise.all([...shared.dataPlaneNames.map(warmUp), this.preloadReplica()]);
+  }
+
+  /** Starts the data-plane threads, which only load their code until `startDataPlaneThreads`. */
+  preloadDataPlaneThreads(): void {
+    const { effective, shared } = this.#options;
+    const data = {
+      isEarly: true,
+      effective,
+      logLevel: shared.logLevel,
+      pauseFactor: null,
+    } as const;
+    for (const name of shared.dataPlaneNames) this.#earlyThreads.start(name, data);
   }
 
   /** Starts the store and replica threads, which only load their code until the database is opened. */

@@ -116,6 +116,18 @@ test("a restarted edge serves from its saved routing table before it opens the d
   ]);
 });
 
+test("a restarted edge loads the code of all data planes concurrently, and serves on them only with its routing table", () => {
+  const edge = new Lifecycle("edge");
+  const steps = run(edge, edge.start(), { table: USABLE });
+  expectOrder(steps, [
+    "startWatchdog",
+    "preloadDataPlaneThreads",
+    "createDataPlane",
+    "loadFirstTable",
+    "startDataPlaneThreads",
+  ]);
+});
+
 test("a restarted edge starts to load its replica's code before it accepts requests", () => {
   const edge = new Lifecycle("edge");
   const steps = run(edge, edge.start(), { table: USABLE });
@@ -151,6 +163,7 @@ test("a standby process that becomes active keeps its watchdog and binds the hea
   const steps = [...run(edge, edge.load()), ...run(edge, edge.start())];
   expect(steps).not.toContain("startWatchdog");
   expect(steps).not.toContain("preloadReplica");
+  expect(steps).not.toContain("preloadDataPlaneThreads");
   expectOrder(steps, ["startStandbyWatchdog", "bindHealthPort", "createDataPlane", "listen"]);
 });
 

@@ -55,6 +55,7 @@ export type LifecycleStep =
   | "listen"
   | "listenForHttp3"
   | "reclaimHttp3"
+  | "preloadDataPlaneThreads"
   | "prepareDataPlaneThreads"
   | "startDataPlaneThreads"
   | "awaitDataPlaneThreads"
@@ -213,6 +214,8 @@ export class Lifecycle {
     yield from === "new" ? "startWatchdog" : "bindHealthPort";
     if (this.#isEdge) {
       yield "enterBoot";
+      // The kernel has already assigned some of the waiting connections to the sockets of these threads.
+      if (from === "new") yield "preloadDataPlaneThreads";
       if (from === "new" || from === "standby") yield "createDataPlane";
       // Beside a saturated proxy, loading that code takes many seconds, in which the routes are outdated.
       if (from === "new") yield "preloadReplica";

@@ -34,6 +34,7 @@ function warmUpUntilAdopted({ effective, logLevel, pauseFactor }: EarlyThreadDat
     parentPort?.off("message", onCommand);
   };
   parentPort?.on("message", onCommand);
+  if (pauseFactor === null) return;
   const log = createThreadLog(new LogLevelCell(logLevel), "data-plane");
   const pace = { signal: cancellation.signal, pauseFactor };
   void runWarmUp(effective, log, pace).then(() => sendToMain({ kind: "warmedUp" }));

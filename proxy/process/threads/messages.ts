@@ -92,8 +92,8 @@ export interface DataPlaneThreadData extends ThreadData {
 /** The `workerData` of an HTTP proxy thread that warms up before it receives its `DataPlaneThreadData`. */
 export interface EarlyThreadData extends Pick<ThreadData, "effective" | "logLevel"> {
   readonly isEarly: true;
-  /** See `WarmUpPace`. */
-  readonly pauseFactor: number;
+  /** See `WarmUpPace`. If null, the thread only loads its code. */
+  readonly pauseFactor: number | null;
 }
 
 /** A message to a thread that has not received its `DataPlaneThreadData` yet. Both end its warm-up. */

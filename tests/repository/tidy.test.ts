@@ -587,6 +587,7 @@ const PUBLIC_FILES = [
   "replica/driver/advertised-host.ts",
   "replica/driver/api-streams.ts",
   "replica/driver/certificates/certificate-check.ts",
+  "replica/driver/certificates/certificate-encoder.ts",
   "replica/driver/certificates/certificate-probe.ts",
   "replica/driver/certificates/certificate-watch.ts",
   "replica/driver/certificates/certificates.ts",

@@ -11,6 +11,7 @@ import {
   formatPercent,
 } from "#proxy/control/monitoring/dashboard/web/data/format.ts";
 import { trafficBetween } from "#proxy/control/monitoring/dashboard/web/data/traffic-rates.ts";
+import { publicSearchOf } from "#proxy/control/monitoring/dashboard/web/data/typed-secrets.ts";
 import type { AppTraffic } from "#proxy/control/monitoring/dashboard/api-schemas.ts";
 
 test("trafficBetween computes rates and percentiles from the growth of the totals", () => {
@@ -19,6 +20,17 @@ test("trafficBetween computes rates and percentiles from the growth of the total
     p50Ms: 55,
     p99Ms: expect.closeTo(99.1),
   });
+});
+
+test.each([
+  ["https://ada:secret@a.test/b?token=secret", "https://a.test/b"],
+  ["ada:secret@a.test", "a.test"],
+  ["a.test/?token=secret", "a.test/"],
+  ["https://ada:secr", "https://ada"],
+  ["C# shop; why?", "C# shop; why?"],
+  [":5432", ":5432"],
+])("publicSearchOf turns %s into %s", (typed, expected) => {
+  expect(publicSearchOf(typed)).toBe(expected);
 });
 
 test("trafficBetween computes the rates of cache hits and misses", () => {

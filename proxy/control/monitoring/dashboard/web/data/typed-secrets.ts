@@ -1,4 +1,4 @@
-/** Keeps the secrets that a user types into the Explain view out of links and out of the edge's logs. */
+/** Keeps the secrets that a user types into the dashboard out of links and out of the edge's logs. */
 
 /**
  * Returns the part of a typed URL that may appear in the address bar and the browser's history. That excludes
@@ -9,6 +9,13 @@ export function publicPartOf(url: string): string {
   // A password can contain "/", "?" or "#", and then extends beyond what looks like the host.
   const mayHavePassword = rest.includes("@") && /:.*@/s.test(url.slice(scheme.length));
   return mayHavePassword ? "" : scheme + rest.replace(/[?#;].*/s, "");
+}
+
+/** Like `publicPartOf`, for a search or an app field. Text that is not a URL, such as a name, is unchanged. */
+export function publicSearchOf(text: string): string {
+  if (!LIKE_URL.test(text)) return text;
+  // While a password is being typed, the "@" is still missing, and the password looks like a port.
+  return publicPartOf(text).replace(/^([a-z]+:\/\/[^/:[]*):.*/is, "$1");
 }
 
 /** Replaces a URL's user name and password. The edge needs to know only that there are some. */
@@ -23,4 +30,5 @@ export function maskHeader(line: string): string {
 }
 
 const URL_PARTS = /^([a-z]+:\/\/)?([^/?#]*@)?(.*)$/is;
+const LIKE_URL = /^[a-z]+:\/\/|^\S*:\S*@|^[^\s/]+\.[^\s/]+[/?]/i;
 const MASK = "user:hidden";

@@ -20,6 +20,7 @@ import { pathOf } from "../data/api-client.ts";
 import { formatCount } from "../data/format.ts";
 import { hrefOf } from "../data/location.ts";
 import { useResource } from "../data/resource.ts";
+import { publicSearchOf } from "../data/typed-secrets.ts";
 import type { ViewProps } from "./view.ts";
 
 /** The parameters of the view's links, apart from the cursor. */
@@ -110,7 +111,7 @@ function SearchBox(props: {
     timer.current = setTimeout(() => {
       // The user has followed a link in the meantime.
       if (location.hash !== hash) return;
-      submitted.current = input.current?.value.trim() ?? "";
+      submitted.current = publicSearchOf(input.current?.value.trim() ?? "");
       location.replace(hrefOf(["apps"], { q: submitted.current, unhealthy }));
     }, TYPING_PAUSE_MS);
   };

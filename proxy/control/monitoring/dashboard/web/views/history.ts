@@ -22,6 +22,7 @@ import { pathOf } from "../data/api-client.ts";
 import { capitalize } from "../data/format.ts";
 import { hrefOf } from "../data/location.ts";
 import { useResource } from "../data/resource.ts";
+import { publicSearchOf } from "../data/typed-secrets.ts";
 import type { ViewProps } from "./view.ts";
 
 export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
@@ -42,7 +43,7 @@ export function HistoryView({ query, whoami }: ViewProps): ComponentChildren {
       (valueOf) => {
         // The link has the time in UTC, so that it means the same to a colleague in another zone.
         const before = valueOf("before") && new Date(valueOf("before")).toISOString();
-        return hrefOf(["history"], { app: valueOf("app"), before });
+        return hrefOf(["history"], { app: publicSearchOf(valueOf("app")), before });
       },
       field({ label: "App", name: "app", value: filter.app, placeholder: "ID or hostname" }),
       field({

@@ -20,6 +20,7 @@ import { pathOf } from "../data/api-client.ts";
 import { formatCount, formatDuration } from "../data/format.ts";
 import { hrefOf } from "../data/location.ts";
 import { useResource } from "../data/resource.ts";
+import { publicSearchOf } from "../data/typed-secrets.ts";
 import type { ViewProps } from "./view.ts";
 
 type Filter = Readonly<Record<"app" | "kind" | "status", string | null>>;
@@ -45,7 +46,7 @@ export function Requests({ query, whoami }: ViewProps): ComponentChildren {
       linkForm(
         (valueOf) =>
           hrefOf(["requests"], {
-            app: valueOf("app"),
+            app: publicSearchOf(valueOf("app")),
             kind: valueOf("kind"),
             status: valueOf("status"),
           }),

@@ -136,8 +136,9 @@ async function withBackend<Result>(
   try {
     return await read(await data.backend());
   } catch (error) {
-    const isTimeout = error instanceof PatinaError && error.code === "EDGE_SILENT";
-    throw isTimeout ? new HttpProblem(503, error.message) : error;
+    if (!(error instanceof PatinaError)) throw error;
+    if (error.code === "USAGE") throw new HttpProblem(400, error.message);
+    throw error.code === "EDGE_SILENT" ? new HttpProblem(503, error.message) : error;
   }
 }
 

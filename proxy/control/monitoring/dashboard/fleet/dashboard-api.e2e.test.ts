@@ -242,6 +242,7 @@ test.each<[keyof typeof tokens, string, number]>([
   ["read", "GET /v1/apps/none/detail", 404],
   ["read", "GET /v1/apps/settings%2Fshop%2F1/detail", 404],
   ["read", "GET /v1/explain?url=a.test&client=nowhere", 400],
+  ["read", "GET /v1/explain?url=ada:sec/ret@a.test", 400],
   ["read", "GET /v1/history?since=14:03", 400],
   ["read", "GET /v1/search?limit=201", 400],
   ["admin", "POST /v1/fleet", 405],

@@ -70,6 +70,7 @@ export async function connect(
   const failure =
     (isBlocked ? BLOCKED : null) ??
     listenerFailure(entrance, host, isTls) ??
+    (claim === null && !isTlsAhead ? schemeFailure(entrance, portOf(host), isTls) : null) ??
     (isTls ? await handshakeFailure(entrance, name, request.localAddress) : null);
   const typedHost = request.headers.find(([key]) => key === "host")?.[1];
   if (claim === null) {
@@ -126,6 +127,19 @@ function listenerFailure(entrance: Entrance, host: string, isTls: boolean): Outc
   if (isPortClaim(host) && !entrance.tcpPlaces().some(({ port }) => port === portOf(host)))
     return fail("the connection fails, because the port is not in proxy.tcp.ports");
   return null;
+}
+
+/** Detects a URL that has the port of the listener for the other scheme. Any other port may be forwarded. */
+function schemeFailure(
+  { config, listeners }: Entrance,
+  port: number | null,
+  isTls: boolean,
+): Outcome | null {
+  const [http, https] = listeners.map(({ address }) => address.port);
+  const isWrong = isTls ? port === http && port !== config.proxy.tls.public_port : port === https;
+  if (!isWrong || http === https) return null;
+  const summary = `the connection fails, because this edge serves ${isTls ? "plain HTTP" : "HTTPS"} on port ${port}`;
+  return outcomeOf({ kind: "no_connection", summary });
 }
 
 /** Checks the name and the validity period, as a client does. Whether it trusts the issuer is unknown. */

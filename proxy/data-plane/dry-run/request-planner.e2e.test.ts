@@ -226,6 +226,18 @@ test.each([
   },
 );
 
+test("a URL with the port of the other scheme's listener fails, whereas an unknown port may be forwarded", async () => {
+  const edge = await edgeWith({}, { tls: TLS });
+  const [http, https] = [edge.port, edge.portByListener.get("HTTPS")];
+  const outcomeOf = async (url: string) => (await edge.explain(url)).outcome;
+  expect((await outcomeOf(`https://a.test:${http}/`)).summary).toMatch(
+    /fails.* plain HTTP on port/,
+  );
+  expect((await outcomeOf(`http://a.test:${https}/`)).summary).toMatch(/fails.* HTTPS on port/);
+  for (const url of [`http://a.test:${http}/`, `https://a.test:${https}/`, "https://a.test:1/"])
+    expect((await outcomeOf(url)).kind).toBe("machine");
+});
+
 test("HTTPS to an edge without that listener fails, unless a proxy in front can terminate TLS", async () => {
   const kindOf = async (proxy: Parameters<typeof edgeWith>[1]) =>
     (await (await edgeWith({ redirect_https: true }, proxy)).explain("https://a.test/")).outcome

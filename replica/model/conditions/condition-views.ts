@@ -34,7 +34,10 @@ export function conditionViews(
         label,
         cluster: isGlobal ? "global" : "regional",
         subject,
-        message: more === 0 ? message : `${message} (and ${more} more)`,
+        message:
+          more === 0
+            ? message
+            : `${message} (${more} more of this kind ${more === 1 ? "is" : "are"} not listed)`,
         remedy: remedyOf(code, installation),
         count: count + more,
         since: new Date(sinceMs).toISOString(),

@@ -326,8 +326,8 @@ export class DataPlane {
     if (update.kind === "tookOver") return this.#http3?.takeOver();
     if (update.kind === "caughtUp") return this.#relays?.expectHostsSoon();
     if (update.kind === "firstSync") {
-      if (update.isAwaited) this.#endSyncWait = this.#engine.awaitFirstSync();
-      else this.#endSyncWait?.();
+      if (!update.isAwaited) this.#endSyncWait?.();
+      this.#endSyncWait = update.isAwaited ? this.#engine.awaitFirstSync() : undefined;
       return;
     }
     if (update.kind === "lastDrain") return void (this.#passed = update.passed);
@@ -521,7 +521,7 @@ export class DataPlane {
 
   #httpsStateOf(host: string): Pending<HttpsState> {
     const stored = this.#onlyCertificates;
-    if (this.#options.config.proxy.tls.addr === undefined) return "missing";
+    if (this.#options.config.proxy.tls.addr === undefined) return this.#absenceOf(host);
     if (stored === undefined) return "ready";
     return andThen(stored.find(host), (found) => {
       if (found !== null) return "ready";
@@ -530,8 +530,14 @@ export class DataPlane {
         this.#router.hostnameOf(host),
         this.#router.appOf(host),
       );
-      return andThen(isOff, (result) => (result === true ? "off" : "missing"));
+      return andThen(isOff, (result) => (result === true ? "off" : this.#absenceOf(host)));
     });
+  }
+
+  /** Until the first sync, the routing table may lack a hostname that has been published. */
+  #absenceOf(host: string): HttpsState {
+    const isComplete = this.#router.isReady && this.#endSyncWait === undefined;
+    return isComplete && this.#router.appOf(host) === "" ? "unpublished" : "missing";
   }
 }
 

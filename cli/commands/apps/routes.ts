@@ -18,6 +18,7 @@ import type { RequestPlan } from "#proxy/data-plane/dry-run/request-plan.ts";
 import { throwWithStartObstacles } from "../monitor/start-obstacles.ts";
 import { unappliedConfig } from "../monitor/unapplied-config.ts";
 import { recentReplacement, withUnderlyingCause } from "./underlying-causes.ts";
+import { normaliseHost } from "#base/net/host-port.ts";
 import { EXIT } from "#watchdog/supervisor/exit-codes.ts";
 import { stepLines } from "./step-lines.ts";
 import type { Step } from "#proxy/control/monitoring/diagnosis/steps.ts";
@@ -176,8 +177,7 @@ function printRoute(value: Explained, request: ExplainedRequest): void {
   if (app === null) {
     return print([
       `${value.host}: no app has this hostname`,
-      `to add it, send PUT /v1/hostnames/${value.host} with {"app": "APP"}, or list it` +
-        ' under "hostnames" in a file for "patina publish"',
+      `to add it, declare a site in sites/, or run "patina hostnames add ${normaliseHost(value.host)} --app APP"`,
     ]);
   }
   if (value.plan !== undefined) print(planLines(value.plan, request));

@@ -90,6 +90,8 @@ function redirect(
     return request.wait(event, WAIT_MS, PROXY_ERRORS.PROXY_OVERLOAD);
   }
   if (state === "off") return CONTINUE;
+  // The request must not continue, because the hostname could be published before a machine is picked.
+  if (state === "unpublished") return request.fail(PROXY_ERRORS.ROUTE_NO_APP);
   // Browsers cache the redirect, and would show only a failed handshake. Plain HTTP would expose passwords.
   if (state === "missing") return request.fail(ERRORS.HTTPS_NOT_READY);
   const authority = port === HTTPS_PORT ? host : `${host}:${port}`;

@@ -73,6 +73,18 @@ test("HTTP is redirected only once the hostname has a certificate", async () => 
   await expect.poll(request, PATIENT).toMatchObject({ status: 301 });
 });
 
+test.each(["unpublished.org", "203.0.113.9"])(
+  "HTTP for %s, which no app has, gets 404 instead of a certificate error",
+  async (host) => {
+    await expect
+      .poll(() => edge.request(host), PATIENT)
+      .toMatchObject({ status: 404, text: expect.stringContaining("No app is configured") });
+    expect((await patina("explain", `http://${host}:81/`)).stdout).toMatch(
+      new RegExp(`sites/.*patina hostnames add ${host} --app[^]*result: .*404`),
+    );
+  },
+);
+
 test("a hostname with tls: off serves HTTP while it has no certificate, and the app's other hostnames do not", async () => {
   const statusOf = (host: string) => async () => (await edge.request(host)).status;
   const add = (...words: string[]) =>

@@ -468,6 +468,7 @@ export class DataPlane {
       nowMs: sharedNowMs,
       isInService: (backend) => !this.#router.isGone(backend) && !this.#router.isHostDown(backend),
       isUnreachable: (backend) => this.#router.isUnreachable(backend),
+      onReachable: (backend) => this.#router.clearBackoff(backend),
       probe: (backend) =>
         probeConnect(backend, { sockets: this.#engine.sockets, hosts: this.#relays, tcpConnectAs }),
     });

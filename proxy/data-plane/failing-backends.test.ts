@@ -20,19 +20,21 @@ function watchBackends() {
   const host = new ConditionsFixture();
   const state = { isInService: true, isUnreachable: true, code: "ECONNREFUSED" as string | null };
   const probe = vi.fn<() => Promise<string | null>>(() => Promise.resolve(state.code));
+  const onReachable = vi.fn<(backend: Upstream) => void>();
   const backends = new FailingBackends({
     log: host.log,
     nowMs: () => performance.now(),
     isInService: () => state.isInService,
     isUnreachable: () => state.isUnreachable,
     probe,
+    onReachable,
   });
   onTestFinished(() => backends.stop());
   const messagesAfter = async (ms: number) => {
     await vi.advanceTimersByTimeAsync(ms);
     return host.messages();
   };
-  return { backends, state, probe, messagesAfter };
+  return { backends, state, probe, onReachable, messagesAfter };
 }
 
 test.each([
@@ -87,4 +89,15 @@ test("thousands of dead backends cause a limited number of probes, which reach t
   await messagesAfter(2_000);
   expect(probe).toHaveBeenCalledTimes(20);
   expect(await messagesAfter(60_000)).toEqual([expect.stringContaining("lost 500 backends")]);
+});
+
+test("a probe clears the failed connects of a backend that was dead, but not of one that only timed out", async () => {
+  const { backends, state, onReachable, messagesAfter } = watchBackends();
+  backends.connectFailed(backendAt(81), "ECONNREFUSED");
+  await messagesAfter(10_000);
+  expect(onReachable).not.toHaveBeenCalled();
+  state.code = null;
+  backends.connectFailed(backendAt(82), "ETIMEDOUT");
+  await messagesAfter(2_000);
+  expect(onReachable.mock.calls).toEqual([[backendAt(81)]]);
 });

@@ -23,6 +23,8 @@ interface FailingBackendsOptions {
   readonly isUnreachable: (backend: Upstream) => boolean;
   /** Resolves with null if the backend accepts a TCP connection, and otherwise with the failure's code. */
   readonly probe: (backend: Upstream) => Promise<string | null>;
+  /** Clears the backend's failed connects, which otherwise remain until its next request. */
+  readonly onReachable: (backend: Upstream) => void;
 }
 
 interface Failing {
@@ -104,13 +106,16 @@ export class FailingBackends {
   async #failureOf(failing: Failing): Promise<string | null> {
     const { probe, isUnreachable, nowMs } = this.#options;
     const { backend } = failing;
-    const result = isUnreachable(backend) ? await probe(backend) : null;
-    if (result !== null && !isRelayFailure(result))
-      return `does not accept connections (${result})`;
+    const isProbed = isUnreachable(backend);
+    const result = isProbed ? await probe(backend) : null;
+    if (result !== null && !isRelayFailure(result)) return `${NOT_ACCEPTING} (${result})`;
     // A probe has no TLS handshake, so only a request can show that handshakes work again.
     const isHandshake = result === null && backend.isTls && !TCP_FAILURES.has(failing.code);
     if (isHandshake && isUnreachable(backend) && nowMs() - failing.failedMs < HANDSHAKE_MS)
       return `fails its TLS handshakes (${failing.code})`;
+    // A probe can also succeed while an overloaded backend lets most connects time out.
+    const wasDead = TCP_FAILURES.has(failing.code) || failing.text?.startsWith(NOT_ACCEPTING);
+    if (isProbed && result === null && wasDead === true) this.#options.onReachable(backend);
     const isEjected = nowMs() < failing.ejectedUntilMs + RELAPSE_MS;
     return isEjected ? "was ejected because its responses fail" : null;
   }
@@ -142,6 +147,7 @@ function isRelayFailure(code: string): boolean {
   return code === "RELAY_FULL" || Object.hasOwn(HOST_FAILURES, code);
 }
 
+const NOT_ACCEPTING = "does not accept connections";
 const TCP_FAILURES = new Set(["ECONNREFUSED", "ENOENT", "EACCES", "EHOSTUNREACH", "ENETUNREACH"]);
 const PERIOD_MS = 2_000;
 /** Number of backends that are checked in each period. */

@@ -14,10 +14,20 @@ export interface LatencySample {
 
 /** An even sample of a thread's latencies since its last message, by app and in the order of arrival. */
 export const APP_LATENCIES = eventTopic<SamplesByApp>("app-latencies");
-export type SamplesByApp = ReadonlyMap<string, { readonly samples: readonly LatencySample[] }>;
+export type SamplesByApp = ReadonlyMap<
+  string,
+  { readonly samples: readonly LatencySample[]; readonly unanswered?: Unanswered }
+>;
+
+/** The requests that clients have abandoned while a machine seemed to hang, and the latest such machine. */
+export interface Unanswered {
+  readonly count: number;
+  readonly machine: string;
+}
 
 interface SampledApp {
   samples: LatencySample[];
+  unanswered?: Unanswered;
   responses: number;
   /** Number of responses that each sample stands for. It is a power of two. */
   stride: number;
@@ -27,7 +37,7 @@ export class LatencySampler {
   readonly #send: (samples: SamplesByApp) => void;
   readonly #apps = new Map<string, SampledApp>();
 
-  /** `send` is called every few seconds while there are responses, and must copy its argument. */
+  /** `send` is called every few seconds while there are samples, and must copy its argument. */
   constructor(send: (samples: SamplesByApp) => void) {
     this.#send = send;
   }
@@ -35,6 +45,11 @@ export class LatencySampler {
   add(appId: string, facts: Pick<AttemptFacts, "endpoint" | "latencyMs">): void {
     const app = this.#apps.get(appId) ?? this.#addApp(appId);
     if (app !== undefined && (app.responses++ & (app.stride - 1)) === 0) store(app, facts);
+  }
+
+  addUnanswered(appId: string, machine: string): void {
+    const app = this.#apps.get(appId) ?? this.#addApp(appId);
+    if (app !== undefined) app.unanswered = { count: (app.unanswered?.count ?? 0) + 1, machine };
   }
 
   #addApp(appId: string): SampledApp | undefined {

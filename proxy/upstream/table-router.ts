@@ -336,6 +336,11 @@ export class TableRouter implements Router {
     return this.#table.cells.isUnreachable((upstream as Candidate).cell);
   }
 
+  /** Records a successful probe. The cell of an upstream that has left service may belong to another one. */
+  clearBackoff(upstream: Upstream): void {
+    if (!this.isGone(upstream)) this.#table.cells.clearBackoff((upstream as Candidate).cell);
+  }
+
   /**
    * Records a connect time, but at most one slow sample per host and second. A busy event loop inflates
    * many samples in a row. If they raised the distance, the table thread would sort all of the host's

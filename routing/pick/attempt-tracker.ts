@@ -15,8 +15,14 @@ import { ResponseRecorder } from "./response-recorder.ts";
 export interface TrackerOptions {
   readonly outliers: OutlierRules;
   readonly onOutlier: (candidate: Candidate, verdict: OutlierVerdict) => void;
+  readonly latencies?: LatencyObserver | undefined;
+}
+
+interface LatencyObserver {
   /** Receives the latency of each successful response that shows how fast its app works. */
-  readonly latencies?: { add(appId: string, facts: Readonly<AttemptFacts>): void } | undefined;
+  add(appId: string, facts: Readonly<AttemptFacts>): void;
+  /** Receives each request that its client has abandoned because the machine seems to hang. */
+  addUnanswered(appId: string, machineId: string): void;
 }
 
 /** Each thread needs its own instance. */
@@ -99,6 +105,7 @@ export class AttemptTracker {
     const evidence = this.#recorder.recordResult(at, facts, nowMs);
     // A machine that has left service is expected to fail its last requests.
     if (evidence !== "success" && !this.#table.isCurrent(upstream)) return;
+    if (evidence === "abandoned") this.#sampleUnanswered(facts);
     recordPage(this.#table, at, evidence, facts, nowMs);
     const verdict = this.#detector.record(at, evidence, facts, nowMs);
     if (verdict !== null) this.#onOutlier(facts.subject as Candidate, verdict);
@@ -129,6 +136,17 @@ export class AttemptTracker {
     this.#latencies?.add(appId, facts);
   }
 
+  /**
+   * The page is usually fast, and the machine has responded to no other request during the wait. A URL with a
+   * query or an ID is omitted, because a visitor can use those to select slow work or a long poll.
+   */
+  #sampleUnanswered({ subject, latencyMs, needsVariant, variant }: AttemptFacts): void {
+    const { appId, machineId, isRegion } = subject as Candidate;
+    const isPlainUrl = needsVariant && variant === 0;
+    if (!isRegion && isPlainUrl && latencyMs >= UNANSWERED_MS)
+      this.#latencies?.addUnanswered(appId, machineId);
+  }
+
   /** Returns the record that the pick has created, or 0 if another service has replaced it. */
   #recordOf({ subject }: AttemptFacts): number {
     return subject === null ? 0 : this.#table.health.find(subject.cell, subject.generation);
@@ -139,3 +157,5 @@ export class AttemptTracker {
 const SAMPLE_GAP_MS = 1;
 /** A client that awaits each response of a slow app resembles a poller, so shorter waits are always sampled. */
 const POLL_WAIT_MS = 2_500;
+/** A client that disconnects sooner is merely impatient. */
+const UNANSWERED_MS = 1_500;

@@ -119,7 +119,7 @@ test("a machine that has refused its last connection does not count as able to s
   const { candidate } = context.table.reader.candidates("a.test", 0, 1)[0]!;
   context.table.connectFailed(candidate, 0);
   expect(count()).toEqual([0]);
-  expect(verdictsOf(context)).toEqual(["down active: the last attempt to connect to it failed"]);
+  expect(verdictsOf(context)).toEqual(["down none: the last attempt to connect to it failed"]);
   context.table.reader.connected(candidate, 1);
   expect(count()).toEqual([1]);
 });

@@ -33,6 +33,8 @@ export function explainShares(candidates: readonly RankedView[]): TrafficShare[]
 function standingOf(view: RankedView, best: RankedView | undefined): Standing {
   const { avoidedFor, band, candidate } = view;
   if (!isUsable(avoidedFor)) return { traffic: "none", reason: AVOIDED[avoidedFor] };
+  if (view.isUnreachable)
+    return { traffic: "none", reason: "the last attempt to connect to it failed" };
   if (band === "full") return active("it is at its hard limit, and gets no more requests for now");
   if (band === "softToHard") return active("it is at or above its soft limit");
   if (best !== undefined && best.isPreferred && best.candidate.region !== candidate.region) {
@@ -57,7 +59,6 @@ function isFarther({ candidate }: RankedView, { candidate: best }: RankedView): 
 
 function troubleOf(view: RankedView): string | null {
   const { avoidedFor, delayMs, failureShare, isShedding } = view;
-  if (view.isUnreachable) return "the last attempt to connect to it failed";
   if (avoidedFor === "slowStart") return "it gets a reduced share after an ejection";
   if (avoidedFor === "unsuccessful")
     return "it has more errors or unanswered requests than equally near machines";

@@ -15,7 +15,7 @@ const DECLARATIONS = {
     isAppFault: true,
     label: "FAILING",
     kind: "traffic",
-    meaning: "Requests for an app fail with server errors",
+    meaning: "Requests for an app fail with server errors, or get no response",
     remedy: "Run `patina explain URL --probe` on that edge to find the step that fails",
   },
   "backend-failing": {

@@ -1,7 +1,7 @@
-/** Tests the warnings about dead backends and slow apps, with default settings and real hosts behind the relay. */
+/** Tests the warnings about dead backends and about slow or hung apps, with default settings and real hosts behind the relay. */
 import { once } from "node:events";
 import { createServer, type RequestListener, type Server } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
@@ -50,6 +50,8 @@ test.concurrent.each(["first", "worker", "outbound"])(
     // The warning must end without another request.
     await once(dead.listen(port, "127.0.0.1"), "listening");
     await until("the warning has ended", async () => (await problemsOf(app)).length === 0, WAIT_MS);
+    const { text } = await hosts.platform.callApi("first", "GET", "/v1/search?unhealthy=true");
+    expect(JSON.parse(text).apps).not.toContainEqual(expect.objectContaining({ id: app }));
   },
 );
 
@@ -95,6 +97,50 @@ test.concurrent("only the app that has become ten times slower is a warning, unt
     await Promise.all(visitors);
   }
 }, 180_000);
+
+test.concurrent("an app that hangs is listed until it responds, but one whose visitor aborts requests is not", async () => {
+  let isHung = false;
+  const apps: Record<string, RequestListener> = {
+    hung: (_request, response) => void (isHung || response.end()),
+    // The visitor aborts a long poll of a usually fast page, or a page that is always slow.
+    polled: ({ url }, response) => void (url?.includes("wait") || response.end()),
+    report: ({ url }, response) => void (url === "/report" || response.end()),
+  };
+  const paths: Record<string, string> = { hung: "/", polled: "/?wait", report: "/report" };
+  for (const [app, listener] of Object.entries(apps)) {
+    await publish("first", app, [listener]);
+    for (let at = 0; at < 10; at++) await request(app);
+  }
+  isHung = true;
+  const visitors = setInterval(() => {
+    for (const [app, path] of Object.entries(paths)) abandon(app, path);
+  }, 500);
+  const failing = async () =>
+    (await overview()).find(({ code }) => code === "app-failing")?.message ?? "";
+  try {
+    await until("the app is failing", async () => (await failing()).includes("hung"), WAIT_MS);
+    const { stdout } = await hosts.platform.run("first", "explain", "http://hung.test/");
+    expect(stdout).toMatch(/FAILED +requests +no response from hung-0/);
+    const detail = await hosts.platform.callApi("first", "GET", "/v1/apps/hung/detail");
+    expect(detail.text).toContain("received no response");
+    // The other apps would be confirmed within one more period of the sampler.
+    await sleep(3_000);
+    expect(await failing()).toMatch(/for the app hung \(no response from hung-0\)/);
+  } finally {
+    clearInterval(visitors);
+  }
+  isHung = false;
+  const hasRecovered = async () =>
+    (await request("hung")).status === 200 && (await failing()) === "";
+  await until("the app has recovered", hasRecovered, WAIT_MS);
+}, 180_000);
+
+/** Sends a request, and disconnects after two seconds. */
+function abandon(app: string, path: string): void {
+  const socket = connect(edgePort, "127.0.0.1");
+  socket.write(`GET ${path} HTTP/1.1\r\nhost: ${app}.test\r\n\r\n`);
+  setTimeout(() => socket.resetAndDestroy(), 2_000);
+}
 
 /** Publishes one machine without a check for each listener, and waits until all have served a request. */
 async function publish(host: string, app: string, all: RequestListener[]): Promise<Server[]> {

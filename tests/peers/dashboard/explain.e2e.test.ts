@@ -50,6 +50,26 @@ describe("the Explain view in Chromium", needs("chromium"), () => {
     },
   );
 
+  test.each([
+    ["apps", "Search apps"],
+    ["requests", "App"],
+    ["history", "App"],
+  ])("the view %s also keeps a pasted URL's secrets out of the history", async (view, label) => {
+    await tab.visit(`#/${view}`);
+    await tab.page.getByRole("heading", { level: 1, name: view }).waitFor();
+    const input = tab.page.getByLabel(label, { exact: true });
+    await input.fill(`https://ada:${PASSWORD}@locked.test/?token=${PASSWORD}`);
+    await input.press("Enter");
+    await tab.page.waitForURL(/=https%3A%2F%2Flocked\.test%2F$/);
+    expect(await history()).not.toContain(PASSWORD);
+  });
+
+  test("shows HTTPS to a site with tls: off as a warning", async () => {
+    await submit("https://plain.test/");
+    await tab.shows("Problems that may affect this route");
+    expect(await tab.page.locator(".problems li.critical").count()).toBe(0);
+  });
+
   test("removes the password from a link that has one, and sends the edge no password", async () => {
     const before = tab.urls.length;
     await tab.visit(`#/explain?url=${encodeURIComponent(`http://ada:${PASSWORD}@locked.test/a`)}`);

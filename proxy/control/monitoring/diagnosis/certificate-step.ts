@@ -23,7 +23,9 @@ export async function certificateStep(edge: DiagnosedEdge, name: string): Promis
     const [chain, state] = (await withinLimit(checking, WAIT_MS, null)) ?? [];
     if (state === undefined)
       return note("certificate", "not checked, because the database does not respond");
-    return chain ? describeChain(chain, name, state) : describeAbsence(edge, name, state);
+    if (chain) return describeChain(chain, name, state);
+    const step = describeAbsence(edge, name, state);
+    return state.tls === "off" ? { ...step, isIntended: true } : step;
   } catch (error) {
     return note("certificate", `not checked: ${errorText(error)}`);
   }

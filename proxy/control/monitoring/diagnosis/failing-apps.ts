@@ -5,10 +5,11 @@
 import { evictOldest } from "#base/bounded-map.ts";
 import { firstItems, raiseCondition, setCondition } from "#model/conditions/conditions.ts";
 import type { Logger } from "#base/logger.ts";
+import type { Unanswered } from "../../../data-plane/latency-sampler.ts";
 import type { RecordedRequest } from "../../../data-plane/request-types.ts";
 import { APP, STATUS_CLASSES } from "../../../usage/usage-counters.ts";
 import type { UsageReader } from "../../../usage/usage-reader.ts";
-import { failureText, isServerFailure } from "./request-failures.ts";
+import { failureText, isIntended, isServerFailure } from "./request-failures.ts";
 
 interface ResponseCounts {
   errors: number;
@@ -26,6 +27,8 @@ interface TrackedApp extends ResponseCounts {
   hasSucceededSince: boolean;
   /** Whether the app's rules have denied the request. Another condition then lasts for as long as the cause. */
   isClosed: boolean;
+  /** Whether the latest failure is a hang, for which no failed request is recorded. */
+  isHung: boolean;
 }
 
 export class FailingApps {
@@ -50,8 +53,32 @@ export class FailingApps {
       const text = `this edge cannot connect to ${machine} in the region ${region}: ${cause ?? outcome}`;
       raiseCondition(this.#log, "gateway-unreachable", text, { region });
     }
-    const { app } = request;
-    if (app === null || !isServerFailure(request)) return;
+    const { app, error } = request;
+    if (app === null) return;
+    // The usage counters include these 503 responses, which would prolong an earlier failure.
+    if (isIntended(error)) this.#apps.delete(app);
+    if (!isServerFailure(request)) return;
+    const isClosed = error === "ACCESS_RULE_INVALID";
+    this.#track(app, 1, { cause: failureText(request), failedMs: nowMs, isClosed, isHung: false });
+  }
+
+  /** Treats the unanswered requests of an app that hangs as failures. */
+  addHang(app: string, { count, machine }: Unanswered, nowMs: number): void {
+    const cause = `no response from ${machine}`;
+    this.#track(app, count, { cause, failedMs: nowMs, isClosed: false, isHung: true });
+  }
+
+  /** Returns the cause if the app is failing because it hangs, and otherwise null. */
+  hangOf(app: string): string | null {
+    const tracked = this.#apps.get(app);
+    return tracked?.isHung === true && this.isFailing(app) ? tracked.cause : null;
+  }
+
+  #track(
+    app: string,
+    count: number,
+    latest: Pick<TrackedApp, "cause" | "failedMs" | "isClosed" | "isHung">,
+  ): void {
     const before = this.#apps.get(app) ?? {
       errors: 0,
       successes: 0,
@@ -61,11 +88,9 @@ export class FailingApps {
     this.#apps.delete(app);
     this.#apps.set(app, {
       ...before,
-      cause: failureText(request),
-      failedMs: nowMs,
-      sampled: before.sampled + 1,
+      ...latest,
+      sampled: before.sampled + count,
       hasSucceededSince: false,
-      isClosed: request.error === "ACCESS_RULE_INVALID",
     });
     evictOldest(this.#apps, APPS_MAX);
   }

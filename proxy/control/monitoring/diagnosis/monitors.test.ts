@@ -5,6 +5,7 @@ import type { RecordedRequest } from "../../../data-plane/request-types.ts";
 import { ClockWatch } from "./clock-watch.ts";
 import { DownHosts } from "./down-hosts.ts";
 import { FailingApps } from "./failing-apps.ts";
+import { HungApps } from "./hung-apps.ts";
 import { MissingCertificates } from "./missing-certificates.ts";
 
 function failure(app: string | null, more: object = {}): RecordedRequest {
@@ -63,6 +64,35 @@ test("neither a visitor's invalid requests nor a busy app's rare errors raise a 
   totals.set("busy", { errors: 1, successes: 500 });
   apps.update(1_000);
   expect(host.codes()).toEqual([]);
+});
+
+test.each(["APP_MAINTENANCE", "APP_PAUSED"])(
+  "%s is not a failure, and ends an earlier one",
+  (error) => {
+    const { host, totals, apps } = watchApps();
+    apps.add(failure("broken"), 0);
+    for (const app of ["broken", "healthy"]) {
+      apps.add(failure(app, { status: 503, error }), 0);
+      totals.set(app, { errors: 50, successes: 0 });
+    }
+    apps.update(1_000);
+    expect(host.codes()).toEqual([]);
+  },
+);
+
+test.each([
+  ["many unanswered requests for 8 seconds", 2_000, 5, -1, true],
+  ["a short pause", 1_000, 100, -1, false],
+  ["a response in between", 2_000, 5, 2, false],
+  ["rare unanswered requests", 600_000, 1, -1, false],
+])("HungApps confirms only a lasting hang: %s", (_title, gapMs, count, responseAt, isHung) => {
+  const hung = new HungApps();
+  const sizes = Array.from({ length: 5 }, (_, at) => {
+    const samples = at === responseAt ? [{ endpoint: 0, latencyMs: 1 }] : [];
+    const unanswered = { count, machine: "m" };
+    return hung.add(new Map([["shop", { samples, unanswered }]]), at * gapMs).size;
+  });
+  expect(sizes).toEqual([0, 0, 0, 0, Number(isHung)]);
 });
 
 test("a gateway that times out is listed even if another one has served the request", () => {

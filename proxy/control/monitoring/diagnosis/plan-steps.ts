@@ -54,8 +54,8 @@ export function routeSteps(route: ExplainedRoute): Step[] {
     return [
       failed(
         "route",
-        `the app ${destination.app} does not accept requests from this rule`,
-        `Add the rule's app to the setting \`route_from\` of ${destination.app}`,
+        `the app ${destination.app} does not exist, or does not accept requests from this rule`,
+        `Check the spelling, and add the rule's app to the setting \`route_from\` of ${destination.app}`,
       ),
     ];
   }

@@ -15,13 +15,18 @@ export function recentFailures(edge: DiagnosedEdge, wanted: string): RecordedReq
     );
 }
 
-/** Excludes what any visitor can cause, and the status that a routing rule returns on purpose. */
+/** Excludes what any visitor can cause, and the statuses that an app's settings return on purpose. */
 export function isServerFailure({ kind, status, error, attempts }: RecordedRequest): boolean {
-  if (kind !== "failed") return false;
+  if (kind !== "failed" || isIntended(error)) return false;
   if (error === null) return attempts.length > 0 && status !== 501 && status !== 505;
   if (error === "ACCESS_RULE_INVALID" || error === "APP_SETTINGS_MISSING") return true;
   if (status === null) return /^(?:UPSTREAM|ROUTE)_/.test(error);
   return status >= 500 && !/^(?:CLIENT|REQUEST|FRAMING)_/.test(error);
+}
+
+/** Returns whether an error is the result of maintenance mode or of a pause. */
+export function isIntended(error: string | null): boolean {
+  return error === "APP_MAINTENANCE" || error === "APP_PAUSED";
 }
 
 /** The description contains nothing that the visitor has sent. */

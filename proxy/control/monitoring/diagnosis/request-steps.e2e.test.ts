@@ -96,6 +96,7 @@ async function failuresOf(
       queryCertificates: () => Promise.resolve([]),
       recentRequests: () => [],
       isFailing: () => false,
+      hangOf: () => null,
       hasOnlyRedirected: () => false,
       hasOnlyRejected: () => false,
       rejectedProxyHeaders: () => 0,
@@ -271,6 +272,22 @@ test.each(["UPSTREAM_RESET", "UPSTREAM_RESPONSE"])(
     expect(first).toMatch(new RegExp(`^machine: .*does not speak HTTP.*PID ${process.pid}\\)`));
   },
 );
+
+test.each(["UPSTREAM_CONNECT", "HTTPS_NOT_READY", "ROUTE_NO_MACHINE"])(
+  "an earlier %s is not a failure once its cause is fixed",
+  async (error) => {
+    const candidates = [machine(await listen((socket) => socket.resume()))];
+    expect(await failuresOf({ candidates }, afterFailure(error))).toEqual([]);
+  },
+);
+
+test.each([
+  ["timeouts", afterFailure("UPSTREAM_RESPONSE_TIMEOUT", 504), /^requests: .*504/],
+  ["a hang", { hangOf: () => "no response from m" }, /^requests: no response from m/],
+])("a successful probe does not hide %s", async (_title, edge, text) => {
+  const candidates = [machine(await listen((socket) => socket.resume()))];
+  expect(await failuresOf({ candidates }, edge)).toContainEqual(expect.stringMatching(text));
+});
 
 test("a rejection by the edge is a possible cause", async () => {
   const candidates = [machine(await listen((socket) => socket.resume()))];

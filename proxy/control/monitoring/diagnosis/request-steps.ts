@@ -33,7 +33,8 @@ export async function requestSteps(
   const isBroken = path.some(({ step, result }) => result === "failed" && step !== "dns");
   return [
     ...path,
-    ...failureSteps(edge, route, query),
+    ...(isForwarded ? hangSteps(edge, route) : []),
+    ...failureSteps(edge, route, query, upstreams),
     ...(isForwarded ? await clientErrorSteps(edge, route, query) : []),
     ...(isForwarded && !isBroken ? loopSteps(edge, route) : []),
   ];
@@ -65,7 +66,7 @@ async function arrivalSteps(
       : [
           ...refusalSteps(plan),
           ...(query.probe ? await probeEntrance(edge, name, listener) : []),
-          ...portSteps(query, listener),
+          ...(plan?.outcome.kind === "no_connection" ? [] : portSteps(query, listener)),
           ...proxyHeaderSteps(edge),
         ];
   if (owner === null)
@@ -131,13 +132,32 @@ function redirectSteps(config: PatinaConfig, name: string): Step[] {
   ];
 }
 
-/** Returns the latest distinct failures, including rejections such as an exceeded limit. */
+function hangSteps(edge: DiagnosedEdge, { app }: ExplainedRoute): Step[] {
+  const cause = app === null ? null : edge.hangOf(app);
+  if (cause === null) return [];
+  return [
+    failed(
+      "requests",
+      `${cause}: it accepts requests, but clients have waited until they disconnected`,
+      "Read the app's log, and restart it. This step passes once a request has succeeded",
+    ),
+  ];
+}
+
+/**
+ * Returns the latest distinct failures, including rejections such as an exceeded limit. A failure is only a note
+ * if another step has just checked its cause.
+ */
 function failureSteps(
   edge: DiagnosedEdge,
   { owner }: ExplainedRoute,
   { probe = false, request: asked }: DiagnosisQuery,
+  probes: readonly Step[],
 ): Step[] {
   if (owner === null) return [];
+  // A gateway that accepts connections reveals nothing about the machines behind it.
+  const isConnected =
+    probes.length > 0 && probes.every(({ step, result }) => step !== "gateway" && result === "ok");
   const recent = recentFailures(edge, owner.app);
   const latest = [...Map.groupBy(recent, failureText).values()].flatMap((same) => same.slice(0, 1));
   latest.sort((one, other) => Number(isServerFailure(other)) - Number(isServerFailure(one)));
@@ -160,7 +180,10 @@ function failureSteps(
         text,
         `The edge has rejected a request with ${status}. If that is not intended, ${limits ? `raise ${limits}` : `inspect it with \`patina requests ${id}\``}`,
       );
-    if (!isServerFailure(request) || !edge.isFailing(owner.app)) return note("requests", text);
+    const isChecked =
+      error !== null && (PREDICTED_ERRORS.has(error) || (isConnected && CONNECT_ERROR.test(error)));
+    if (isChecked || !isServerFailure(request) || !edge.isFailing(owner.app))
+      return note("requests", text);
     return failed(
       "requests",
       text,
@@ -183,8 +206,7 @@ function loopSteps(edge: DiagnosedEdge, { owner }: ExplainedRoute): Step[] {
 
 function hintFor(error: string | null, wasProbed: boolean): string {
   if (error === null) return "Read the app's log. ";
-  if (!wasProbed && /^UPSTREAM_(?:CONNECT|GATEWAY)/.test(error))
-    return "Use --probe to test the connection. ";
+  if (!wasProbed && CONNECT_ERROR.test(error)) return "Use --probe to test the connection. ";
   return /^UPSTREAM_(?:RESET|RESPONSE)$/.test(error)
     ? "Check that the service's protocol (http, https or h2c) matches the app, and read the app's log. "
     : "";
@@ -195,3 +217,13 @@ function nameOf(host: string): string {
 }
 
 const FAILURES_MAX = 3;
+const CONNECT_ERROR = /^UPSTREAM_(?:CONNECT|GATEWAY)/;
+/** These errors follow from the current settings, certificates and machines, which the earlier steps check. */
+const PREDICTED_ERRORS: ReadonlySet<string> = new Set([
+  "ACCESS_RULE_INVALID",
+  "APP_SETTINGS_MISSING",
+  "AUTH_FORBIDDEN",
+  "HTTPS_NOT_READY",
+  "ROUTE_NO_MACHINE",
+  "RULE_FORBIDDEN",
+]);

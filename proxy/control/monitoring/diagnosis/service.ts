@@ -18,6 +18,7 @@ import type { ControlContext, ControlService } from "../../service.ts";
 import { ClockWatch } from "./clock-watch.ts";
 import { DownHosts, isTracked } from "./down-hosts.ts";
 import { FailingApps, hasOnlyStatus, responseCountsOf } from "./failing-apps.ts";
+import { HungApps } from "./hung-apps.ts";
 import { MissingCertificates, withoutTlsOff } from "./missing-certificates.ts";
 import { SlowApps } from "./slow-apps.ts";
 import type { ExplainedRoute } from "../../../table-builder/route-views.ts";
@@ -107,7 +108,7 @@ class Diagnosis {
       certificates.add(name);
       certificateUpdates.start();
     });
-    this.#watchLatencies(bus);
+    this.#watchLatencies(bus, apps, appUpdates);
     return {
       config,
       stateFolder: this.#context.stateFolder,
@@ -117,6 +118,7 @@ class Diagnosis {
       queryCertificates,
       recentRequests: () => store?.list() ?? [],
       isFailing: (app) => apps.isFailing(app),
+      hangOf: (app) => apps.hangOf(app),
       hasOnlyRedirected: (app) => hasOnlyStatus(usage, app, "3xx"),
       hasOnlyRejected: (app) => hasOnlyStatus(usage, app, "4xx"),
       rejectedProxyHeaders: () => shared.metrics.value("patina_http_proxy_headers_refused_total"),
@@ -124,13 +126,17 @@ class Diagnosis {
     };
   }
 
-  #watchLatencies(bus: ThreadBus): void {
+  #watchLatencies(bus: ThreadBus, failing: FailingApps, failingUpdates: TaskOnDemand): void {
     const { log, metrics } = this.#context;
     const apps = new SlowApps(log, metrics.gauge("patina_responding_apps"));
     const updates = this.#updateOnDemand(LATENCY_PERIOD_MS, apps);
+    const hung = new HungApps();
     bus.subscribe(APP_LATENCIES, (samples) => {
-      apps.add(samples, performance.now());
+      const nowMs = performance.now();
+      apps.add(samples, nowMs);
       updates.start();
+      for (const [app, requests] of hung.add(samples, nowMs)) failing.addHang(app, requests, nowMs);
+      if (!failing.isIdle) failingUpdates.start();
     });
   }
 

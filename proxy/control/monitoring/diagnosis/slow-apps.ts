@@ -26,7 +26,8 @@ export class SlowApps {
   }
 
   add(samplesByApp: SamplesByApp, nowMs: number): void {
-    for (const [app, { samples }] of samplesByApp) {
+    for (const [app, { samples, unanswered }] of samplesByApp) {
+      if (unanswered !== undefined && samples.length === 0) continue;
       const latency = this.#latencyByApp.get(app) ?? new AppLatency();
       this.#latencyByApp.delete(app);
       this.#latencyByApp.set(app, latency);

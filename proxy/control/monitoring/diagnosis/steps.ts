@@ -23,6 +23,8 @@ export interface Step {
   readonly result: "ok" | "note" | "failed";
   readonly message: string;
   readonly remedy?: string;
+  /** Set if the step fails because of a deliberate setting. */
+  readonly isIntended?: true;
 }
 
 export interface Prediction {
@@ -62,6 +64,8 @@ export interface DiagnosedEdge {
   /** Returns the slow and failed requests, the newest first. */
   readonly recentRequests: () => readonly RecordedRequest[];
   readonly isFailing: (app: string) => boolean;
+  /** Returns the cause if the app is failing because it hangs, and otherwise null. */
+  readonly hangOf: (app: string) => string | null;
   /** Returns whether this edge has counted a 3xx response for the app, but no 2xx response. */
   readonly hasOnlyRedirected: (app: string) => boolean;
   /** Returns whether this edge has counted a 4xx response for the app, but no 2xx response. */

@@ -72,11 +72,14 @@ export class EdgeBackend implements DashboardBackend {
     if (!isKnown && row.node === null && hostnames.length === 0) return null;
     const listed = hostnames.slice(0, HOSTNAMES_MAX);
     const problems = await this.#parts.problems.ofApp(app);
+    const warnings = [...settings.warnings, ...problems.map(({ message }) => message)];
+    if (this.#parts.failingApps?.().includes(app) === true)
+      warnings.push("Many recent requests have failed, or have received no response.");
     const detail: Api.AppDetail = {
       id: app,
       ...row,
       ...settings,
-      warnings: [...settings.warnings, ...problems.map(({ message }) => message)],
+      warnings,
       hostnames: listed.map((one) => ({ ...one, certificate: null, acme: null })),
       has_more_hostnames: hostnames.length > listed.length,
     };
@@ -113,7 +116,7 @@ export class EdgeBackend implements DashboardBackend {
       const { message, remedy } = step;
       problems.unshift({
         kind: "certificate",
-        severity: "critical",
+        severity: step.isIntended ? "warning" : "critical",
         subject: route.host,
         message,
         remedy,

@@ -1,11 +1,12 @@
 /** Loads and validates a set of files without a running host, for `patina apply` and `patina check`. */
-import { statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { usageError } from "../../errors.ts";
 import {
   listDocumentFiles,
   loadDocumentFile,
+  originalOf,
   skippedFileWarning,
 } from "#proxy/control/sources/files/document-directory.ts";
 import { findConditionalErrors } from "#proxy/control/sources/files/conditional-errors.ts";
@@ -62,8 +63,8 @@ export function loadFiles(
   const found = new Map<string, Found>();
   const backendsBySite = new Map<string | undefined, { file: string; ids: string }>();
   let isBlank = true;
-  const files = paths.flatMap((path) => filesAt(path, errors, warnings));
-  const unread = [...warnings];
+  const unread: string[] = [];
+  const files = paths.flatMap((path) => filesAt(path, { errors, warnings, unread }));
   for (const file of files) {
     const loaded = loadDocumentFile(file, node, environment);
     isBlank &&= loaded.isBlank;
@@ -127,10 +128,20 @@ export function unusedProtections(
   });
 }
 
-function filesAt(path: string, errors: string[], warnings: string[]): string[] {
+function filesAt(
+  path: string,
+  { errors, warnings, unread }: Record<"errors" | "warnings" | "unread", string[]>,
+): string[] {
   const onSkip = (name: string): void => {
-    const warning = skippedFileWarning(join(path, name));
-    if (warning !== null) warnings.push(warning);
+    const file = join(path, name);
+    const warning = skippedFileWarning(file);
+    if (warning !== null) {
+      warnings.push(warning);
+      unread.push(warning);
+    }
+    const original = originalOf(file);
+    if (original !== null && !existsSync(original))
+      unread.push(`${file} is ignored, and ${original} does not exist`);
   };
   try {
     if (!statSync(path).isDirectory()) return [path];

@@ -15,6 +15,7 @@ import { callJson, listObjects, nodeQuery, objectPath } from "../../client/objec
 import { hasClusterToken } from "../../client/targets.ts";
 import { inBatches } from "./batches.ts";
 import type { Declared } from "./declared-object.ts";
+import type { Ownership } from "./ownership.ts";
 import { documentOf } from "./site-hosts.ts";
 import type { Printed, PrintedMachine, StoredObjects } from "./stored-objects.ts";
 
@@ -23,9 +24,9 @@ export interface Handover {
   readonly app: string;
   /** The API with the host's name, if the token can choose one. */
   readonly api: ApiOptions;
-  /** The host's machines to delete. It omits those that a source hands over itself. */
+  /** The host's machines to delete. It omits those of a source or of another set. */
   readonly old: readonly string[];
-  /** The other replaced machines, which are pruned, such as those on a host that the site has left. */
+  /** The other replaced machines, such as those on a host that the site has left. */
   readonly retired: readonly string[];
   /** The declared machines of each changed service. */
   readonly next: readonly (readonly Declared[])[];
@@ -54,8 +55,10 @@ interface Move {
 
 interface Input {
   readonly objects: readonly Declared[];
-  readonly pruned: readonly SetObject[];
+  /** The pruned objects and the dropped backends. */
+  readonly removed: readonly SetObject[];
   readonly stored: StoredObjects;
+  readonly ownership: Ownership;
 }
 
 /** The declared objects of one app. */
@@ -70,6 +73,7 @@ interface AppInput {
 interface Context {
   readonly api: ApiOptions;
   readonly stored: StoredObjects;
+  readonly ownership: Ownership;
   /** The declared objects by ID. */
   readonly machines: ReadonlyMap<string, Declared>;
   readonly hostnames: ReadonlyMap<string, Declared>;
@@ -77,7 +81,7 @@ interface Context {
 
 /** Returns the handovers of each app next to each other. */
 export async function planHandovers(
-  { objects, pruned, stored }: Input,
+  { objects, removed, stored, ownership }: Input,
   api: ApiOptions,
 ): Promise<Handover[]> {
   const { machines = [], hostnames = [] } = Object.groupBy(objects, ({ kind }) => kind);
@@ -85,11 +89,13 @@ export async function planHandovers(
   await stored.loadBackends(left);
   await stored.load(left.map((id) => ({ kind: "apps", id })));
   const prunedByApp = Map.groupBy(
-    pruned.flatMap((one) => (one.kind === "machines" && stored.get(one)) || []) as PrintedMachine[],
+    removed.flatMap(
+      (one) => (one.kind === "machines" && stored.get(one)) || [],
+    ) as PrintedMachine[],
     ({ app }) => app,
   );
   const byId = (some: readonly Declared[]) => new Map(some.map((one) => [one.id, one]));
-  const context = { api, stored, machines: byId(machines), hostnames: byId(hostnames) };
+  const context = { api, stored, ownership, machines: byId(machines), hostnames: byId(hostnames) };
   const inputs = [...Map.groupBy(objects, ({ id, wanted }) => wanted.app ?? id)].map(
     ([app, own]): AppInput => {
       const parts = Object.groupBy(own, ({ kind }) => kind);
@@ -120,7 +126,7 @@ async function planApp(input: AppInput, context: Context): Promise<Handover[]> {
   const { app, machines, pruned } = input;
   const fallback = pruned[0]?.node;
   const byHost = Map.groupBy(machines, (one) => one.stored?.node ?? one.host ?? fallback);
-  const unused = context.stored.backendsOf(app).filter(({ id }) => !context.machines.has(id));
+  const unused = context.stored.backendsOf(app).filter((one) => isUnused(one, context));
   const unusedByHost = Map.groupBy(unused, ({ node }) => node);
   const hosts = [...byHost].flatMap(([host, declared]) => {
     const onHost = unusedByHost.get(host ?? "") ?? [];
@@ -168,7 +174,7 @@ async function planHost(input: HostInput, context: Context): Promise<Handover | 
     );
   const { upstream_host, upstream_tls } = (row?.wanted ?? appOf(app, context))?.settings ?? {};
   const former = [...new Set(moved.map(({ before }) => before.app))].flatMap((from) =>
-    backendsOn(host, from, context).filter(({ id }) => !context.machines.has(id)),
+    backendsOn(host, from, context).filter((one) => isUnused(one, context)),
   );
   return {
     app,
@@ -236,6 +242,11 @@ function servicesOf({ services = [] }: Printed): string[] {
 
 function backendsOn(host: string, app: string, { stored }: Context): PrintedMachine[] {
   return stored.backendsOf(app).filter(({ node }) => node === host);
+}
+
+/** Returns whether neither these files, nor another set or a source, have a machine. */
+function isUnused({ id }: PrintedMachine, { machines, ownership }: Context): boolean {
+  return !machines.has(id) && ownership.otherHolderOf({ kind: "machines", id }) === undefined;
 }
 
 function appOf(id: string, { stored }: Context): Printed | null {

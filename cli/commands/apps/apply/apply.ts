@@ -12,7 +12,7 @@ import { findFailingBackends } from "./applied-handovers.ts";
 import { planApply, type PlanOptions } from "./plan.ts";
 import { rehearseHandovers, type Run, runSteps } from "./plan-steps.ts";
 import { findPlanWarnings } from "./plan-warnings.ts";
-import { Report } from "./report.ts";
+import { abridge, Report } from "./report.ts";
 
 interface ApplyOptions extends DeployLimits, Partial<PlanOptions> {
   readonly json?: boolean;
@@ -49,6 +49,7 @@ async function applyFiles(
   const readSiteDefaults = options.readSiteDefaults ?? (() => sitesSection.parse({}));
   const plan = await planApply(files.objects, api, { ...options, readSiteDefaults });
   report.declared = plan.objects.length;
+  if (plan.conflicts.length > 0) throw conflictError(plan.conflicts);
   const run: Run = { api, plan, report, limits: options, isDryRun: options.dryRun === true };
   if (!run.isDryRun) {
     using checks = new Report({ isSilent: true });
@@ -69,6 +70,10 @@ async function finishDryRun(run: Run): Promise<void> {
   else if (report.hasChanges)
     report.warn("warning: this host's version cannot check writes, so it may still reject these");
   report.assertAccepted();
+}
+
+function conflictError(conflicts: readonly string[]): PatinaError {
+  return new PatinaError("API_REFUSED", [...abridge(conflicts), "nothing was written"].join("\n"));
 }
 
 function assertOptions({ name, prune, exitCode, dryRun }: ApplyOptions): void {

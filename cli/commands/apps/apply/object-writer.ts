@@ -13,7 +13,7 @@ import { inBatches, REQUESTS_MAX } from "./batches.ts";
 import type { Declared } from "./declared-object.ts";
 import type { Plan } from "./plan.ts";
 import { type Change, labelOf, type Report } from "./report.ts";
-import type { Printed } from "./stored-objects.ts";
+import { machinesOf, type Printed } from "./stored-objects.ts";
 
 interface WriterOptions {
   readonly api: ApiOptions;
@@ -81,6 +81,11 @@ export class ObjectWriter {
       const reply = await this.#send({ method: "DELETE", path }, this.#stored(target));
       if (reply === null) return null;
       const { result, reason } = JSON.parse(await requireSupported(reply)) as PruneResult;
+      if (reason !== undefined && target.kind === "machines" && plan.exposed.has(target.id))
+        throw new PatinaError(
+          "API_REFUSED",
+          `it would serve under a weaker rule, and is not pruned because ${reason}; declare or delete it`,
+        );
       if (reason !== undefined) report.keep(target, reason);
       return result === "deleted" ? this.#noteDeletion(target) : null;
     });
@@ -209,10 +214,6 @@ export class ObjectWriter {
   #stored(target: SetObject): Printed | null {
     return this.#options.plan.stored.get(target);
   }
-}
-
-export function machinesOf(ids: readonly string[]): SetObject[] {
-  return ids.map((id) => ({ kind: "machines", id }));
 }
 
 function plannedChangeOf(target: SetObject | Declared): Change {

@@ -6,10 +6,11 @@ import type { DeployLimits } from "../deploy.ts";
 import { awaitReplacement, confirm, handOver, probe, rehearse } from "./applied-handovers.ts";
 import type { Handover } from "./applied-sites.ts";
 import { inBatches } from "./batches.ts";
-import { machinesOf, ObjectWriter } from "./object-writer.ts";
+import { ObjectWriter } from "./object-writer.ts";
 import type { Declared } from "./declared-object.ts";
 import type { Plan } from "./plan.ts";
 import type { Report } from "./report.ts";
+import { machinesOf } from "./stored-objects.ts";
 
 export interface Run {
   readonly api: ApiOptions;
@@ -22,23 +23,25 @@ export interface Run {
 /** Rejections of a dry run are recorded in the report. Those of a real run are thrown. */
 export async function runSteps(run: Run): Promise<void> {
   const { plan, limits, isDryRun } = run;
-  const { objects, handovers, pruned, set } = plan;
+  const { objects, handovers, pruned, dropped, set } = plan;
   const writer = new ObjectWriter(run);
   const removeOld = async ({ old, retired }: Handover): Promise<void> => {
     await writer.removeMachines(old);
-    await writer.prune(machinesOf(retired));
+    await removeInOrder(machinesOf(retired), writer, plan);
   };
   // A host without dry runs has no probes either.
-  if (!isDryRun && plan.stored.hasDryRuns)
-    await forEachApp(handovers, (one) => probe(one, one.probed, limits));
+  if (!isDryRun && plan.stored.hasDryRuns) await probeBeforeWrites(run);
   await writer.patchSet(set?.patchesBefore() ?? []);
-  const { early = [], late = [] } = Object.groupBy(pruned, pruningPhaseOf(plan));
-  await pruneInOrder(early, writer);
+  const { early = [], late = [] } = Object.groupBy(
+    [...pruned, ...machinesOf([...dropped])],
+    removalPhaseOf(plan),
+  );
+  await removeInOrder(early, writer, plan);
   const { evicting = [], gradual = [] } = Object.groupBy(handovers, ({ order }) =>
     order === "evict" ? "evicting" : "gradual",
   );
   await forEachApp(evicting, removeOld);
-  const { first = [], last = [] } = Object.groupBy(objects, phaseOf(gradual));
+  const { first = [], last = [] } = Object.groupBy(objects, phaseOf(gradual, plan));
   await writer.put(first);
   await forEachApp(gradual, async (one) => {
     const isDone = !isDryRun && (await handOver(one, limits));
@@ -50,7 +53,7 @@ export async function runSteps(run: Run): Promise<void> {
   await writer.put(last);
   await forEachApp(handovers, (one) => finishHandover(one, writer, run));
   await writer.patchSet(set?.patchesAfter() ?? []);
-  await pruneInOrder(late, writer);
+  await removeInOrder(late, writer, plan);
 }
 
 /** Probes the backends for which a real run would wait, and records those that fail in the report. */
@@ -65,28 +68,54 @@ export async function rehearseHandovers({ plan, report, limits }: Run): Promise<
   });
 }
 
-/** Returns when an object is pruned. A route must not outlast an access rule that the same run weakens. */
-function pruningPhaseOf({ objects, handovers, stored }: Plan) {
+/** A failed deploy rolls back only its own machines, so it must not be the first probe of a run with other writes. */
+async function probeBeforeWrites({ plan, limits }: Run): Promise<void> {
+  const { objects, handovers, pruned, dropped } = plan;
+  const deployed = new Set(handovers[0]?.added);
+  const isOnlyDeploy =
+    handovers.length === 1 &&
+    pruned.length + dropped.size === 0 &&
+    objects.every((one) => !one.needsWrite || deployed.has(one));
+  await forEachApp(handovers, (one) =>
+    isOnlyDeploy ? probe(one, one.probed, limits) : rehearse(one, limits),
+  );
+}
+
+/** Returns when an object is deleted. A route must not outlast an access rule that the same run weakens. */
+function removalPhaseOf({ objects, handovers, stored }: Plan) {
   const replaced = new Set(handovers.flatMap(({ old, retired }) => [...old, ...retired]));
   const weakened = new Set(objects.flatMap(({ id, weakens }) => (weakens.length > 0 ? id : [])));
+  const addsHostname = objects.some((one) => one.kind === "hostnames" && one.stored === null);
   return (object: SetObject): "early" | "handover" | "late" => {
     if (object.kind === "machines" && replaced.has(object.id)) return "handover";
+    // An app token's quota may have no capacity for both the old and the new hostnames.
+    if (object.kind === "hostnames" && addsHostname && stored.grant) return "early";
     return weakened.has(stored.get(object)?.app ?? "") ? "early" : "late";
   };
 }
 
 /** Deletes routes before the rules that protect them. */
-async function pruneInOrder(objects: readonly SetObject[], writer: ObjectWriter): Promise<void> {
-  for (const kind of ["hostnames", "machines", "apps"])
-    await writer.prune(objects.filter((one) => one.kind === kind));
+async function removeInOrder(
+  objects: readonly SetObject[],
+  writer: ObjectWriter,
+  { dropped }: Plan,
+): Promise<void> {
+  const { hostnames = [], machines = [], apps = [] } = Object.groupBy(objects, ({ kind }) => kind);
+  await writer.prune(hostnames);
+  await writer.removeMachines(machines.flatMap(({ id }) => (dropped.has(id) ? id : [])));
+  await writer.prune(machines.filter(({ id }) => !dropped.has(id)));
+  await writer.prune(apps);
 }
 
 /** Returns whether an object is written before, during or after the gradual handovers. */
 function phaseOf(
   gradual: readonly Handover[],
+  plan: Plan,
 ): (object: Declared) => "first" | "handover" | "last" {
   const added = new Set(gradual.flatMap((one) => one.added));
-  const delayed = new Set(gradual.flatMap(({ app, order }) => (order === "normal" ? [] : app)));
+  const delayed = new Set(
+    gradual.flatMap(({ app, order }) => (order === "normal" ? [] : app)),
+  ).union(plan.delayed);
   const moving = new Set(gradual.flatMap((one) => one.moving.map(({ hostname }) => hostname)));
   return (object) => {
     if (added.has(object)) return "handover";

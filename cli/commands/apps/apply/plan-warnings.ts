@@ -10,14 +10,16 @@ import type { Plan } from "./plan.ts";
 import type { Printed } from "./stored-objects.ts";
 
 export async function findPlanWarnings(api: ApiOptions, plan: Plan): Promise<string[]> {
-  const { objects, handovers, set, pruned } = plan;
+  const { objects, handovers, set, pruned, dropped, leftovers } = plan;
   const weakened = objects.flatMap(({ id, weakens }) =>
     weakens.length > 0 ? `app ${id}: this change removes or weakens ${weakens.join(" and ")}` : [],
   );
   const moves = handovers.flatMap(({ moving }) =>
     moving.map(({ before }) => `${before.id} moves from the app ${before.app}`),
   );
-  const replaced = new Set(handovers.flatMap(({ old, drained }) => [...old, ...drained]));
+  const replaced = new Set(handovers.flatMap(({ old, drained }) => [...old, ...drained])).union(
+    dropped,
+  );
   const { length: left } = set?.undeclared.filter(({ id }) => !replaced.has(id)) ?? [];
   const unpruned =
     left > 0 && pruned.length === 0
@@ -25,7 +27,7 @@ export async function findPlanWarnings(api: ApiOptions, plan: Plan): Promise<str
           `objects of this set that the files no longer declare: ${left}; add --prune to delete them`,
         ]
       : [];
-  return [...moves, ...weakened, ...(await checkRules(api, plan)), ...unpruned];
+  return [...moves, ...weakened, ...leftovers, ...(await checkRules(api, plan)), ...unpruned];
 }
 
 /** Checks the rules of the changed apps against the hostnames that they have after the run. */

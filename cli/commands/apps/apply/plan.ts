@@ -11,9 +11,11 @@ import { usageError } from "../../../errors.ts";
 import type { ApiOptions } from "../../client/api-client.ts";
 import { comparePrinted, type Handover, planHandovers } from "./applied-sites.ts";
 import type { Declared } from "./declared-object.ts";
+import { LeftoverMachines } from "./leftover-machines.ts";
 import { NamedSet } from "./named-set.ts";
+import { Ownership } from "./ownership.ts";
 import { type PlacedObject, placeMachines } from "./site-hosts.ts";
-import { type Printed, StoredObjects, targetOf } from "./stored-objects.ts";
+import { machinesOf, type Printed, StoredObjects, targetOf } from "./stored-objects.ts";
 
 export interface Plan {
   /** The objects in publishing order. */
@@ -21,6 +23,16 @@ export interface Plan {
   readonly handovers: readonly Handover[];
   /** The objects of the set that the files no longer declare. It is empty without `--prune`. */
   readonly pruned: readonly SetObject[];
+  /** The IDs of the backends that sites have dropped, and that are deleted without `--prune`. */
+  readonly dropped: ReadonlySet<string>;
+  /** The IDs of the undeclared machines that must be deleted before their apps' rules become weaker. */
+  readonly exposed: ReadonlySet<string>;
+  /** The apps that are written after their machines, whose previous addresses need the previous rules. */
+  readonly delayed: ReadonlySet<string>;
+  /** The reasons for which the run must not start. */
+  readonly conflicts: readonly string[];
+  /** Describes the backends that stay, although their sites do not declare them. */
+  readonly leftovers: readonly string[];
   readonly set: NamedSet | null;
   readonly stored: StoredObjects;
 }
@@ -62,8 +74,26 @@ export async function planApply(
   const set = name === undefined ? null : await NamedSet.read(api, name, objects);
   const pruned = prune ? (set?.undeclared ?? []) : [];
   await stored.load(pruned);
-  const handovers = await planHandovers({ objects, pruned, stored }, api);
-  return { objects, handovers, pruned, set, stored };
+  const ownership = new Ownership(stored, name);
+  const takeovers = await ownership.findTakeovers(objects);
+  const machines = await LeftoverMachines.read({ api, objects, pruned, stored, ownership });
+  const { dropped, exposed, delayed } = machines;
+  const removed = [...pruned, ...machinesOf([...dropped])];
+  const handovers = await planHandovers({ objects, removed, stored, ownership }, api);
+  const { conflicts, leftovers } = machines.review(new Set(handovers.flatMap(({ old }) => old)));
+  conflicts.unshift(...takeovers);
+  return {
+    objects,
+    handovers,
+    pruned,
+    dropped,
+    exposed,
+    delayed,
+    conflicts,
+    leftovers,
+    set,
+    stored,
+  };
 }
 
 function compare(object: PlacedObject, all: StoredObjects): Declared {

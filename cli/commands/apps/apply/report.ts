@@ -76,9 +76,7 @@ export class Report implements Disposable {
   assertAccepted(): void {
     const [first] = this.#rejections;
     if (first === undefined) return;
-    const lines = this.#rejections.slice(0, REJECTIONS_MAX).map(({ message }) => message);
-    const more = this.#rejections.length - lines.length;
-    if (more > 0) lines.push(`and ${more} more`);
+    const lines = abridge(this.#rejections.map(({ message }) => message));
     if (this.#options.isSilent === true) lines.push("nothing was written");
     throw new PatinaError(first.code, lines.join("\n"), { cause: first });
   }
@@ -127,6 +125,12 @@ export class Report implements Disposable {
   }
 }
 
+/** Returns the first reasons for a failure, followed by the number of the others. */
+export function abridge(reasons: readonly string[]): string[] {
+  const more = reasons.length - REJECTIONS_MAX;
+  return [...reasons.slice(0, REJECTIONS_MAX), ...(more > 0 ? [`and ${more} more`] : [])];
+}
+
 export function labelOf({ kind, id }: SetObject): string {
   return `${NOUNS[kind]} ${id}`;
 }
@@ -138,5 +142,5 @@ function lineOf({ path, before, after }: FieldChange): string {
 }
 
 const SIGNS = { create: "+", change: "~", delete: "-" } as const;
-/** `--json` lists all rejections. */
+/** `--json` lists all rejected writes. */
 const REJECTIONS_MAX = 20;

@@ -1,7 +1,7 @@
 /** Reads the stored objects with which `patina apply` compares its files. */
 import { PatinaError } from "#base/errors.ts";
 import type { SetObject } from "#model/rows/set-records.ts";
-import type { LookupFacts } from "#proxy/control/sources/apply/lookup-route.ts";
+import type { Holders, LookupFacts } from "#proxy/control/sources/apply/lookup-route.ts";
 import { IDS_MAX } from "#proxy/control/sources/apply/requests.ts";
 import { objectKey } from "#proxy/control/apps/objects/object-key.ts";
 import { digestOf } from "#proxy/control/sources/document-digest.ts";
@@ -38,8 +38,9 @@ export class StoredObjects {
   readonly #backendsByApp = new Map<string, PrintedMachine[]>();
   readonly #settingsDigests = new Map<string, string>();
   readonly #expired = new Set<string>();
-  /** The machines that were read from another host than their owner. */
-  readonly #replicated = new Set<string>();
+  readonly #holders = new Map<string, Holders>();
+  /** The keys of the objects that their owners have returned. */
+  readonly #confirmed = new Set<string>();
 
   private constructor(api: ApiOptions, facts: LookupFacts | null) {
     this.#api = api;
@@ -70,9 +71,24 @@ export class StoredObjects {
     return this.#objects.get(objectKey(kind, id)) ?? null;
   }
 
+  /** Returns the sets and the source that have a loaded object. The source is known only if `isConfirmed`. */
+  holdersOf({ kind, id }: SetObject): Holders {
+    return this.#holders.get(objectKey(kind, id)) ?? { sets: [] };
+  }
+
+  /** Returns whether an object was read from its owner. */
+  isConfirmed({ kind, id }: SetObject): boolean {
+    return this.#confirmed.has(objectKey(kind, id));
+  }
+
   /** Returns the machines that sites have published for an app. Call `loadBackends` first. */
   backendsOf(app: string): readonly PrintedMachine[] {
-    return this.#backendsByApp.get(app) ?? [];
+    return (this.#backendsByApp.get(app) ?? []).filter(({ id }) => !this.isDeleted(id));
+  }
+
+  /** Returns whether a machine was read and does not exist, although a replica may still list it. */
+  isDeleted(id: string): boolean {
+    return this.#objects.get(objectKey("machines", id)) === null;
   }
 
   /**
@@ -86,15 +102,22 @@ export class StoredObjects {
     return kind === "apps" && this.#settingsDigests.get(id) !== digestOf([settings]);
   }
 
-  /** Reads those of the objects that have not been read yet. With `mayLag`, an incomplete host is no error. */
-  async load(objects: readonly SetObject[], { mayLag = false } = {}): Promise<void> {
+  /**
+   * Reads those of the objects that have not been read yet. With `mayLag`, an incomplete host is no error.
+   * With `isReplicaEnough`, machines are not read again from their owners.
+   */
+  async load(
+    objects: readonly SetObject[],
+    { mayLag = false, isReplicaEnough = false } = {},
+  ): Promise<void> {
     const unread = new Map(objects.map((one) => [objectKey(one.kind, one.id), one]));
     const missing = [...unread].flatMap(([key, one]) => (this.#objects.has(key) ? [] : one));
     if (this.#facts === null)
       return void (await inBatches(missing, (one) => this.#get(one, mayLag)));
-    for (const { kind, id } of missing) this.#objects.set(objectKey(kind, id), null);
     await inBatches(slicesOf(missing, IDS_MAX), (some) => this.#lookUp(idsOf(some)), LOOKUPS_MAX);
-    await this.#readFromOwners();
+    for (const { kind, id } of missing) this.#objects.getOrInsert(objectKey(kind, id), null);
+    if (!isReplicaEnough)
+      await this.loadFromOwners(missing.filter(({ kind }) => kind === "machines"));
   }
 
   async loadBackends(apps: readonly string[]): Promise<void> {
@@ -110,6 +133,7 @@ export class StoredObjects {
     for (const machine of pages.flat() as PrintedMachine[])
       if (isSiteMachine({ kind: "machines", id: machine.id }))
         this.#backendsByApp.get(machine.app)?.push(machine);
+    await this.loadFromOwners(machinesOf(pages.flat().map(({ id }) => id)));
   }
 
   /** Returns the name of the host that serves the API. */
@@ -130,22 +154,29 @@ export class StoredObjects {
     const path = node === undefined ? LOOKUPS : `${LOOKUPS}?node=${encodeURIComponent(node)}`;
     const found = await callJson<Lookup>(this.#api, { method: "POST", path, body });
     for (const kind of DECLARED_KINDS)
-      for (const one of found[kind]) this.#objects.set(objectKey(kind, one.id), one);
+      for (const one of found[kind]) {
+        const key = objectKey(kind, one.id);
+        this.#objects.set(key, one);
+        if (one.node === found.node) this.#confirmed.add(key);
+      }
+    for (const one of found.holders) this.#holders.set(objectKey(one.kind, one.id), one);
     for (const entry of Object.entries(found.settings_digests)) this.#settingsDigests.set(...entry);
     for (const owner of found.expired_nodes) this.#expired.add(owner);
-    if (node === undefined && hasClusterToken(this.#api))
-      for (const one of found.machines) if (one.node !== found.node) this.#replicated.add(one.id);
     return found;
   }
 
-  /** Only a machine's owner has its DNS names and the definitions of its checks. */
-  async #readFromOwners(): Promise<void> {
-    const byOwner = Map.groupBy(this.#replicated, (id) => this.get({ kind: "machines", id })?.node);
-    this.#replicated.clear();
-    const lookups = [...byOwner].flatMap(([node, ids]) =>
-      slicesOf(ids, IDS_MAX).map((machines) => ({ node, machines })),
+  /** Reads loaded objects again from their owners. Only these have a source, and a machine's DNS names and checks. */
+  async loadFromOwners(loaded: readonly SetObject[]): Promise<void> {
+    if (this.#facts === null || !hasClusterToken(this.#api)) return;
+    const replicated = loaded.filter((one) => this.get(one) !== null && !this.isConfirmed(one));
+    const byOwner = Map.groupBy(replicated, (one) => this.get(one)?.node);
+    // The owner may have deleted a machine that the replica still has.
+    for (const { kind, id } of replicated)
+      if (kind === "machines") this.#objects.set(objectKey(kind, id), null);
+    const lookups = [...byOwner].flatMap(([node, objects]) =>
+      slicesOf(objects, IDS_MAX).map((some) => ({ node, ids: idsOf(some) })),
     );
-    await inBatches(lookups, ({ node, machines }) => this.#lookUp({ machines }, node), LOOKUPS_MAX);
+    await inBatches(lookups, ({ node, ids }) => this.#lookUp(ids, node), LOOKUPS_MAX);
   }
 
   async #get({ kind, id }: SetObject, mayLag: boolean): Promise<void> {
@@ -161,6 +192,10 @@ export class StoredObjects {
 
 export function targetOf({ kind, document }: Declaration): SetObject {
   return { kind, id: document.id };
+}
+
+export function machinesOf(ids: readonly string[]): SetObject[] {
+  return ids.map((id) => ({ kind: "machines", id }));
 }
 
 function idsOf(objects: readonly SetObject[]): Partial<Record<Kind, string[]>> {

@@ -1,4 +1,5 @@
 /** `POST /v1/lookups`, which reads many objects by ID, so that comparing a file costs a few requests. */
+import { ADMIN_SCOPE, type SetName, type SetObject } from "#model/rows/set-records.ts";
 import { writeText } from "#replica/api/server/api-request.ts";
 import type { StoredObject } from "#replica/store/write/objects.ts";
 import type { ServiceRequest } from "../../service.ts";
@@ -6,8 +7,16 @@ import { digestOf } from "../document-digest.ts";
 import { DECLARED_KINDS } from "../source-update.ts";
 import { paceRead, printAll } from "../../apps/objects/object-routes.ts";
 import { objectRequestOf } from "../../apps/objects/service.ts";
+import { type ObjectHolders, readHolders } from "./object-holders.ts";
 import { LookupRequest, readBody } from "./requests.ts";
 import type { ApplyState } from "./service.ts";
+
+export interface Holders {
+  /** Only the object's owner reports a source other than Kubernetes. */
+  readonly source?: string | undefined;
+  /** The name is empty for a set of another scope than the token's. */
+  readonly sets: readonly SetName[];
+}
 
 /** The parts of a response other than the objects. */
 export interface LookupFacts {
@@ -17,6 +26,8 @@ export interface LookupFacts {
   readonly settings_digests: Readonly<Record<string, string>>;
   /** The owners that have expired, whose apps and hostnames a `PUT` takes over. */
   readonly expired_nodes: readonly string[];
+  /** Lists only the objects that a set or a source has. */
+  readonly holders: readonly (SetObject & Holders)[];
 }
 
 export async function lookUp(request: ServiceRequest, state: ApplyState): Promise<void> {
@@ -33,6 +44,7 @@ export async function lookUp(request: ServiceRequest, state: ApplyState): Promis
   const wanted = { ...body, machines: [...body.machines, ...backends.map(([id]) => String(id))] };
   const digests: [string, string][] = [];
   const owners = new Set<string>();
+  const holders: ObjectHolders[] = [];
   let text = "{";
   for (const kind of DECLARED_KINDS) {
     text += `"${kind}":[`;
@@ -45,6 +57,7 @@ export async function lookUp(request: ServiceRequest, state: ApplyState): Promis
           owners.add(one.nodeId);
           if ("settings" in one) digests.push([one.id, digestOf([one.settings])]);
         }
+        holders.push(...(await readHolders(state, kind, found)));
         return await printAll(reading, kind, found);
       });
       if (printed === "") continue;
@@ -60,9 +73,18 @@ export async function lookUp(request: ServiceRequest, state: ApplyState): Promis
     ...(grant && { grant: { app: grant.app, machine_prefix: grant.machine_prefix } }),
     settings_digests: Object.fromEntries(digests),
     expired_nodes: grant ? [] : [...owners].filter((one) => publisher.expiredHosts.hasExpired(one)),
+    holders: holders.flatMap((one) => printHolders(one, grant?.app ?? ADMIN_SCOPE)),
   };
   if (!response.headersSent) response.writeHead(200, JSON_TYPE);
   response.end(text + JSON.stringify(facts).slice(1));
+}
+
+function printHolders(
+  { records, ...object }: ObjectHolders,
+  ownScope: string,
+): LookupFacts["holders"] {
+  const sets = records.map(({ scope, name }) => ({ scope, name: scope === ownScope ? name : "" }));
+  return sets.length > 0 || object.source !== undefined ? [{ ...object, sets }] : [];
 }
 
 const JSON_TYPE = { "content-type": "application/json" };

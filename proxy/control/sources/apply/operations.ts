@@ -48,6 +48,16 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
         .record(z.string(), z.string())
         .describe("A digest of each app's stored settings."),
       expired_nodes: z.array(z.string()).describe("The owners that have expired."),
+      holders: z
+        .array(
+          SetMember.pick({ kind: true, id: true }).extend({
+            source: z.string().optional().describe("Only the object's owner reports it."),
+            sets: z
+              .array(z.object({ scope: z.string(), name: z.string() }))
+              .describe("The name is empty for a set of another scope than the token's."),
+          }),
+        )
+        .describe("The objects that a named set or a source has."),
     }),
   },
   "GET /v1/sets/{name}": {

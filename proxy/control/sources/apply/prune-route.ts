@@ -2,14 +2,7 @@
  * `DELETE /v1/sets/{name}/{kind}/{id}`, which deletes an object only if nothing but this set has it. It runs on the
  * object's owner, because only that host knows whether a source declares the object.
  */
-import { isFromKubernetes } from "#model/rows/kubernetes-ids.ts";
-import {
-  rangeOfObject,
-  scopesOf,
-  type SetName,
-  type SetObject,
-  setRecordId,
-} from "#model/rows/set-records.ts";
+import { type SetName, type SetObject, setRecordId } from "#model/rows/set-records.ts";
 import { VERSION_HEADER, versionHeader } from "#replica/api/routes/wait-route.ts";
 import { sendJson } from "#replica/api/server/api-request.ts";
 import type { StoredObject } from "#replica/store/write/objects.ts";
@@ -19,6 +12,7 @@ import { objectIdOf, type ObjectRequest } from "../../apps/objects/object-reques
 import { printAll } from "../../apps/objects/object-routes.ts";
 import { objectRequestOf } from "../../apps/objects/service.ts";
 import { contentDigestOf } from "./content-digest.ts";
+import { readHolders } from "./object-holders.ts";
 import type { PruneResult } from "./requests.ts";
 import type { ApplyState } from "./service.ts";
 import { digestsIn, setOf, writeRecords } from "./set-routes.ts";
@@ -69,24 +63,20 @@ async function deleteIfOwn(pruning: Pruning): Promise<PruneResult> {
 
 /** Returns why the object does not belong to this set only, or null if it does. */
 async function findOtherWriter(
-  { request, set, object, objects, replica }: Pruning,
+  pruning: Pruning,
   stored: StoredObject<SetObject["kind"]>,
 ): Promise<PruneResult | null> {
-  const app = "appId" in stored ? stored.appId : stored.id;
-  const ranges = scopesOf(app).flatMap((scope) => rangeOfObject(scope, object));
-  const records = await replica.store.select(RECORDS, ranges);
-  const own = records.find(([id]) => id === setRecordId(set, object));
+  const { request, set, object } = pruning;
+  const [{ source, records = [] } = {}] = await readHolders(pruning, object.kind, [stored]);
+  const own = records.find(({ scope, name }) => scope === set.scope && name === set.name);
   // The record may not have reached this host yet, so it is left alone.
   if (own === undefined)
     return { result: "kept", reason: "its owner has no record of it in this set" };
   const release = (reason: string) => ({ result: "released", reason }) as const;
-  const source = isFromKubernetes({ id: app })
-    ? "kubernetes"
-    : objects.publisher.records.get(object.kind, object.id)?.claim?.source;
   if (source !== undefined) return release(`the ${source} source declares it`);
   if (records.length > 1) return release("another set has it too");
   const digest = contentDigestOf(JSON.parse(await printAll(request, object.kind, [stored])));
-  return digestsIn(own[1]).includes(digest) ? null : release("another writer has changed it");
+  return digestsIn(own.column).includes(digest) ? null : release("another writer has changed it");
 }
 
 async function hasRoutes({ replica, object: { id }, dryRun }: Pruning): Promise<boolean> {
@@ -95,8 +85,6 @@ async function hasRoutes({ replica, object: { id }, dryRun }: Pruning): Promise<
   return Number(stored) + hostnames + machines > 0;
 }
 
-const RECORDS = `SELECT id, name FROM patina_apps WHERE id > ? AND id < ?
-  UNION ALL SELECT id, name FROM patina_apps WHERE id > ? AND id < ?`;
 const DELETE_RECORD = "DELETE FROM patina_apps WHERE id = ?";
 const ROUTE_COUNT = `SELECT (SELECT count(*) FROM patina_hostnames WHERE app_id = ?)
   + (SELECT count(*) FROM patina_machines WHERE app_id = ?)`;

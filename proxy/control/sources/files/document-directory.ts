@@ -51,8 +51,13 @@ export function listDocumentFiles(
 
 /** Returns the warning about a file that `listDocumentFiles` has skipped, or null if it is not meant to be read. */
 export function skippedFileWarning(path: string): string | null {
-  if (NOT_A_SITE.test(path)) return null;
+  if (NOT_A_SITE.test(path) || originalOf(path) !== null) return null;
   return `${path} is ignored, because it is not a .yaml, .yml, .toml or .json file`;
+}
+
+/** Returns the path that a backup or a disabled file had before it was renamed, or null for any other file. */
+export function originalOf(path: string): string | null {
+  return BACKUP_SUFFIX.test(path) ? path.replace(BACKUP_SUFFIX, "") : null;
 }
 
 /** Reads and validates a file, like `readDocumentFile`. Never throws. */
@@ -116,8 +121,9 @@ export function fingerprintFiles(paths: readonly string[]): string {
   return fingerprints.join(" ");
 }
 
-/** Matches documentation, CA files, and files that are backups or were disabled on purpose. */
-const NOT_A_SITE = /(?:~|\.(?:md|pem|crt|cer|bak|orig|old|disabled)|README|LICENSE)$/;
+/** Matches documentation and CA files. */
+const NOT_A_SITE = /(?:\.(?:md|pem|crt|cer)|README|LICENSE)$/;
+const BACKUP_SUFFIX = /(?:~|\.(?:bak|orig|old|disabled))$/;
 const FILE_MIB_MAX = 16;
 /** Limits the size of the message that carries the words to the replica thread. */
 const WORDS_MAX = 10_000;

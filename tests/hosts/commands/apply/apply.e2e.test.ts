@@ -6,6 +6,7 @@ import { LIMIT_MS } from "../../../support/request-fixture.ts";
 import { type Applied, Pipeline, type RunOptions } from "./pipeline-fixture.ts";
 
 const HASH = "$2b$10$gsriOL5LPD1sPQqsw7rvEe1I6prTXH7JFMdBI7itnPs60yHENqIJG";
+const CLOSED = { ip_allow: ["10.0.0.0/8"] };
 const POLL = { timeout: LIMIT_MS };
 let ci: Pipeline;
 let backend: string;
@@ -129,6 +130,91 @@ describe("a dry run", () => {
         ];
       },
     ],
+    "a dead backend replaces one while another site is added": [
+      /the check of .* fails.*Nothing was changed/,
+      async (app) => {
+        await ci.apply(sites(site(app)));
+        const dead = site(app, { backends: await ci.startDeadBackend() });
+        return [sites(site(`${app}-new`), dead), { flags: ["--timeout", "1s"] }];
+      },
+    ],
+    "a named run changes another set's site": [
+      /app \S+ belongs to the set \S+-v1/,
+      async (app) => {
+        await ci.apply(sites(site(app, CLOSED)), pruning(`${app}-v1`));
+        return [sites(site(app, { backends: await ci.startBackend("") })), pruning(`${app}-v2`)];
+      },
+    ],
+    "a run without a name changes a set's hostname": [
+      /hostname \S+ belongs to the set/,
+      async (app) => {
+        await ci.apply({ hostnames: [{ id: `${app}.test`, app }] }, pruning(app));
+        return [{ hostnames: [{ id: `${app}.test`, app: `${app}-other` }] }];
+      },
+    ],
+    "an app token changes the operator's set": [
+      /belongs to a set of the operator;/,
+      async (app) => {
+        await ci.apply({ apps: [{ id: app, settings: CLOSED }] }, pruning(app));
+        return [{ apps: [{ id: app }] }, { ...(await asApp(app)), ...pruning(app) }];
+      },
+    ],
+    "a named run changes a source's site through another member": [
+      /app \S+ belongs to the files source on first/,
+      async (app) => {
+        await watch(app, { node: "first" });
+        const edit = site(app, { node: "first", compression: true });
+        return [sites(edit), { ...pruning(app), port: ci.cluster.apiPort("worker-1") }];
+      },
+    ],
+    "a weaker rule would open a source's backend": [
+      /of the files source on first\) would serve under a weaker ip_allow/,
+      async (app) => {
+        await watch(app, { node: "first", ...CLOSED });
+        return [sites(site(app, { node: "first", backends: await ci.startBackend("") }))];
+      },
+    ],
+    "a weaker rule would open another set's machine": [
+      /of the set \S+-extra\) would serve under a weaker ip_allow/,
+      async (app) => {
+        await ci.apply(sites(site(app, CLOSED)), pruning(app));
+        await ci.apply({ machines: [machine(app)] }, pruning(`${app}-extra`));
+        return [sites(site(app)), pruning(app)];
+      },
+    ],
+    "a weaker rule would open a machine from the API": [
+      /machine \S+-1 .* would serve under a weaker ip_allow/,
+      async (app) => {
+        await ci.apply(sites(site(app, CLOSED)));
+        await ci.call(`PUT /v1/machines/${app}-1`, machine(app));
+        return [sites(site(app))];
+      },
+    ],
+    "a weaker rule would open a machine that cannot be pruned": [
+      /weaker rule, and is not pruned because another writer has changed it/,
+      async (app) => {
+        await ci.apply({ ...sites(site(app, CLOSED)), machines: [machine(app)] }, pruning(app));
+        await ci.call(`PUT /v1/machines/${app}-1`, { ...machine(app), version: "2" });
+        return [sites(site(app)), pruning(app)];
+      },
+    ],
+    "a weaker rule would open a backend on a host that the token cannot reach": [
+      /of the host worker-1\) would serve under a weaker ip_allow/,
+      async (app) => {
+        const token = hostToken("first");
+        await ci.apply(sites(site(app, { ...CLOSED, node: "first" })), { token });
+        await ci.apply(sites(site(app, CLOSED, ["first", "worker-1"])));
+        return [sites(site(app, { node: "first" })), { token }];
+      },
+    ],
+    "a machine changes its address while a rule is replaced": [
+      /apply the two changes separately/,
+      async (app) => {
+        await ci.apply({ apps: [{ id: app, settings: CLOSED }], machines: [machine(app)] });
+        const apps = [{ id: app, settings: { ip_allow: ["192.0.2.0/24"] } }];
+        return [{ apps, machines: [machine(app, await ci.startBackend(""))] }];
+      },
+    ],
   };
 
   test.each(Object.keys(REJECTED).map((title, at) => [title, `rejected${at}x`]))(
@@ -210,6 +296,89 @@ describe("a dry run", () => {
   });
 });
 
+describe("without --prune", () => {
+  const [OLD, NEW] = [/^delete machines worker-1:/, /^create machines first:/].map((pattern) =>
+    expect.stringMatching(pattern),
+  );
+
+  test.each([
+    ["moves to another host", "moved", {}, ["worker-1"], {}, [NEW, OLD]],
+    ["moves and opens", "bared", CLOSED, ["worker-1"], {}, [NEW, OLD, "change apps bared"]],
+    [
+      "drops a host and opens",
+      "half-a",
+      CLOSED,
+      ["first", "worker-1"],
+      {},
+      [OLD, "change apps half-a"],
+    ],
+    [
+      "moves and replaces a rule",
+      "swap",
+      CLOSED,
+      ["worker-1"],
+      { ip_allow: "127.0.0.0/8" },
+      [OLD, "change apps swap", NEW],
+    ],
+  ])(
+    "a site that %s loses its old backend before its rule",
+    async (_, app, before, hosts, after, changes) => {
+      await ci.apply(sites(site(app, before, hosts)));
+      const edit = sites(site(app, after, ["first"]));
+      expect(await expectSameChanges(app, edit)).toEqual(changes);
+    },
+  );
+
+  test("a site that drops a path and opens loses that path's backend first", async () => {
+    const paths = { "/admin": await ci.startBackend("admin") };
+    await ci.apply(sites(site("pathless", { ...CLOSED, paths })));
+    expect(await expectSameChanges("pathless", sites(site("pathless")))).toEqual([
+      OLD,
+      "change apps pathless",
+    ]);
+  });
+
+  test("a machine leaves its address before its app opens", async () => {
+    await ci.apply({
+      apps: [{ id: "readdressed", settings: CLOSED }],
+      machines: [machine("readdressed")],
+    });
+    const machines = [machine("readdressed", await ci.startBackend(""))];
+    expect(
+      await expectSameChanges("readdressed", { apps: [{ id: "readdressed" }], machines }),
+    ).toEqual(["change machines readdressed-1", "change apps readdressed"]);
+  });
+
+  test("files that declare no machine can open an app for the machines from the API", async () => {
+    await ci.apply({ apps: [{ id: "ruled", settings: CLOSED }] });
+    await ci.call("PUT /v1/machines/ruled-1", machine("ruled"));
+    expect(await expectSameChanges("ruled", { apps: [{ id: "ruled" }] })).toEqual([
+      "change apps ruled",
+    ]);
+  });
+
+  test("another set's backend of the same site stays, and is named", async () => {
+    await ci.apply(sites(site("twice")), pruning("twice-a"));
+    const other = sites(site("twice", { backends: await ci.startBackend("") }));
+    const { plan, real } = await planAndApply("twice", other, { flags: ["--name", "twice-b"] });
+    for (const { changes, stderr } of [plan, real]) {
+      expect(changes).toEqual([expect.stringMatching(/^create machines/)]);
+      expect(stderr).toContain(`(${backend}, of the set twice-a) stays`);
+    }
+  });
+
+  test("a customer's set does not block the operator's set", async () => {
+    const apps = [{ id: "blocker" }];
+    await ci.apply({ apps }, pruning("blocker"));
+    const token = await asApp("blocker");
+    expect(await ci.apply({ apps }, { ...token, ...pruning("own") })).toMatchObject({ code: 0 });
+    const edit = { apps: [{ id: "blocker", settings: CLOSED }] };
+    expect(await expectSameChanges("blocker", edit, { flags: ["--name", "blocker"] })).toHaveLength(
+      1,
+    );
+  });
+});
+
 describe("--prune", () => {
   test("deletes a removed site through another member, with its routes before its rules", async () => {
     const closed = site("removed", { ip_allow: "127.0.0.0/8", maintenance: true });
@@ -274,6 +443,7 @@ describe("--prune", () => {
     ["an empty file", { "a.yaml": "apps: [{id: a}]", "b.yaml": "" }, /b.yaml is empty/],
     ["an invalid file", { "a.yaml": "apps: [{id: a}]", "b.yaml": "apps: [{" }, /b.yaml/],
     ["a misspelled extension", { "a.yaml": "apps: [{id: a}]", "b.ymal": "apps: []" }, /is ignored/],
+    ["a renamed file", { "a.yaml": "apps: [{id: a}]", "b.yaml.bak": "" }, /b.yaml.bak is ignored/],
   ])("rejects a directory with %s", async (title, files, message) => {
     await ci.apply({ apps: [{ id: "precious" }] }, pruning("precious"));
     const directory = join(ci.directory, title);
@@ -282,6 +452,14 @@ describe("--prune", () => {
     const { code, error } = await ci.apply(directory, pruning("precious"));
     expect([code, error]).toEqual([2, expect.stringMatching(message)]);
     expect(await ci.exists("apps/precious")).toBe(true);
+  });
+
+  test("accepts a backup next to its original", async () => {
+    const directory = join(ci.directory, "backups");
+    mkdirSync(directory);
+    for (const name of ["a.yaml", "a.yaml.orig"])
+      writeFileSync(join(directory, name), "apps: [{id: backed}]");
+    expect((await ci.apply(directory, pruning("backed"))).changes).toEqual(["create apps backed"]);
   });
 
   test("removes everything of a run that was cut off at any write", async () => {
@@ -382,6 +560,16 @@ describe("an app token", () => {
     expect(await ci.rowsOf("@set/victim")).not.toContain("@set");
   });
 
+  test("replaces a hostname at its quota", async () => {
+    const options = { ...(await asApp("full", { hostnames_max: 1 })), ...pruning("main") };
+    const route = (id: string) => ({ hostnames: [{ id, app: "full" }] });
+    await ci.apply(route("a.full.test"), options);
+    expect(await expectSameChanges("full", route("b.full.test"), options)).toEqual([
+      "delete hostnames a.full.test",
+      "create hostnames b.full.test",
+    ]);
+  });
+
   test("waits for its quota of writes, which a dry run does not use", async () => {
     const hostnames = Array.from({ length: 61 }, (_, at) => ({
       id: `n${at}.busy.test`,
@@ -430,13 +618,14 @@ test("an unchanged run sends a few reads and no write, and one edit adds one dry
     ...Array(4).fill("POST /v1/lookups"),
     "GET /v1/sets/many?after=",
   ]);
+  await ci.apply({ apps: [{ id: "many-edited" }] });
   await ci.apply(
-    { apps: apps.with(7, { id: "many-7", settings: { via: false } }), hostnames },
+    { apps: apps.with(7, { id: "many-edited", settings: { via: false } }), hostnames },
     { port },
   );
   expect(lines.slice(4)).toEqual([
-    "PUT /v1/dry-run/apps/many-7?strict=true",
-    "PUT /v1/apps/many-7?strict=true",
+    "PUT /v1/dry-run/apps/many-edited?strict=true",
+    "PUT /v1/apps/many-edited?strict=true",
   ]);
 });
 
@@ -460,15 +649,29 @@ async function expectSameChanges(...run: Parameters<typeof planAndApply>): Promi
   return real.changes;
 }
 
-function site(app: string, fields: object = {}): object {
+function site(app: string, fields: object = {}, hosts?: readonly string[]): object {
   return {
     app,
     hostnames: `${app}.test`,
     backends: backend,
     node: "worker-1",
     tls: "off",
+    ...(hosts && { node: undefined, backends: hosts.map((node) => ({ address: backend, node })) }),
     ...fields,
   };
+}
+
+function machine(app: string, address = backend): object {
+  const services = [{ name: "web", address }];
+  return { id: `${app}-1`, app, node: "worker-1", state: "started", services };
+}
+
+/** Publishes a site from the watched directory of `first`. */
+async function watch(app: string, fields: object): Promise<void> {
+  const { path } = ci.cluster.platform.config("first").sources.files!;
+  writeFileSync(join(path, `${app}.json`), JSON.stringify(sites(site(app, fields))));
+  await expect.poll(() => ci.rowsOf(app), POLL).toContain(backend);
+  await expect.poll(() => ci.exists(`hostnames/${app}.test`), POLL).toBe(true);
 }
 
 function sites(...all: object[]): object {

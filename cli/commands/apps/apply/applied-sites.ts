@@ -164,7 +164,7 @@ async function planHost(input: HostInput, context: Context): Promise<Handover | 
   if (changed.length === 0) return null;
   const next = [...Map.groupBy(changed, ({ wanted }) => servicesOf(wanted)[0]).values()];
   const moving = moved.filter(({ isStricter }) => !isStricter);
-  const { order = "normal" } = row?.stored ? comparePrinted(app, row.stored, row.wanted) : {};
+  const order = chooseOrder(input, next, context);
   const owner = row?.stored?.node;
   // A host with dry runs reports this itself.
   if (order === "evict" && old.length > 0 && owner !== host && !context.stored.hasDryRuns)
@@ -193,6 +193,20 @@ async function planHost(input: HostInput, context: Context): Promise<Handover | 
     ),
     upstream: { upstream_host, upstream_tls },
   };
+}
+
+/** At an app token's quota, the old machines leave first if each service has another that keeps serving. */
+function chooseOrder(
+  { app, row, machines }: AppInput,
+  next: Handover["next"],
+  { stored }: Context,
+): ChangeOrder {
+  const created = machines.filter((one) => one.stored === null);
+  const isOverQuota =
+    created.length > 0 &&
+    stored.backendsOf(app).length + created.length > (stored.grant?.machines_max ?? Infinity);
+  if (isOverQuota && next.every((service) => !service.every(isFresh))) return "evict";
+  return row?.stored ? comparePrinted(app, row.stored, row.wanted).order : "normal";
 }
 
 /** Returns the hostnames that leave an app with backends on the host, as after a change of a site's first hostname. */

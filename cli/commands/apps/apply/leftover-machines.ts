@@ -29,6 +29,9 @@ interface Leftover extends SetObject {
   readonly declared: readonly Declared[];
 }
 
+export const DELETION_HINT =
+  "delete it first with patina machines rm (--take-over if its host is down)";
+
 export class LeftoverMachines {
   readonly dropped = new Set<string>();
   readonly exposed = new Set<string>();
@@ -117,7 +120,7 @@ export class LeftoverMachines {
   #fixOf(one: Leftover): string {
     const { ownership } = this.#input;
     if (ownership.otherHolderOf(one) !== undefined) return "remove it there first";
-    return ownership.isInOwnSet(one) ? "add --prune" : "declare it, delete it first";
+    return ownership.isInOwnSet(one) ? "add --prune" : DELETION_HINT;
   }
 }
 

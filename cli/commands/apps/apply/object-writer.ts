@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorCode, PatinaError } from "#base/errors.ts";
 import type { SetObject } from "#model/rows/set-records.ts";
+import { parseObject } from "#model/settings/setting-values.ts";
 import type { PruneResult } from "#proxy/control/sources/apply/requests.ts";
 import { differingFields } from "#proxy/control/apps/objects/documents/object-diff.ts";
 import { objectKey } from "#proxy/control/apps/objects/object-key.ts";
@@ -11,6 +12,7 @@ import { type ApiCall, type ApiOptions, callApi, getIfExists } from "../../clien
 import { objectPath, requireSupported } from "../../client/objects-client.ts";
 import { inBatches, REQUESTS_MAX } from "./batches.ts";
 import type { Declared } from "./declared-object.ts";
+import { DELETION_HINT } from "./leftover-machines.ts";
 import type { Plan } from "./plan.ts";
 import { type Change, labelOf, type Report } from "./report.ts";
 import { machinesOf, type Printed } from "./stored-objects.ts";
@@ -80,11 +82,11 @@ export class ObjectWriter {
       const path = objectPath(target.kind, target.id).replace("/v1", () => plan.set?.path ?? "");
       const reply = await this.#send({ method: "DELETE", path }, this.#stored(target));
       if (reply === null) return null;
-      const { result, reason } = JSON.parse(await requireSupported(reply)) as PruneResult;
+      const { result, reason } = await readPruneResult(target, reply);
       if (reason !== undefined && target.kind === "machines" && plan.exposed.has(target.id))
         throw new PatinaError(
           "API_REFUSED",
-          `it would serve under a weaker rule, and is not pruned because ${reason}; declare or delete it`,
+          `it would serve under a weaker rule, and is not pruned because ${reason}; ${DELETION_HINT}`,
         );
       if (reason !== undefined) report.keep(target, reason);
       return result === "deleted" ? this.#noteDeletion(target) : null;
@@ -171,13 +173,21 @@ export class ObjectWriter {
       const text = await response.text();
       const seconds = Number(response.headers["retry-after"]);
       const attemptsMax = response.status === 429 ? RATE_ATTEMPTS_MAX : BUSY_ATTEMPTS_MAX;
-      if (response.status < 400 || !(seconds > 0) || attempt >= attemptsMax)
+      const isFinal = response.status < 400 || !(seconds > 0) || this.#isOwnerDown(subject, text);
+      if (isFinal || attempt >= attemptsMax)
         return { status: response.status, text: () => Promise.resolve(text) };
       if (response.status === 429 && !this.#hasWaited)
         remark("waiting for the token's quota of writes per minute");
       this.#hasWaited ||= response.status === 429;
       await sleep(seconds * 1_000);
     }
+  }
+
+  /** Returns whether a machine's owner was unreachable both for the plan and for the write with this response. */
+  #isOwnerDown(subject: Printed | null, response: string): boolean {
+    if (subject?.services === undefined || !isUnreachable(response)) return false;
+    const target = { kind: "machines", id: subject.id } as const;
+    return this.#stored(target) !== null && !this.#options.plan.stored.isConfirmed(target);
   }
 
   #dryRunPath(path: string, subject: Printed | null): string {
@@ -214,6 +224,17 @@ export class ObjectWriter {
   #stored(target: SetObject): Printed | null {
     return this.#options.plan.stored.get(target);
   }
+}
+
+/** A machine on a host that is down stays in the set for a later run, so that its site can move to another host. */
+async function readPruneResult({ kind }: SetObject, reply: Reply): Promise<PruneResult> {
+  if (kind === "machines" && isUnreachable(await reply.text()))
+    return { result: "kept", reason: "its host cannot be reached" };
+  return JSON.parse(await requireSupported(reply)) as PruneResult;
+}
+
+function isUnreachable(response: string): boolean {
+  return parseObject(response)?.["code"] === "MEMBER_UNREACHABLE";
 }
 
 function plannedChangeOf(target: SetObject | Declared): Change {

@@ -21,7 +21,11 @@ export interface Holders {
 /** The parts of a response other than the objects. */
 export interface LookupFacts {
   readonly node: string;
-  readonly grant?: { readonly app: string; readonly machine_prefix: string };
+  readonly grant?: {
+    readonly app: string;
+    readonly machine_prefix: string;
+    readonly machines_max: number | null;
+  };
   /** The digest of each app's `settings` column. The printed settings do not show whether it is empty or closed. */
   readonly settings_digests: Readonly<Record<string, string>>;
   /** The owners that have expired, whose apps and hostnames a `PUT` takes over. */
@@ -70,7 +74,13 @@ export async function lookUp(request: ServiceRequest, state: ApplyState): Promis
   }
   const facts: LookupFacts = {
     node: publisher.nodeId,
-    ...(grant && { grant: { app: grant.app, machine_prefix: grant.machine_prefix } }),
+    ...(grant && {
+      grant: {
+        app: grant.app,
+        machine_prefix: grant.machine_prefix,
+        machines_max: grant.machines_max ?? null,
+      },
+    }),
     settings_digests: Object.fromEntries(digests),
     expired_nodes: grant ? [] : [...owners].filter((one) => publisher.expiredHosts.hasExpired(one)),
     holders: holders.flatMap((one) => printHolders(one, grant?.app ?? ADMIN_SCOPE)),

@@ -41,7 +41,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
       machines: z.array(OBJECTS.Machine),
       node: z.string().describe("The host that has read the objects."),
       grant: z
-        .object({ app: z.string(), machine_prefix: z.string() })
+        .object({ app: z.string(), machine_prefix: z.string(), machines_max: z.int().nullable() })
         .optional()
         .describe("Present for an app token."),
       settings_digests: z

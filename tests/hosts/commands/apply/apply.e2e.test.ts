@@ -570,6 +570,21 @@ describe("an app token", () => {
     ]);
   });
 
+  test("replaces one of two backends at its quota, but never all that serve", async () => {
+    const options = await asApp("packed", { machines_max: 2 });
+    const [a, b, c, d] = await Promise.all(
+      ["a", "b", "c", "d"].map((text) => ci.startBackend(text)),
+    );
+    const siteOf = (...backends: unknown[]) => sites(site("packed", { backends }));
+    await ci.apply(siteOf(a, b), options);
+    expect(await expectSameChanges("packed", siteOf(a, c), options)).toEqual([
+      expect.stringMatching(/^delete machines/),
+      expect.stringMatching(/^create machines/),
+    ]);
+    const { plan, real } = await planAndApply("packed", siteOf(d), options);
+    for (const { error } of [plan, real]) expect(error).toContain("quota of 2 machines");
+  });
+
   test("waits for its quota of writes, which a dry run does not use", async () => {
     const hostnames = Array.from({ length: 61 }, (_, at) => ({
       id: `n${at}.busy.test`,
@@ -626,6 +641,39 @@ test("an unchanged run sends a few reads and no write, and one edit adds one dry
   expect(lines.slice(4)).toEqual([
     "PUT /v1/dry-run/apps/many-edited?strict=true",
     "PUT /v1/apps/many-edited?strict=true",
+  ]);
+});
+
+test("a site moves off a host that is down unless its rule weakens, and a later run prunes the old backend", async () => {
+  const options = pruning("stranded");
+  // The edge must own the app, so that only the machine is on the stopped host.
+  await ci.apply(sites(site("stranded", { ...CLOSED, node: "first" })), {
+    ...options,
+    token: hostToken("first"),
+  });
+  await ci.apply(sites(site("stranded", CLOSED)), options);
+  const moved = sites(site("stranded", { ...CLOSED, node: "first" }));
+  await ci.rowsOf("stranded");
+  await ci.cluster.stop("worker-1");
+  try {
+    const opened = await ci.apply(sites(site("stranded", { node: "first" })), options);
+    expect(opened).toMatchObject({
+      code: 12,
+      changes: [],
+      error: expect.stringContaining("--take-over"),
+    });
+    for (const flags of [["--dry-run", ...options.flags!], options.flags!])
+      expect(await ci.apply(moved, { flags })).toMatchObject({
+        code: 0,
+        changes: [expect.stringMatching(/^create machines first:/)],
+        kept: [expect.stringMatching(/^worker-1:.*its host cannot be reached/)],
+      });
+  } finally {
+    await ci.cluster.start("worker-1");
+    await ci.untilConnected();
+  }
+  expect((await ci.apply(moved, options)).changes).toEqual([
+    expect.stringMatching(/^delete machines worker-1:/),
   ]);
 });
 

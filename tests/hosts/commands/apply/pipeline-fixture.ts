@@ -37,17 +37,21 @@ export class Pipeline implements AsyncDisposable {
 
   static async start(): Promise<Pipeline> {
     const pipeline = new Pipeline(await TokenCluster.start({ workers: ["worker-1"] }));
+    await pipeline.untilConnected();
+    return pipeline;
+  }
+
+  async untilConnected(): Promise<void> {
     for (const [host, other] of [
       ["first", "worker-1"],
       ["worker-1", "first"],
     ] as const) {
       await until(`${host} reaches ${other}`, async () => {
-        const options = { token: pipeline.cluster.admin, body: {} };
-        const reply = await pipeline.cluster.call(host, `POST /v1/lookups?node=${other}`, options);
+        const options = { token: this.cluster.admin, body: {} };
+        const reply = await this.cluster.call(host, `POST /v1/lookups?node=${other}`, options);
         return reply.json.node === other;
       });
     }
-    return pipeline;
   }
 
   /** Sends a request to `first` with the cluster's admin token, and returns the response's JSON. */

@@ -67,7 +67,8 @@ async function findOtherWriter(
   stored: StoredObject<SetObject["kind"]>,
 ): Promise<PruneResult | null> {
   const { request, set, object } = pruning;
-  const [{ source, records = [] } = {}] = await readHolders(pruning, object.kind, [stored]);
+  const [holders] = await readHolders(pruning, object.kind, [stored]);
+  const { source, records = [] } = holders ?? {};
   const own = records.find(({ scope, name }) => scope === set.scope && name === set.name);
   // The record may not have reached this host yet, so it is left alone.
   if (own === undefined)

@@ -11,6 +11,7 @@ import { VersionRowReader } from "./crsqlite/version-rows.ts";
 import { Applier, type ApplierContext } from "./merge/apply.ts";
 import type { Ledger } from "./merge/ledger.ts";
 import { VersionServer } from "./merge/serve-versions.ts";
+import { StatementCache } from "./sql/statement-cache.ts";
 import type { CheckDefinitions } from "./write/check-definitions.ts";
 import { LocalWriter, type WriterContext } from "./write/local-write.ts";
 import { ObjectStore } from "./write/objects.ts";
@@ -22,6 +23,8 @@ export interface Parts {
   readonly applier: Applier;
   readonly server: VersionServer;
   readonly objects: ObjectStore;
+  /** The statements of `Store.select`. */
+  readonly selects: StatementCache;
   readonly owners: RowOwners | null;
   readonly ownerTriggers: OwnerTriggers | null;
 }
@@ -77,6 +80,7 @@ export function createParts(context: PartsContext): Parts {
     applier,
     server: new VersionServer(shared),
     objects,
+    selects: new StatementCache(database),
     owners,
     ownerTriggers,
   };

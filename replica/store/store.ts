@@ -23,7 +23,7 @@ import type { ApplyHooks, ApplyJob, ApplyStats } from "./merge/apply.ts";
 import { sumApplyStats } from "./merge/apply-stats.ts";
 import * as consistency from "./maintenance/bookkeeping-check.ts";
 import { ChangePublisher } from "./change-stream/change-publisher.ts";
-import { readOrigins, saveOrigins, type Origin } from "./write/origins.ts";
+import { readOrigins, saveOrigins, type Origin, type OriginRow } from "./write/origins.ts";
 import {
   CheckDefinitions,
   type CheckKey,
@@ -43,7 +43,7 @@ import { type MaintenanceStats, Maintenance } from "./maintenance/maintenance.ts
 import type { DocumentByKind, ObjectKind, ObjectStore } from "./write/objects.ts";
 import { ObjectWrites } from "./write/object-writes.ts";
 import type { WriteConditions } from "./write/write-conditions.ts";
-import { movedTables, withNamesInFile } from "./schema/own-tables.ts";
+import { movedTables } from "./schema/own-tables.ts";
 import { requestRenewal } from "./crsqlite/renew-identity.ts";
 import { EarlyWrites } from "./history/early-writes.ts";
 import { saveCompleteness } from "./history/history-state.ts";
@@ -374,10 +374,8 @@ export class Store {
 
   /** Runs a short query that is part of Patina. Clients' queries belong on a query thread. */
   select(sql: string, params: readonly SqlValue[]): SqlValue[][] {
-    return this.#database
-      .prepare<SqlValue[], SqlValue[]>(withNamesInFile(this.#database, sql))
-      .raw()
-      .all(...params);
+    const statement = this.#parts.selects.prepare(sql).raw();
+    return statement.all(...params) as SqlValue[][];
   }
 
   /** Returns a page of the shapes of this node's machines. See `write/machine-shapes.ts`. */
@@ -390,9 +388,9 @@ export class Store {
   }
 
   /** Records where an object came from. This is not replicated and creates no version. */
-  saveOrigins(origins: readonly Origin[]): void {
+  saveOrigins(rows: readonly OriginRow[]): void {
     try {
-      saveOrigins(this.#database, this.nodeId, origins);
+      saveOrigins(this.#database, this.nodeId, rows);
     } catch (thrown) {
       throw toStoreError(thrown, "STORE_SQL");
     }

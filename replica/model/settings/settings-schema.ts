@@ -66,6 +66,7 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
 
   /** Returns a setting's name for any letter case, with or without dashes and underscores. */
   nameOf(typed: string): string | null {
+    if (Object.hasOwn(this.#readers, typed)) return typed;
     return this.#nameByLetters.get(lettersOf(typed)) ?? null;
   }
 

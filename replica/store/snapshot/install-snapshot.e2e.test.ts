@@ -17,6 +17,7 @@ import type { MachineDocument } from "../write/objects.ts";
 import { installSnapshot } from "./install-snapshot.ts";
 import { readSnapshotFacts } from "./snapshot-facts.ts";
 import { readColumnsByTable } from "./snapshot-tables.ts";
+import { toOriginRow } from "../write/origins.ts";
 
 const LATER = TS + (10n << 32n);
 const OWN_SCHEMA = readSchemaFolder(`${import.meta.dirname}/../../schema`);
@@ -91,7 +92,7 @@ test("the new host keeps its ID and its local tables, and numbers its next write
     claim: { source: "s", unit: "u", digest: "d" },
     names: [],
   } as const;
-  before.saveOrigins([origin]);
+  before.saveOrigins([toOriginRow(origin)]);
   const host = await join(before);
   expect([host.actorId, host.needsVersionRecovery]).toEqual([before.actorId, false]);
   expect(host.databaseId).not.toBe(before.databaseId);
@@ -104,12 +105,12 @@ test("the new host keeps its ID and its local tables, and numbers its next write
 test("a snapshot contains no byte of its source's local tables or deleted rows", async () => {
   const secret = "TOP-SECRET";
   peer.saveOrigins([
-    {
+    toOriginRow({
       kind: "apps",
       id: secret,
       claim: { source: "s", unit: "u", digest: "" },
       names: [],
-    },
+    }),
   ]);
   peer.connection.exec(
     `CREATE TABLE later_feature ("${secret}"); CREATE VIEW v AS SELECT '${secret}'`,

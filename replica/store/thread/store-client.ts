@@ -34,7 +34,7 @@ import type {
   ObjectKind,
   StoredObject,
 } from "../write/objects.ts";
-import type { Origin } from "../write/origins.ts";
+import { type Origin, toOriginRow } from "../write/origins.ts";
 import type { WriteConditions } from "../write/write-conditions.ts";
 import type { SchemaFile } from "../schema/schema-files.ts";
 import type { SchemaResult } from "../store.ts";
@@ -318,7 +318,7 @@ export class StoreClient implements ChangeStore {
   readonly readContestedApps = this.#method("readContestedApps");
 
   readonly saveOrigin = batchCalls((origins: Origin[]) =>
-    this.#calls.call("saveOrigins", [origins]),
+    this.#calls.call("saveOrigins", [origins.map(toOriginRow)]),
   );
 
   /** Applies the schema files. If it rejects with `STORE_SCHEMA`, the schema is unchanged. */

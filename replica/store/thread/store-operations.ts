@@ -20,7 +20,7 @@ import type { Store } from "../store.ts";
 import type { HostChange } from "../write/host-records.ts";
 import type { HostedObjects } from "../write/hosted-objects.ts";
 import type { ListRequest, MachineDocument, ObjectKind } from "../write/objects.ts";
-import type { Origin } from "../write/origins.ts";
+import type { OriginRow } from "../write/origins.ts";
 import type { WriteConditions } from "../write/write-conditions.ts";
 import {
   packChangesets,
@@ -93,9 +93,9 @@ export const STORE_OPERATIONS = {
     store.collectionStorage.removedRows.import(row),
   ),
   countTombstones: method("read", "countTombstones"),
-  saveOrigins: operation("write", ({ store }, origins: readonly Origin[]) => {
-    store.saveOrigins(origins);
-    return origins.map((): void => undefined);
+  saveOrigins: operation("write", ({ store }, rows: readonly OriginRow[]) => {
+    store.saveOrigins(rows);
+    return rows.map((): void => undefined);
   }),
   saveMembers: method("write", "saveMembers"),
   saveClusterId: method("write", "saveClusterId"),

@@ -5,7 +5,8 @@ import type { SqlValue } from "../../types.ts";
 import type { RowOwners } from "../change-stream/row-owners.ts";
 import type { RowUpdate } from "../crsqlite/updated-rows.ts";
 import { storeError } from "../errors.ts";
-import { reservedName, withNamesInFile } from "../schema/own-tables.ts";
+import { reservedName } from "../schema/own-tables.ts";
+import { StatementCache } from "../sql/statement-cache.ts";
 import { type Row, SHAPES, toRow } from "./object-columns.ts";
 import type { WriteConditions } from "./write-conditions.ts";
 
@@ -28,23 +29,18 @@ export interface RowWrite {
 
 /** Writes must run inside the caller's transaction. */
 export class ObjectRows {
-  readonly #database: Database.Database;
   /** Null if per-column ownership checks are disabled. */
   readonly #owners: RowOwners | null;
-  readonly #statements = new Map<string, Database.Statement>();
+  readonly #statements: StatementCache;
 
   constructor(database: Database.Database, owners: RowOwners | null) {
-    this.#database = database;
+    this.#statements = new StatementCache(database);
     this.#owners = owners;
   }
 
   /** Returns a cached statement. `sql` must use the reserved names of Patina's tables. */
   prepare(sql: string): Database.Statement {
-    const known = this.#statements.get(sql);
-    if (known !== undefined) return known;
-    const prepared = this.#database.prepare(withNamesInFile(this.#database, sql));
-    this.#statements.set(sql, prepared);
-    return prepared;
+    return this.#statements.prepare(sql);
   }
 
   read(table: RowWrite["table"], key: readonly SqlValue[]): Row | null {

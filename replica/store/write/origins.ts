@@ -71,20 +71,27 @@ export function readOrigins(database: Database.Database, nodeId: string): Origin
     .map((text) => JSON.parse(text) as Origin);
 }
 
+/** An origin as it is stored. The JSON is null if the origin is blank. */
+export type OriginRow = readonly [kind: ObjectKind, id: string, json: string | null];
+
+/** Serializes an origin. The caller's thread does this, because strings are cheaper to send than objects. */
+export function toOriginRow(origin: Origin): OriginRow {
+  return [origin.kind, origin.id, isBlankOrigin(origin) ? null : JSON.stringify(origin)];
+}
+
 /** Stores where objects came from in one transaction, and deletes the records that are blank. */
 export function saveOrigins(
   database: Database.Database,
   nodeId: string,
-  origins: readonly Origin[],
+  rows: readonly OriginRow[],
 ): void {
   database.exec(TABLE);
   const put = database.prepare(PUT);
   const remove = database.prepare(DELETE);
   const saveAll = database.transaction(() => {
-    for (const origin of origins) {
-      const key = [nodeId, origin.kind, origin.id];
-      if (isBlankOrigin(origin)) remove.run(...key);
-      else put.run(...key, JSON.stringify(origin));
+    for (const [kind, id, json] of rows) {
+      if (json === null) remove.run(nodeId, kind, id);
+      else put.run(nodeId, kind, id, json);
     }
   });
   saveAll.immediate();

@@ -35,7 +35,7 @@ export class OriginRecords {
     const key = objectKey(origin.kind, origin.id);
     const before = this.#origins.get(key);
     const after = isBlankOrigin(origin) ? undefined : origin;
-    if (JSON.stringify(before) === JSON.stringify(after) && !this.#saving.has(key)) return;
+    if (isSameOrigin(before, after) && !this.#saving.has(key)) return;
     this.#saving.set(key, origin);
     try {
       await this.#store.saveOrigin(origin);
@@ -81,4 +81,11 @@ export class OriginRecords {
     const key = objectKey("machines", id);
     return this.#origins.get(key) === origin && !this.#saving.has(key);
   }
+}
+
+/** Most saves change the digest, which is much cheaper to compare than the JSON. */
+function isSameOrigin(one: Origin | undefined, other: Origin | undefined): boolean {
+  return (
+    one?.claim?.digest === other?.claim?.digest && JSON.stringify(one) === JSON.stringify(other)
+  );
 }

@@ -143,11 +143,11 @@ class OpenQueries {
   #startTimer(id: number, query: Pick<OpenQuery, "timeoutMs" | "deadlineMs">): NodeJS.Timeout {
     const { idleMs } = this.#options;
     const leftMs = Math.max(1, query.deadlineMs - performance.now());
-    const reason =
+    const reason = () =>
       leftMs <= idleMs
         ? queryTimeout(query.timeoutMs)
         : queryError("QUERY_SLOW_CLIENT", `the client read no rows for ${idleMs} ms`);
-    return setTimeout(() => this.#fail(id, reason), Math.min(idleMs, leftMs));
+    return setTimeout(() => this.#fail(id, reason()), Math.min(idleMs, leftMs));
   }
 
   #fail(id: number, thrown: unknown): void {

@@ -69,6 +69,26 @@ test("an update feed without flow-control credit buffers nothing, and resumes fr
   feed.end();
 });
 
+test("feeds of different tables and at different positions each receive their own rows of a commit", async () => {
+  const store = open();
+  const early = follow(store, "k");
+  const numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 257)";
+  write(store, `INSERT INTO k ${numbers} SELECT 'early ' || x FROM c`);
+  const [late, twin, other] = [follow(store, "k"), follow(store, "k"), follow(store, "p")];
+  writeAll(store, [
+    { sql: `INSERT INTO k ${numbers} SELECT 'late ' || x FROM c` },
+    { sql: "INSERT INTO p VALUES (1, 'u', 1.5)" },
+  ]);
+  store.publisher.step();
+  expect(keysIn((await early.take(2))[1]).slice(0, 2)).toEqual(["early 257", "late 1"]);
+  for (const feed of [late, twin]) {
+    const pages = (await feed.take(2)).map((text) => keysIn(text));
+    expect(pages.map(([first]) => first)).toEqual(["late 1", "late 257"]);
+  }
+  expect(await other.take(1)).toEqual(['{"notify":["update",[1,"u"]]}\n']);
+  for (const feed of [early, late, twin, other]) feed.end();
+});
+
 test("a feed continues across a schema change, and a non-replicated table cannot be watched", async () => {
   const store = open();
   const feed = follow(store, "k");

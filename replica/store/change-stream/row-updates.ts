@@ -89,8 +89,9 @@ export class RowUpdates {
    * commit. `tables` lists the changed tables, or is null if they are unknown.
    */
   committed(tables: ReadonlySet<string> | null = null): void {
+    const pages = new Map<string, Page>();
     for (const feed of this.#feeds)
-      if (!feed.isBehind && tables?.has(feed.changeName) !== false) sendPage(feed);
+      if (!feed.isBehind && tables?.has(feed.changeName) !== false) sendPage(feed, pages);
   }
 
   /**
@@ -103,7 +104,8 @@ export class RowUpdates {
 
   /** Sends one page of changed keys to each update feed that is lagging. */
   step(): void {
-    for (const feed of this.#feeds) if (feed.isBehind) sendPage(feed);
+    const pages = new Map<string, Page>();
+    for (const feed of this.#feeds) if (feed.isBehind) sendPage(feed, pages);
   }
 
   close(): void {
@@ -139,21 +141,35 @@ interface Feed {
  */
 type PageStatement = Database.Statement<[bigint, bigint], [bigint, bigint, bigint, ...SqlValue[]]>;
 
-function sendPage(feed: Feed): void {
+/** The lines that follow a position, and the position after them. */
+interface Page extends Pick<Feed, "local" | "key" | "isBehind"> {
+  readonly text: string;
+}
+
+/** The feeds of a table are usually at the same position, so they share the `pages` of one round. */
+function sendPage(feed: Feed, pages: Map<string, Page>): void {
   feed.isBehind = feed.credit <= 0;
-  if (feed.isBehind || feed.page === null) return;
-  const rows = feed.page.all(feed.local, feed.key);
-  let text = "";
-  for (const [local, key, isGone, ...values] of rows) {
-    feed.local = local;
-    feed.key = key;
-    const notify = [isGone === 1n ? "delete" : "update", values.map(printSqlValue)];
-    text += `${JSON.stringify({ notify })}\n`;
-  }
-  feed.isBehind = rows.length === PAGE_ROWS;
+  const { page: statement, local, key } = feed;
+  if (feed.isBehind || statement === null) return;
+  const { text, ...position } = pages.getOrInsertComputed(
+    `${local} ${key} ${feed.changeName}`,
+    () => readPage(statement, feed),
+  );
+  Object.assign(feed, position);
   if (text === "") return;
   feed.credit -= 1;
   feed.port.postMessage(text);
+}
+
+function readPage(statement: PageStatement, after: Pick<Feed, "local" | "key">): Page {
+  const rows = statement.all(after.local, after.key);
+  let text = "";
+  for (const [, , isGone, ...values] of rows) {
+    const notify = [isGone === 1n ? "delete" : "update", values.map(printSqlValue)];
+    text += `${JSON.stringify({ notify })}\n`;
+  }
+  const [local, key] = rows.at(-1) ?? [after.local, after.key];
+  return { text, local, key, isBehind: rows.length === PAGE_ROWS };
 }
 
 /**

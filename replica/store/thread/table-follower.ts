@@ -30,8 +30,8 @@ export function watchKeys(
   return store.watchTable(OWN_TABLES.has(table) ? reservedName(table) : table, {
     onLines(text) {
       if (watcher.only?.test(text) === false) return;
-      const lines = text.split("\n").filter((line) => line !== "");
-      watcher.onKeys(lines.map((line) => (JSON.parse(line) as KeyLine).notify[1]));
+      const lines = JSON.parse(`[${text.trimEnd().replaceAll("\n", ",")}]`) as KeyLine[];
+      watcher.onKeys(lines.map(({ notify }) => notify[1]));
     },
     // The store closes only when this thread stops or is replaced.
     onClose: () => undefined,

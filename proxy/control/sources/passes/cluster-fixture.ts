@@ -57,7 +57,7 @@ export class TwoHosts implements AsyncDisposable {
     // About half of all changes are edits.
     const [name, change] = pick(random, random.next() < 0.4 ? changes.slice(0, 1) : changes);
     const detail = await change(random, host, site);
-    await host.run();
+    await this.#run(host);
     return `${name} ${site} on ${host.fixture.publisher.nodeId} ${JSON.stringify(detail) ?? ""}`;
   }
 
@@ -67,8 +67,10 @@ export class TwoHosts implements AsyncDisposable {
       if (round > ROUNDS_MAX) throw new Error("the hosts keep writing");
       let commits = await this.#replicate();
       for (const host of this.hosts) {
-        await host.run();
-        await this.#docker.get(host)?.retry();
+        // Any full pass sees replicated rows, but an incremental one sees them only after a retry. Without this
+        // retry, the two would apply those rows and the files that `reset` has deleted in a different order.
+        if (round === 0) await host.reconciler.retry();
+        await this.#run(host);
         commits += await this.#replicate();
         host.fixture.nowMs += 60_000;
       }
@@ -191,8 +193,10 @@ export class TwoHosts implements AsyncDisposable {
       const before = this.#failing?.host;
       this.#failing = random.next() < 0.6 ? { host, site } : null;
       // The backoff is counted in retries.
-      for (let retry = 0; before !== undefined && retry < 16; retry += 1)
-        await Promise.all([before.reconciler.retry(), this.#docker.get(before)?.retry()]);
+      for (let retry = 0; before !== undefined && retry < 16; retry += 1) {
+        await before.reconciler.retry();
+        await this.#docker.get(before)?.retry();
+      }
       return this.#failing !== null;
     },
     restart: async (_, host) => {
@@ -211,6 +215,12 @@ export class TwoHosts implements AsyncDisposable {
         return isFailing ? Promise.reject(new Error("the disk is full")) : putClaimed(...args);
       }),
     );
+  }
+
+  /** A pass of the file source can start one of the Docker source, which must finish before replication. */
+  async #run(host: Host): Promise<void> {
+    await host.run();
+    await this.#docker.get(host)?.retry();
   }
 
   #pickSite(random: Prng): string {

@@ -171,10 +171,11 @@ async function measure(options: {
   const ending = createCleanup(stack);
   const progress = (line: string): void => print(`  ${line}`);
   const steal = new StealGuard(progress);
+  const specs = [...(bench.figuresFor?.(flags) ?? []), ...bench.figures];
   try {
     for await (const sample of takeSamples(bench, { runs, flags, stack, steal, note, progress })) {
       samples.push(sample);
-      if (!bench.format) print(`run ${samples.length}: ${describeSample(bench.figures, sample)}`);
+      if (!bench.format) print(`run ${samples.length}: ${describeSample(specs, sample)}`);
     }
   } catch (error) {
     // After an interrupt, the cleanup makes the benchmark fail. That error is only a symptom, so do
@@ -184,7 +185,7 @@ async function measure(options: {
   } finally {
     await ending.end();
   }
-  const figures = summarise([...(bench.figuresFor?.(flags) ?? []), ...bench.figures], samples);
+  const figures = summarise(specs, samples);
   const report = { bench: name, machine, notes, samples, figures, steal: steal.report() };
   if (bench.format) print(bench.format(report));
   else {

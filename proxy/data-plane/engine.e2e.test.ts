@@ -545,8 +545,10 @@ describe("failures", () => {
     const port = await rawUpstream((socket) => socket.once("data", () => arrived.resolve(socket)));
     const proxy = await proxyTo(port);
     const client = await clientOf(proxy);
-    client.socket.end("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf");
-    await once(await arrived.promise, "close");
+    client.socket.write("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf");
+    const socket = await arrived.promise;
+    client.socket.end();
+    await once(socket, "close");
     await proxy.idle();
     expect(proxy.finished[0]).toMatchObject({ errorCode: "CLIENT_GONE", status: 0 });
   });

@@ -65,9 +65,9 @@ test("a request that was admitted before its hostname moved does not reach the p
   const asking = edge.ask();
   const abort = await arrived;
   edge.apply([{ ...hostnameRow(), row: { hostname: "a.test", app_id: "b" } }]);
-  // The edge retries the request, and picks by the hostname again.
+  // The edge retries the request, and routes it by the hostname again.
   abort();
-  expect(answererOf(await asking)).toBe("UPSTREAM_RESET");
+  expect(answererOf(await asking)).toBe("IP_DENIED");
 });
 
 test("header rules cannot forge a marker or a DNS group", () => {

@@ -12,7 +12,7 @@ const SIZES = [1, 1_000, 10_000].map((count) => {
   const comparisons = {
     publish: { name: `publish ${label}`, unit: "ms", ...(isLargest && { ratioAtMost: 2 }) },
     edit: {
-      name: `edit one of ${label}, until it serves`,
+      name: `edit a site, with ${label}`,
       unit: "ms",
       ...(isLargest && { ratioAtMost: 0.1 }),
     },
@@ -27,7 +27,12 @@ const SIZES = [1, 1_000, 10_000].map((count) => {
 type Stage = (typeof SIZES)[number] & { readonly proxies: readonly Proxy[] };
 
 export const sites: Part = {
-  figures: SIZES.flatMap(({ comparisons }) => Object.values(comparisons).flatMap(figuresOf)),
+  figures: [
+    ...(["cpu", "wakeups", "memory", "edit"] as const).flatMap((quantity) =>
+      SIZES.map(({ comparisons }) => comparisons[quantity]),
+    ),
+    ...SIZES.slice(1).map(({ comparisons }) => comparisons.publish),
+  ].flatMap(figuresOf),
   measure,
 };
 

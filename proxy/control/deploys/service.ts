@@ -142,6 +142,8 @@ async function run(state: Deploys, deploy: Deploy, request: DeployRequest): Prom
     return await (await import("./source-deploy.ts")).awaitSourceChange(deploy);
   if (request.probe) return await probe(state, deploy, request);
   using _lock = (to ?? publish ?? replace) ? await lockApp(state, deploy) : null;
+  // The caller may have just written the app's site, whose access rules must precede the new machine.
+  if (to) await deploy.handover.sources.readHandover(deploy.app);
   const { planDeploy, planReplacement } = await import("./deploy-plan.ts");
   const plan = await (to
     ? planDeploy(deploy, { ...request, to })

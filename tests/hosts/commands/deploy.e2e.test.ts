@@ -106,6 +106,14 @@ test("after a drain timeout, both machines stay, and a deploy to the old address
   expect((await held).status).toBe(200);
 });
 
+test("a deploy to an address first applies a site that has just been written, with its access rule", async () => {
+  const { port } = await startApp("private");
+  writeSite(worker, { hostnames: "fresh.test", app: "fresh", ip_allow: ["192.0.2.1"] });
+  const response = await api("POST", "apps/fresh/deploy", { to: `127.0.0.1:${port}` });
+  expect(await response.text()).toContain('"result"');
+  expect((await edge.request("fresh.test")).status).toBe(403);
+});
+
 test("an app token deploys a site without backends, but no other app and no other network", async () => {
   writeSite(worker, { hostnames: "token.test", app: "token" });
   await edge.refuses("token.test", 503);

@@ -73,8 +73,12 @@ export class Host {
       const { lastPass } = this.#reconciler;
       assert(lastPass !== null);
       const { waits, kept } = lastPass;
-      // A handover to a closed address does not end.
-      return waits.size + (this.fixture.closed.size === 0 ? kept.size : 0);
+      const { closed, publisher } = this.fixture;
+      // A handover does not end if an address is closed, or if the pass could not publish a new machine.
+      const finishing = [...kept.values()].filter(({ next }) =>
+        next.every(({ machine }) => publisher.records.get("machines", machine.id)),
+      );
+      return waits.size + (closed.size === 0 ? finishing.length : 0);
     };
     await vi.waitUntil(() => countWaits() === 0, { timeout: 60_000, interval: 10 });
     await this.#reconciler.retry();

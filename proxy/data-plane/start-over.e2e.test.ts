@@ -129,7 +129,7 @@ test.each([
     "the request is queued",
     () => edge.metrics.value("patina_http_queued_requests") === 1,
   );
-  edge.apply([settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [allowed] })!))]);
+  edge.apply([allowOnly(allowed)]);
   release();
   expect((await Promise.all([held, queued])).map(answererOf)).toEqual(["m", answerer]);
 });
@@ -144,7 +144,7 @@ test.each([
   async (method, allowed, crashing, answerer, deliveries) => {
     const edge = await TestEdge.start(stack);
     const received: string[] = [];
-    const rule = settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [allowed] })!));
+    const rule = allowOnly(allowed);
     for (const machine of ["m1", "m2", "m3"]) {
       const respond: RequestListener = ({ socket }, response) => {
         if (received.push(machine) === 1) edge.apply([rule]);
@@ -159,6 +159,29 @@ test.each([
     expect(received).toHaveLength(deliveries);
   },
 );
+
+test.each([
+  ["127.0.0.0/8", 200, 2],
+  ["192.0.2.1", 403, 1],
+])(
+  "a lost GET whose app's allow list changes to %s gets %i after %i deliveries",
+  async (allowed, status, deliveries) => {
+    const edge = await TestEdge.start(stack);
+    edge.apply([allowOnly("127.0.0.1")]);
+    let count = 0;
+    const respond: RequestListener = ({ socket }, response) => {
+      if (++count > 1) return void response.end();
+      edge.apply([allowOnly(allowed)]);
+      socket.destroy();
+    };
+    for (const machine of ["m1", "m2"]) await edge.machine(machine, respond);
+    expect([(await edge.ask()).status, count]).toEqual([status, deliveries]);
+  },
+);
+
+function allowOnly(network: string) {
+  return settingsRow(JSON.parse(APP_SETTINGS.toColumn({ ip_allow: [network] })!));
+}
 
 /** Starts an edge whose only machine of the app `a` has stopped. */
 async function startRestartedEdge(settings = {}, proxy = {}) {

@@ -2,6 +2,7 @@
  * Compiles an app's settings and the edge's defaults into the form that the engine uses. A policy is compiled
  * on the first request after a change, and later requests only look it up.
  */
+import { isDeepStrictEqual } from "node:util";
 import { defineSetting } from "#model/settings/setting-definition.ts";
 import type { MetricCounter, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { bytes, duration, flag, oneOf, share } from "#model/settings/setting-values.ts";
@@ -230,6 +231,16 @@ export class AppPolicies implements FilterThread {
     for (const name of current.guardedRules)
       if (!policy.guardedRules.includes(name) && !DENY_LISTS.includes(name)) return true;
     return false;
+  }
+
+  /** Like `hasNewRules`, but also true if an access rule has another value, such as a replaced password. */
+  hasChangedRules(request: AttemptRequest): boolean {
+    const current: Readonly<Record<string, unknown>> = this.of(request.route).settings;
+    const earlier: Readonly<Record<string, unknown>> = request.policy.settings;
+    return (
+      this.hasNewRules(request) ||
+      request.policy.guardedRules.some((name) => !isDeepStrictEqual(current[name], earlier[name]))
+    );
   }
 
   /** Like `of`, but with only the filters that apply to TCP connections. */

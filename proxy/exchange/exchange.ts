@@ -23,7 +23,11 @@ import { RequestMeter } from "../usage/request-meter.ts";
 import { type AttemptFailure, clientFailure } from "./attempts/attempt-failures.ts";
 import { Attempts } from "./attempts/attempts.ts";
 import { Hedge } from "./attempts/hedge.ts";
-import { findStartOverEvent, mustPassNewRules, START_OVER_WAIT_MS } from "./attempts/start-over.ts";
+import {
+  findStartOverEvent,
+  mustPassChangedRules,
+  START_OVER_WAIT_MS,
+} from "./attempts/start-over.ts";
 import { commitRequest } from "./request/compose-request.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
 import type { FailedAttempt } from "../upstream/core/retry.ts";
@@ -546,11 +550,20 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** Fails the request because no machine is left to try. */
   #failWithout(code: NoPickCode): void {
     const { lastCode } = this.#attempts;
-    if (lastCode === null) return this.#fail(code);
-    this.record.retrySkipped = "no-other-machine";
-    if (!this.#upload.canResend || !mustPassNewRules(this)) return this.#fail(lastCode);
+    if (lastCode !== null) this.record.retrySkipped = "no-other-machine";
+    if (!this.#refilterRetry()) this.#fail(lastCode ?? code);
+  }
+
+  /** Passes a retry through the filters again if its access rules have changed, and returns whether it does. */
+  #refilterRetry(): boolean {
+    const { lastCode } = this.#attempts;
+    // After a replay, starting over would send the request to the first app again.
+    if (lastCode === null || !this.#upload.canResend || this.#pipeline.request.isRerouted)
+      return false;
+    if (!mustPassChangedRules(this)) return false;
     this.#attempts.keepHistory();
     this.#startOverAfter(Promise.resolve(), lastCode);
+    return true;
   }
 
   /** Starts an attempt. Returns true if its connection is ready and the caller must send the request. */
@@ -607,8 +620,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.connection = null;
     const mayRetry = this.#attempts.endForRetry(stage, result);
     if (this.hedge?.resume() === true) return;
-    if (mayRetry) this.#nextAttempt();
-    else this.#fail(this.#attempts.lastCode ?? "UPSTREAM_RESET");
+    if (!mayRetry) this.#fail(this.#attempts.lastCode ?? "UPSTREAM_RESET");
+    else if (!this.#refilterRetry()) this.#nextAttempt();
   }
 
   #nextAttempt(): void {

@@ -17,16 +17,16 @@ export function findStartOverEvent(
 ): Promise<void> | null {
   const { parts, record } = context;
   if (!UNROUTED_CODES.has(code) || !canStartOver(context)) return null;
-  const hasNewRules = mustPassNewRules(context);
+  const hasNewRules = parts.policies.hasNewRules(record);
   if (!hasNewRules && (parts.firstSync === null || parts.settings.router.canOriginFailOver(record)))
     return null;
   if (!record.attemptLog.all.every(({ result }) => UNSENT_RESULTS.has(result))) return null;
   return hasNewRules ? Promise.resolve() : parts.firstSync;
 }
 
-/** Returns whether a request can get a machine only after it has passed its app's current filters. */
-export function mustPassNewRules(context: ExchangeContext): boolean {
-  return canStartOver(context) && context.parts.policies.hasNewRules(context.record);
+/** Returns whether a retry must pass its app's current filters, because an access rule is new or different. */
+export function mustPassChangedRules(context: ExchangeContext): boolean {
+  return canStartOver(context) && context.parts.policies.hasChangedRules(context.record);
 }
 
 /** A background copy has the results of another request's filters, so it cannot start over. */

@@ -1,5 +1,4 @@
 import { join } from "node:path";
-import { MessageChannel } from "node:worker_threads";
 import { afterEach, expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";

@@ -233,7 +233,7 @@ export class AppPolicies implements FilterThread {
     return false;
   }
 
-  /** Like `hasNewRules`, but also true if an access rule has another value, such as a replaced password. */
+  /** Like `hasNewRules`, but also true if an access rule has another value. */
   hasChangedRules(request: AttemptRequest): boolean {
     const current: Readonly<Record<string, unknown>> = this.of(request.route).settings;
     const earlier: Readonly<Record<string, unknown>> = request.policy.settings;

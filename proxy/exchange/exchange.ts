@@ -557,7 +557,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** Passes a retry through the filters again if its access rules have changed, and returns whether it does. */
   #refilterRetry(): boolean {
     const { lastCode } = this.#attempts;
-    // After a replay, starting over would send the request to the first app again.
+    // After a reroute, starting over would send the request to the first app again.
     if (lastCode === null || !this.#upload.canResend || this.#pipeline.request.isRerouted)
       return false;
     if (!mustPassChangedRules(this)) return false;

@@ -234,7 +234,7 @@ export class AppPolicies implements FilterThread {
   }
 
   /** Like `hasNewRules`, but also true if an access rule has another value. */
-  hasChangedRules(request: AttemptRequest): boolean {
+  hasChangedRules(request: AttemptRequest & { readonly policy: AppPolicy }): boolean {
     const current: Readonly<Record<string, unknown>> = this.of(request.route).settings;
     const earlier: Readonly<Record<string, unknown>> = request.policy.settings;
     return (

@@ -334,7 +334,10 @@ export class Engine implements ListenerEngine {
   #startFastTimer(): void {
     this.#idleTicks = 0;
     this.#timer = repeat(TICK_MS, () => {
-      this.tick(performance.now());
+      const nowMs = performance.now();
+      this.#parts.wasPaused = nowMs - this.#tickedAtMs > 2 * TICK_MS;
+      this.tick(nowMs);
+      this.#parts.wasPaused = false;
       this.#idleTicks = this.#isIdle() ? this.#idleTicks + 1 : 0;
       if (this.#idleTicks < IDLE_TICKS) return;
       this.#timer?.stop();

@@ -91,6 +91,8 @@ export class EngineParts {
   readonly dates = new DateLines();
   /** Updates the clocks of an idle engine. Call it before a new connection reads them. */
   wake: () => void = () => undefined;
+  /** True during a tick that is late, for example after a garbage collection or CPU throttling. */
+  wasPaused = false;
   /** Null if the edge does not start traces. */
   readonly traces: TraceIds | null;
   /** Memory for outgoing request heads, which are kept until the upstream responds. */

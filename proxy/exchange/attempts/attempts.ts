@@ -59,6 +59,8 @@ export class Attempts {
   #timedOutKeys = NO_KEYS;
   /** Whether an upstream that timed out is being retried because no other is left. */
   #isLastResort = false;
+  /** Whether the current attempt's connect timeout has been extended because the thread had paused. */
+  #hasOutlastedPause = false;
   /** The excluded upstreams of a retry that is passing the filters again, or null. */
   #keptExclusions: readonly string[] | null = null;
   readonly #budget: ConnectBudget;
@@ -229,10 +231,13 @@ export class Attempts {
   /**
    * Gives the current attempt more time if its host may only be late, and returns whether it has. A request
    * that can use another host moves there instead, because the machine itself may be stuck.
+   *
+   * An attempt also outlasts one pause of this thread, which may not have polled the socket yet.
    */
   extendConnectTimeout(): boolean {
     const { client, connection } = this.#exchange;
-    if (connection?.mayBeLate?.() !== true || this.#hasAlternative()) return false;
+    if (this.#parts.wasPaused && !this.#hasOutlastedPause) this.#hasOutlastedPause = true;
+    else if (connection?.mayBeLate?.() !== true || this.#hasAlternative()) return false;
     const extraMs = this.#budget.extend(this.#parts.deadlines.nowMs);
     if (extraMs > 0) client.setDeadline(extraMs);
     return extraMs > 0;
@@ -250,6 +255,7 @@ export class Attempts {
       // The timeout includes a TLS handshake, which may be slow on a healthy host.
       isSuspect: isSuspect && !upstream.isTls && record.attempts === 1 && sizes.attemptsMax > 1,
     };
+    this.#hasOutlastedPause = false;
     this.#exchange.client.setDeadline(this.#budget.start(this.#parts.deadlines.nowMs, attempt));
   }
 

@@ -1,4 +1,4 @@
-/** Tests the connect timeout of a request whose relay connection is late. */
+/** Tests the connect timeout of a request whose relay connection or own thread is late. */
 import { afterEach, expect, test } from "vitest";
 import { untilTrue } from "#tests/support/request-fixture.ts";
 import { TestStack } from "../../testing/test-stack.ts";
@@ -27,6 +27,24 @@ test("a connect outlasts its total timeout while the host sends data, and fails 
   expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT_TIMEOUT");
   await untilTrue(() => proxy.connectFailures.length > 0);
   expect(checkCount).toBe(4);
+});
+
+test("a pause of the edge's thread during a connect does not count against the machine", async () => {
+  let dialCount = 0;
+  const proxy = await stack.proxy({
+    ports: [await stack.http((_request, response) => response.end("ok"))],
+    times: { connectMs: 200, connectTotalMs: 200 },
+  });
+  const { pool } = proxy.engine;
+  const connect = pool.dial.bind(pool);
+  pool.dial = (...parameters) => {
+    dialCount += 1;
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 400);
+    return connect(...parameters);
+  };
+  const client = await stack.client(proxy);
+  client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+  expect([(await client.response()).body, dialCount, proxy.connectFailures]).toEqual(["ok", 1, []]);
 });
 
 test("after two machines have timed out, each gets another attempt", async () => {

@@ -429,7 +429,7 @@ test("a hit is served while the app has no running machine, and does not start o
   const port = await stack.http((_request, response) => response.writeHead(200, FRESH).end("1"));
   const settings = settingsRow({ cache: true, auto_start_machines: true });
   edge.apply([hostnameRow(), settings, ...machineRows("a1", { port, node: "worker" })]);
-  await edge.ask();
+  expect(outcomeOf(await edge.ask())).toBe("fwd=uri-miss; stored");
   edge.apply(machineRows("a1", { port, node: "worker", state: "stopped" }));
   expect([outcomeOf(await edge.ask()), edge.wakes]).toEqual(["hit", []]);
 });

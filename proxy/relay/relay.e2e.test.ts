@@ -1,12 +1,15 @@
 /** Connects the edge's dialer to a relay in one thread, with certificates from a real signer. */
 import { randomBytes, X509Certificate } from "node:crypto";
+import { once } from "node:events";
 import { createServer } from "node:net";
+import { PassThrough } from "node:stream";
 import { createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Logger } from "#base/logger.ts";
 import { pinOf } from "#replica/driver/certificates/key-pin.ts";
 import { Platform } from "#tests/support/enrollment-fixture.ts";
 import { untilTrue } from "#tests/support/request-fixture.ts";
+import { PeerGate } from "../removals/peer-gate.ts";
 import { PEER_SEEN, PEER_SUPERSEDED, PEERS_WANTED } from "../removals/peer-topics.ts";
 import { createAuthority, statementOf } from "../removals/removal-fixture.ts";
 import { storeRemovals } from "../removals/removal-store.ts";
@@ -15,6 +18,7 @@ import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { ThreadBus } from "../threads/thread-bus.ts";
+import { HOST_POLICIES } from "../tls/host-verifier.ts";
 import type { UpstreamConnection } from "../upstream/upstream-connection.ts";
 import { acceptFrom, listen, type RelaySetup, setUpRelay } from "./relay-fixture.ts";
 
@@ -208,6 +212,26 @@ test("the relay reports its connected edges to a replica that starts later", asy
   const seen = new Promise<Uint8Array>((resolve) => bus.subscribe(PEER_SEEN, resolve));
   bus.publish(PEERS_WANTED, null);
   expect(pinOf(new X509Certificate(await seen).publicKey)).toBe(keyOf("first"));
+});
+
+test("the relay reports an edge that has disconnected, so that a move is known before that edge returns", async () => {
+  const bus = new ThreadBus(platform.config("worker"));
+  onTestFinished(() => bus.close());
+  const seen: string[] = [];
+  bus.subscribe(PEER_SEEN, (der) => void seen.push(pinOf(new X509Certificate(der).publicKey)));
+  const gate = new PeerGate(
+    HOST_POLICIES.relay,
+    platform.path("worker", "gate"),
+    platform.config("worker"),
+  );
+  onTestFinished(() => gate.close());
+  gate.setAuthorities([platform.certificate("worker", "tls/ca.pem")]);
+  const connection = new PassThrough();
+  gate.admit(connection, platform.certificate("first", "tls/client.pem").raw);
+  await once(connection.destroy(), "close");
+  bus.publish(PEERS_WANTED, null);
+  await untilTrue(() => seen.length === 2);
+  expect(seen).toEqual([keyOf("first"), keyOf("first")]);
 });
 
 test("the edge rejects a host whose certificate has expired", async () => {

@@ -2,8 +2,9 @@
  * Applies a host policy to the gateway or relay connections of one thread, and closes the open connections of
  * a host that is removed or superseded. After its construction, it never blocks on a file.
  *
- * Only a replica's thread can recognize a superseded host. A handshake does not wait for that thread, so the
- * first connection of such a host is accepted and then closed.
+ * Only a replica's thread can recognize a superseded host. After a move, it checks every certificate that this
+ * thread has seen, which usually includes the old disk's. A handshake does not wait for that thread, so the first
+ * connection with any other superseded certificate is accepted and then closed.
  */
 import { X509Certificate } from "node:crypto";
 import { LruCache } from "#base/lru-cache.ts";
@@ -57,8 +58,9 @@ export class PeerGate {
       this.#closeIf(({ certificate }) => certificate.fingerprint256 === superseded);
     });
     this.#bus.subscribe(PEERS_WANTED, () => {
-      for (const der of new Set(this.#peerByConnection.values().map((peer) => peer.der)))
-        this.#bus.publish(PEER_SEEN, der);
+      const seen = new Set(this.#peerByConnection.values().map(({ der }) => der));
+      for (const { der, identified } of this.#known.values()) if (identified.ok) seen.add(der);
+      for (const der of seen) this.#bus.publish(PEER_SEEN, der);
     });
   }
 

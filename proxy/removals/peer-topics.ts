@@ -5,5 +5,5 @@ import { eventTopic } from "../threads/thread-bus.ts";
 export const PEER_SEEN = eventTopic<Uint8Array>("relay-peer-seen");
 /** A later host or copy has superseded the certificate with this SHA-256 fingerprint. */
 export const PEER_SUPERSEDED = eventTopic<string>("relay-peer-superseded");
-/** The replica's thread has started, and has missed the peers that connected before. */
+/** The replica's thread has started or has learned of a move, and needs the certificates of earlier peers. */
 export const PEERS_WANTED = eventTopic<null>("relay-peers-wanted");

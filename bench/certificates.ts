@@ -10,12 +10,13 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { join } from "node:path";
-import { connect, createSecureContext } from "node:tls";
+import { connect } from "node:tls";
 import { freePorts } from "#cli/demo/ports.ts";
 import { createEdgeKeyFile, type EdgeKey } from "#proxy/certificates/edge-keys.ts";
 import { printRecord } from "#proxy/certificates/records.ts";
 import { seal } from "#proxy/certificates/sealed-key.ts";
 import { makeCustomCertificate } from "#proxy/testing/custom-certificates.ts";
+import { CLIENT_CONTEXT } from "./support/handshake.ts";
 import { LocalCluster, type Host, type HostSpec } from "./support/local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "./support/measure.ts";
 import { cpuTimeMs, residentMemory } from "./support/process-figures.ts";
@@ -24,7 +25,6 @@ const BATCH_ROWS = 500;
 const CLIENTS = 8;
 const RENEWALS = 5;
 const SERVE_LIMIT_MS = 30_000;
-const CLIENT_CONTEXT = createSecureContext();
 
 export const bench: Bench = {
   about:

@@ -47,7 +47,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   const seconds = positiveFlag(flags, "seconds", 10);
   const stage = await createNativeStage(context, positiveFlag(flags, "apps", 10_000));
   const loads = await startProxies(stage, findRivals(["haproxy"], note).length > 0);
-  note(`Full handshakes with every proxy used ${HANDSHAKE}.`);
+  note(`Full handshakes use ${HANDSHAKE}. The load generator supports only X25519.`);
   const patina = loads.get("Patina") as ChangingLoad;
   const measure = (load: ChangingLoad, plan: TurnPlan): Promise<Turn> =>
     steal.measure(

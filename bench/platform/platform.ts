@@ -13,7 +13,7 @@
 import { existsSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { errorText } from "#base/errors.ts";
-import { HANDSHAKE, verifyHandshake } from "../support/handshake.ts";
+import { describeHandshakes, verifyHandshake } from "../support/handshake.ts";
 import { sleep } from "../support/local-cluster.ts";
 import { rounded, type Bench, type BenchContext, type Sample } from "../support/measure.ts";
 import { ATTEMPTS_MAX } from "../support/steal.ts";
@@ -87,12 +87,18 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     contenders.delete(name);
     note(`${PROXY_LABELS[name]} could not finish: ${errorText(error)}.`);
   };
+  const exchanges = new Map<string, string>();
   for (const name of names) {
     await startContender(name, { context, stage, plan }).then(
-      (contender) => contenders.set(name, contender),
+      ({ contender, exchange }) => {
+        if (name !== "control")
+          exchanges.set(PROXY_LABELS[isPatina(name) ? "patina" : name], exchange);
+        return contenders.set(name, contender);
+      },
       (error: unknown) => dropRival(name, error),
     );
   }
+  if (exchanges.size > 0) note(describeHandshakes(exchanges));
   const overloaded = new Set<string>();
   for (let index = 0; index < runs; index++) {
     const sample: Record<string, number> = {};
@@ -154,7 +160,7 @@ function describePlan({ apps, reloadMs, turnByLoad }: Plan, note: BenchContext["
       `"${LOADS[load].label}" is ${count(requestsPerSecond)} requests${changes} per second, in turns of ${seconds} s.`,
     );
   }
-  note(`Probes time ${PROBED_PER_SECOND} changes per second. Handshakes use ${HANDSHAKE}.`);
+  note(`Probes time ${PROBED_PER_SECOND} changes per second.`);
   note(
     `nginx and Caddy reload at most every ${reloadMs / 1_000} s.` +
       ` Patina receives changes by gossip from ${WORKER_HOSTS} worker hosts, or by \`PUT\` to its own API.` +
@@ -178,18 +184,18 @@ function chooseProxies({ flags, note }: BenchContext): ProxyName[] {
   return PROXY_NAMES.filter((name) => wanted.includes(name) && installed.includes(programOf(name)));
 }
 
-/** Starts a proxy and warms it up. It is stopped until its first turn. */
+/** Starts a proxy, warms it up and finds its key exchange. It is stopped until its first turn. */
 async function startContender(
   name: ProxyName,
   parts: { readonly context: BenchContext; readonly stage: Stage; readonly plan: Plan },
-): Promise<Contender> {
+): Promise<{ contender: Contender; exchange: string }> {
   const { context, stage, plan } = parts;
   const startMs = performance.now();
   const stack = context.stack.use(new AsyncDisposableStack());
   try {
     const proxy = await STARTERS[name]({ ...stage, context: { stack, note: context.note } });
     await waitUntilServing(proxy, plan.apps - 1);
-    await verifyHandshake(proxy.tlsPort, hostnameOf(0));
+    const exchange = await verifyHandshake(proxy.tlsPort, hostnameOf(0));
     if (isPatina(name)) await waitUntilQuiet(proxy.pid);
     const seconds = rounded((performance.now() - startMs) / 1_000);
     context.progress(`${PROXY_LABELS[name]} serves all apps after ${seconds} s`);
@@ -198,7 +204,7 @@ async function startContender(
     const secondsMax = isRival(name) ? RIVAL_WARM_UP_SECONDS : Infinity;
     const warmUp = { ...LOADS.heavy, seconds: Math.min(plan.warmUpSeconds, secondsMax), seed: 0 };
     await contender.takeTurn(() => contender.measure(warmUp));
-    return contender;
+    return { contender, exchange };
   } catch (error) {
     await stack.disposeAsync();
     throw error;

@@ -18,7 +18,7 @@
 import { writeFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
 import { rootFolder } from "#scripts/setup/paths.js";
-import { HANDSHAKE, verifyHandshake } from "../support/handshake.ts";
+import { describeHandshakes, verifyHandshake } from "../support/handshake.ts";
 import { sleep } from "../support/local-cluster.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../support/measure.ts";
 import { CASES, hasOpenLoop, hostOf, type Case } from "./cases.ts";
@@ -269,14 +269,16 @@ async function prepareCase(
 ): Promise<void> {
   const { taking, skip, note } = parts;
   const hasHandshakes = one.isTls && one.isFresh;
+  const exchanges = new Map<string, string>();
   for (const rival of taking) {
     const skipRival = (error: unknown): void => skip(rival, error);
-    if (hasHandshakes) await verifyHandshake(rival.tlsPort, hostOf(one)).catch(skipRival);
+    const record = (exchange: string): unknown => exchanges.set(rival.name, exchange);
+    if (hasHandshakes) await verifyHandshake(rival.tlsPort, hostOf(one)).then(record, skipRival);
     if (one.feature === undefined) continue;
     await rival.enable?.(one.feature);
     await verifyFeature(one, rival.port).catch(skipRival);
   }
-  if (hasHandshakes) note(`Full handshakes with every proxy used ${HANDSHAKE}.`);
+  if (exchanges.size > 0) note(describeHandshakes(exchanges));
 }
 
 async function openFigures(

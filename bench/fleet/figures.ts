@@ -6,7 +6,7 @@ import type { Recovery, WindowResult } from "./scoring.ts";
 export const STACK_LABELS = {
   patina: "Patina without the relay",
   relay: "Patina",
-  released: "Patina 0.5",
+  released: "Patina 0.8",
   traefik: "Consul + Traefik",
   haproxy: "Consul + HAProxy",
 } as const;

@@ -4,7 +4,7 @@
  *
  * Flags: --rival patina,relay,traefik,haproxy and --scenario steady,deploy,crash,slow,silent,cut-off select a
  * part. --apps N (default 1000) sets the number of apps, and --seconds N the time after a fault (default 15,
- * or 60 for slow machines). The stack `released` is Patina 0.5 with the relay, and runs only if --rival names it.
+ * or 60 for slow machines). The stack `released` is Patina 0.8 with the relay, and runs only if --rival names it.
  */
 import { join } from "node:path";
 import { describeMissingRequirements } from "#tests/network/lab/sandbox.ts";
@@ -83,7 +83,7 @@ async function measureStack(context: BenchContext, stack: StackName, plan: Plan)
   const progress = (text: string): void =>
     context.progress(`${stack}, ${((performance.now() - startMs) / 1_000).toFixed(0)} s: ${text}`);
   await using files = new AsyncDisposableStack();
-  const commit = stack === "released" ? RELEASES["0.5"] : undefined;
+  const commit = stack === "released" ? RELEASES["0.8"] : undefined;
   const env = RIVAL_NAMES.includes(stack) ? {} : await buildBundle(files, commit);
   const command = [RUN_STACK, stack, String(plan.apps)];
   await using script = await startSandboxed(STACK_LABELS[stack], command, env);

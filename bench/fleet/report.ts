@@ -19,18 +19,19 @@ export const COLUMNS = {
 
 type Column = keyof typeof COLUMNS;
 
-/** Returns the results of a run with the default flags, and a paragraph that the README repeats. */
+/** Returns the results of all stacks except the previous release, and a paragraph that the README repeats. */
 export function describePublishedResults(report: BenchReport): string {
   const method =
     `Failed requests are the total of ${report.samples.length} runs, and the other figures are medians.` +
     ` The slow machines heal after ${secondsOf("slow")} seconds, and should then get a fair share of requests again.`;
-  return `${describeResults(report)}\n\n${method}`;
+  const stacks = STACK_NAMES.filter((name) => name !== "released");
+  return `${describeResults(report, stacks)}\n\n${method}`;
 }
 
 /** Returns a table with a row for each scenario and stack. */
-export function describeResults(report: BenchReport): string {
+export function describeResults(report: BenchReport, stacks = STACK_NAMES): string {
   const rows = SCENARIO_NAMES.flatMap((scenario) =>
-    STACK_NAMES.flatMap((stack) => {
+    stacks.flatMap((stack) => {
       const nameOf = (quantity: Quantity): string => figureName(scenario, stack, quantity);
       const median = (quantity: Quantity) => findFigure(report, nameOf(quantity))?.median;
       if (median("failed") === undefined) return [];

@@ -3,7 +3,8 @@ import { describeBalance } from "../balance/report.ts";
 import { describeWarmUp } from "../capacity/warm-up-figures.ts";
 import { QUANTITIES as REPLICATION_QUANTITIES } from "../corrosion/corrosion.ts";
 import { describeEveryday } from "../everyday/report.ts";
-import { describePublishedResults } from "../fleet/report.ts";
+import { STACK_NAMES } from "../fleet/figures.ts";
+import { describePublishedResults, describeResults } from "../fleet/report.ts";
 import { describeFootprint } from "../footprint/footprint-table.ts";
 import { describeScale } from "../scale/report.ts";
 import { compareProxies, describeAllFigures, selectFigures, type Tables } from "./figure-tables.ts";
@@ -38,10 +39,11 @@ export const JOBS: readonly Job[] = [
   },
   {
     id: "fleet",
-    args: "fleet",
-    limitMinutes: 90,
+    args: `fleet --rival ${STACK_NAMES.join()}`,
+    limitMinutes: 110,
     rivals: ["consul", "traefik", "haproxy"],
     overview: describePublishedResults,
+    details: (report) => describeResults(report, ["released"]),
   },
   {
     id: "balance",

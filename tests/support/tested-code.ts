@@ -12,7 +12,7 @@ export const TESTED_BIN = join(TESTED_ROOT, "bin");
 /** Returns the CLI's script in a source tree, or by default in the tested code. */
 export function cliScript(tree?: string): string {
   if (tree !== undefined) return pathInTree(tree, "cli/cli.ts");
-  return join(TESTED_ROOT, "cli", bundle === "off" ? "cli.ts" : "cli.js");
+  return pathInTree(TESTED_ROOT, bundle === "off" ? "cli/cli.ts" : "cli/cli.js");
 }
 
 /** Returns the path of a file of `cli/` or `scripts/` in a source tree. Releases up to 0.8 have both in `bin/`. */

@@ -29,7 +29,7 @@ export async function startPatinaWithRelay(testbed: Testbed): Promise<Stack> {
   return await publishApps(testbed);
 }
 
-/** Like `startPatinaWithRelay`, but for Patina 0.5, whose `init` enables the relay only with `--secure`. */
+/** Like `startPatinaWithRelay`, but for Patina 0.8, whose `init` enables the relay only with `--secure`. */
 export async function startReleasedPatina(testbed: Testbed): Promise<Stack> {
   await startSecureCluster(testbed.hosts, () => [], ["--secure"]);
   return await publishApps(testbed);

@@ -1,22 +1,31 @@
 /**
  * Remembers an app's usage at its last deletion. The next app with that ID continues the same counters, so
- * responses to its tokens subtract these values. They are in `baselines.json` in the usage directory.
+ * responses to its tokens subtract these values.
+ *
+ * Only apps that have totals have an entry. Deletion records stay in the database forever, and measuring one
+ * for a second time would hide the next app's own usage. A cursor therefore marks the records that have been
+ * measured, and an app without an entry has a baseline of 0.
+ *
+ * The cursor is not valid in a restored or replaced database. All records are then read again, and those that
+ * no entry lists are measured, which can hide usage but never reveals any.
  */
-import { mkdir } from "node:fs/promises";
-import { dirname, join } from "node:path";
-import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { serialQueue } from "#base/serial-task.ts";
-import { readStateFile } from "#base/state-file.ts";
-import { isObject } from "#model/settings/setting-values.ts";
+import { BaselineFile } from "./baseline-file.ts";
 import type { UsagePlan } from "./usage-layout.ts";
 import type { UsageBaseline } from "./usage-types.ts";
 
-interface Stored extends UsageBaseline {
-  /** The app's deletions that the values cover. */
-  readonly deletions: readonly string[];
-  /** The process that `counters` and `machines` apply to. */
-  readonly runId?: string;
+type DeletionsByApp = ReadonlyMap<string, readonly string[]>;
+
+/** The deletion records of the local database. */
+export interface DeletionLog {
+  /** Returns the IDs of each app's records. */
+  read(apps: readonly string[]): Promise<DeletionsByApp>;
+  /**
+   * Like `read`, for the apps that have a record after `cursor`, and also returns the next cursor. With an
+   * empty or invalid cursor, it returns all apps that have a record.
+   */
+  readAfter(cursor: string): Promise<{ deletionsByApp: DeletionsByApp; cursor: string }>;
 }
 
 /** Returns the current values of those of the apps that have any. */
@@ -24,81 +33,82 @@ type Measure = (apps: readonly string[]) => Promise<ReadonlyMap<string, UsageBas
 
 /** The methods reject with `USAGE_FILE` if the file cannot be used. */
 export class UsageBaselines {
-  readonly #path: string;
+  readonly #file: BaselineFile;
   readonly #runId: string;
+  readonly #log: DeletionLog;
   readonly #measure: Measure;
   readonly #queue = serialQueue();
-  #byApp: Map<string, Stored> | undefined;
-  #isSaved = true;
 
-  constructor({ directory, runId }: Pick<UsagePlan, "directory" | "runId">, measure: Measure) {
-    this.#path = join(directory, "baselines.json");
-    this.#runId = runId;
+  constructor(plan: Pick<UsagePlan, "directory" | "runId">, log: DeletionLog, measure: Measure) {
+    this.#file = new BaselineFile(plan);
+    this.#runId = plan.runId;
+    this.#log = log;
     this.#measure = measure;
   }
 
   /** Records the current usage of each app that has a new deletion. */
-  update(deletionsByApp: ReadonlyMap<string, readonly string[]>): Promise<void> {
-    return this.#change(async (byApp) => {
-      const ended = [...deletionsByApp].filter(([app, deletions]) =>
-        deletions.some((id) => byApp.get(app)?.deletions.includes(id) !== true),
-      );
-      if (ended.length === 0) return false;
-      const measured = await this.#measure(ended.map(([app]) => app));
-      for (const [app, deletions] of ended) {
-        const values = measured.get(app);
-        byApp.set(app, { deletions, ...(values && { ...values, runId: this.#runId }) });
-      }
-      return true;
+  update(): Promise<void> {
+    return this.#change(() => this.#measureNewDeletions());
+  }
+
+  /**
+   * Brings the baselines of these apps up to date. An app that has usage only since its last deletion gets an
+   * entry without values, so that it keeps that usage if the cursor becomes invalid.
+   */
+  track(apps: readonly string[]): Promise<void> {
+    return this.#change(async () => {
+      // This read comes first, so that the next cursor covers all of these records.
+      const unlisted = this.#unlistedOf(await this.#log.read(apps));
+      if (unlisted.size === 0) return;
+      await this.#measureNewDeletions();
+      const measured = await this.#measure([...unlisted.keys()]);
+      for (const [app, deletions] of unlisted)
+        if (measured.has(app) && !this.#file.get(app)) this.#file.set(app, { deletions });
     });
   }
 
-  /** Returns an app's baseline. Call `update` first. */
+  /** Returns an app's baseline. Call `track` first. */
   get(app: string): UsageBaseline {
-    const { runId, totals, counters, machines } = this.#byApp?.get(app) ?? {};
+    const { runId, totals, counters, machines } = this.#file.get(app) ?? {};
     return runId === this.#runId ? { totals, counters, machines } : { totals };
   }
 
   /** Call it when the totals of these apps are discarded, after which they start at 0. */
   clear(apps: readonly string[]): Promise<void> {
-    return this.#change((byApp) => {
-      const known = apps.filter((app) => byApp.has(app));
-      for (const app of known) byApp.set(app, { deletions: byApp.get(app)?.deletions ?? [] });
-      return known.length > 0;
+    return this.#change(() => {
+      for (const app of apps) this.#file.delete(app);
     });
   }
 
-  /** Saves the baselines if `edit` returns true, or if an earlier write has failed. */
-  #change(edit: (byApp: Map<string, Stored>) => Promise<boolean> | boolean): Promise<void> {
+  async #measureNewDeletions(): Promise<void> {
+    const { deletionsByApp, cursor } = await this.#log.readAfter(this.#file.cursor);
+    const ended = this.#unlistedOf(deletionsByApp);
+    const measured = ended.size === 0 ? null : await this.#measure([...ended.keys()]);
+    for (const [app, deletions] of ended) {
+      const values = measured?.get(app);
+      if (values === undefined) this.#file.delete(app);
+      else this.#file.set(app, { deletions, ...values, runId: this.#runId });
+    }
+    this.#file.cursor = cursor;
+  }
+
+  /** Returns the apps that have a deletion which no entry lists. */
+  #unlistedOf(deletionsByApp: DeletionsByApp): DeletionsByApp {
+    const isListed = (app: string, id: string) => this.#file.get(app)?.deletions.includes(id);
+    return new Map(
+      deletionsByApp.entries().filter(([app, ids]) => !ids.every((id) => isListed(app, id))),
+    );
+  }
+
+  #change(edit: () => Promise<void> | void): Promise<void> {
     return this.#queue(async () => {
-      const byApp = (this.#byApp ??= await this.#read());
-      if (await edit(byApp)) this.#isSaved = false;
-      if (this.#isSaved) return;
-      const apps = Array.from(byApp, ([app, one]) => {
-        const { deletions, totals } = one;
-        return [app, one.runId === this.#runId ? one : { deletions, totals }];
-      });
-      await mkdir(dirname(this.#path), { recursive: true });
-      const text = JSON.stringify({ format: FORMAT, apps });
-      await writeAtomically(this.#path, text, { durable: true });
-      this.#isSaved = true;
+      await this.#file.load();
+      await edit();
+      await this.#file.save();
     }).catch((cause: unknown) => {
       if (cause instanceof PatinaError) throw cause;
-      const text = `cannot use ${this.#path}: ${errorText(cause)}`;
+      const text = `cannot use ${this.#file.path}: ${errorText(cause)}`;
       throw new PatinaError("USAGE_FILE", text, { cause });
     });
   }
-
-  async #read(): Promise<Map<string, Stored>> {
-    return (await readStateFile(this.#path, asBaselines, { onDamage: "throw" })) ?? new Map();
-  }
 }
-
-function asBaselines(content: unknown): Map<string, Stored> | null {
-  const { format, apps } = isObject(content) ? content : {};
-  const isEntry = (entry: unknown): boolean =>
-    Array.isArray(entry) && isObject(entry[1]) && Array.isArray(entry[1]["deletions"]);
-  return format === FORMAT && Array.isArray(apps) && apps.every(isEntry) ? new Map(apps) : null;
-}
-
-const FORMAT = 1;

@@ -8,12 +8,17 @@ import { needs } from "#tests/support/peer-tests.ts";
 import { ApiTokens } from "../control/apps/tokens/api-tokens.ts";
 import { ApiFixture } from "#replica/api/api-fixture.ts";
 import { callPatina } from "#tests/support/command-fixture.ts";
+import type { DeletionLog } from "./usage-baselines.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";
 import { allocateUsage } from "./usage-layout.ts";
 import { UsageService } from "./usage-service.ts";
 
 const ROOT = "root-token";
 const directory = mkdtempSync(join(tmpdir(), "patina-usage-"));
+const deletions: DeletionLog = {
+  read: async () => new Map(),
+  readAfter: async (cursor) => ({ deletionsByApp: new Map(), cursor }),
+};
 let api: ApiFixture;
 let shop = "";
 let reader = "";
@@ -101,7 +106,7 @@ test("other grows by exactly the traffic that no app's series shows when the bus
   serve({ a: 1_000 });
   expect(await scrape()).toEqual({ c: 1_000, other: 1_108 });
   // A replacement of the replica thread has a new service, which chooses another app.
-  const replacement = new UsageService({ plan, appsMax: 1 });
+  const replacement = new UsageService({ plan, appsMax: 1, deletions });
   expect(await scrape(replacement)).toEqual({ a: 1_013, other: 1_108 });
   serve({ b: 1 });
   expect(await scrape(replacement)).toEqual({ a: 1_013, other: 1_109 });
@@ -150,7 +155,7 @@ function startService(appsMax: number) {
       }
     }
   };
-  return { plan, recorders, serve, service: new UsageService({ plan, appsMax }) };
+  return { plan, recorders, serve, service: new UsageService({ plan, appsMax, deletions }) };
 }
 
 function requestsIn(page: string): Record<string, number> {

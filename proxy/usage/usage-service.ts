@@ -4,7 +4,7 @@ import { renderAppMetrics } from "./app-metrics.ts";
 import { BusiestApps } from "./busiest-apps.ts";
 import { DeletedApps, type DeletedAppsOptions } from "./deleted-apps.ts";
 import { type MachineCounts, MachineSeries } from "./machine-series.ts";
-import { UsageBaselines } from "./usage-baselines.ts";
+import { type DeletionLog, UsageBaselines } from "./usage-baselines.ts";
 import { countersSince, TOTALS } from "./usage-counters.ts";
 import type { UsagePlan } from "./usage-layout.ts";
 import { UsageLedger } from "./usage-ledger.ts";
@@ -14,6 +14,7 @@ export interface UsageServiceOptions {
   readonly plan: UsagePlan;
   /** Number of apps that get their own series in a scrape that names none. */
   readonly appsMax: number;
+  readonly deletions: DeletionLog;
   /** If omitted, the totals of deleted apps are kept. */
   readonly deletedApps?: DeletedAppsOptions | undefined;
 }
@@ -25,14 +26,16 @@ export class UsageService implements UsageBackend {
   readonly #busiest: BusiestApps;
   readonly #machines: MachineSeries;
   readonly #deleted: DeletedApps | undefined;
+  /** Number of the reader's apps that `compact` has passed to `UsageBaselines.track`. */
+  #trackedCount = 0;
 
-  constructor({ plan, appsMax, deletedApps }: UsageServiceOptions) {
+  constructor({ plan, appsMax, deletions, deletedApps }: UsageServiceOptions) {
     const reader = (this.#reader = new UsageReader(plan));
     this.#ledger = new UsageLedger(plan, reader);
     this.#busiest = new BusiestApps(reader, appsMax, plan.other);
     this.#machines = new MachineSeries(reader);
     this.#deleted = deletedApps && new DeletedApps(plan.directory, deletedApps);
-    this.baselines = new UsageBaselines(plan, (apps) => this.#measure(apps));
+    this.baselines = new UsageBaselines(plan, deletions, (apps) => this.#measure(apps));
   }
 
   async metrics(
@@ -61,13 +64,16 @@ export class UsageService implements UsageBackend {
     return { ...page, usage };
   }
 
-  /** See `UsageLedger.compact` and `UsageLedger.expire`. */
+  /** See `UsageLedger.compact`, `UsageLedger.expire` and `UsageBaselines.track`. */
   async compact(): Promise<void> {
     await this.#ledger.compact();
-    if (this.#deleted === undefined) return;
     let expired: readonly string[] = [];
-    await this.#ledger.expire(this.#deleted, (apps) => (expired = apps));
+    if (this.#deleted) await this.#ledger.expire(this.#deleted, (apps) => (expired = apps));
     if (expired.length > 0) await this.baselines.clear(expired);
+    const counted = await this.#reader.loadApps();
+    const { size } = counted;
+    await this.baselines.track(counted.keys().drop(this.#trackedCount).toArray());
+    this.#trackedCount = size;
   }
 
   async #measure(apps: readonly string[]): Promise<Map<string, UsageBaseline>> {

@@ -2,11 +2,11 @@
 import { existsSync } from "node:fs";
 import { every } from "#base/periodic-task.ts";
 import { DAY_MS } from "#base/text/duration.ts";
-import { DELETION_PREFIX } from "#model/rows/app-deletions.ts";
 import { TableFollower } from "#replica/store/thread/table-follower.ts";
 import { deletedAppsIn, readDeletions } from "../../apps/tokens/app-deletions.ts";
 import type { ControlContext, ControlService } from "../../service.ts";
 import { EDGES_SERVICE } from "../edges/service.ts";
+import { deletionLogOf, hasDeletions } from "./deletion-log.ts";
 import { USAGE_ROUTES, type UsageState } from "./usage-routes.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -24,7 +24,8 @@ export const USAGE_SERVICE: ControlService<UsageState> = {
     if (cluster === "global" || plan === undefined) return { loadBackend: null, edges };
     const appsMax = config.usage.metrics_apps_max;
     const deletedApps = deletedAppsOf(context);
-    const loadBackend = openUsage({ plan, appsMax, deletedApps }, log);
+    const deletions = deletionLogOf(context.replica.store);
+    const loadBackend = openUsage({ plan, appsMax, deletions, deletedApps }, log);
     return { loadBackend, edges, baselineOf: await followDeletions(context, loadBackend) };
   },
 };
@@ -34,14 +35,14 @@ async function followDeletions(
   { replica: { store }, resources, log }: ControlContext,
   load: () => Promise<UsageService>,
 ): Promise<UsageState["baselineOf"]> {
-  const update = async (apps: readonly string[]): Promise<void> => {
-    if (apps.length > 0) await (await load()).baselines.update(await readDeletions(store, apps));
+  const update = async (isNeeded: boolean): Promise<void> => {
+    if (isNeeded) await (await load()).baselines.update();
   };
   const follower = new TableFollower({
     store,
     table: "apps",
-    readAll: async () => await update(deletedAppsIn(await store.select(ALL_DELETIONS, []))),
-    readKeys: (keys) => update(deletedAppsIn(JSON.parse(keys) as unknown[][])),
+    readAll: async () => await update(await hasDeletions(store)),
+    readKeys: (keys) => update(deletedAppsIn(JSON.parse(keys) as unknown[][]).length > 0),
     onError(error, times) {
       const text = `cannot record the usage of deleted apps; retrying: ${errorText(error)}`;
       if (times > 0) log.error("usage-not-merged", text, { times });
@@ -55,7 +56,7 @@ async function followDeletions(
     if (deletions.get(app)?.length === 0) return {};
     const { baselines } = await load();
     // The follower may not have reached the deletion yet.
-    await baselines.update(deletions);
+    await baselines.track([app]);
     return baselines.get(app);
   };
 }
@@ -99,7 +100,6 @@ function openUsage(options: UsageServiceOptions, log: Logger): () => Promise<Usa
   return load;
 }
 
-const ALL_DELETIONS = `SELECT id FROM patina_apps WHERE id GLOB '${DELETION_PREFIX}*'`;
 const WITHOUT_ROW =
   "SELECT value FROM json_each(?) WHERE value NOT IN (SELECT id FROM patina_apps)";
 const COMPACT_EVERY_MS = 600_000;

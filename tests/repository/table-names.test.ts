@@ -1,4 +1,4 @@
-/** Enforces that Patina's own SQL uses the reserved names of the built-in tables (decision 36). */
+/** Enforces that Patina's own SQL uses the reserved names of the built-in tables. */
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";

@@ -60,7 +60,7 @@ test("a version larger than 8 KiB is split into chunks with contiguous ranges of
 });
 
 test("a replica that drops a tombstone unilaterally diverges when it reinserts the row", () => {
-  // Decision 30 (tombstone collection) depends on this: cr-sqlite stores a row's causal length, its
+  // Decision 50 (tombstone collection) depends on this: cr-sqlite stores a row's causal length, its
   // count of inserts and deletes, only in its clock table.
   const [owner, dropper, keeper] = [open(), open(), open()];
   write(owner, "INSERT INTO t (id, a) VALUES ('x', 1)");

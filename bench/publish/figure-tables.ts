@@ -25,6 +25,11 @@ export function describeAllFigures({ figures }: BenchReport): string {
   return figureTable(figures.filter(({ median }) => Number.isFinite(median)));
 }
 
+/** Publishes all of these tables with the details, and none on the operator's page. */
+export function inDetails({ overview, details }: Tables): Tables {
+  return { details: (report) => `${overview?.(report) ?? ""}\n\n${details?.(report) ?? ""}` };
+}
+
 /** Publishes the figures in `shown` on the operator's page, and those in `others` with the details. */
 export function selectFigures(shown: Labels, others: Labels = {}): Tables {
   const select = (report: BenchReport, labels: Labels): FigureResult[] =>

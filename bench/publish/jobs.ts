@@ -7,7 +7,13 @@ import { STACK_NAMES } from "../fleet/figures.ts";
 import { describePublishedResults, describeResults } from "../fleet/report.ts";
 import { describeFootprint } from "../footprint/footprint-table.ts";
 import { describeScale } from "../scale/report.ts";
-import { compareProxies, describeAllFigures, selectFigures, type Tables } from "./figure-tables.ts";
+import {
+  compareProxies,
+  describeAllFigures,
+  inDetails,
+  selectFigures,
+  type Tables,
+} from "./figure-tables.ts";
 import { describePutLatency, PLATFORM_TABLES } from "./platform-tables.ts";
 import { compareWithNginx, describeOtherProxies } from "./proxy-tables.ts";
 
@@ -50,7 +56,7 @@ export const JOBS: readonly Job[] = [
     args: "balance",
     limitMinutes: 25,
     rivals: ["haproxy", "envoy"],
-    overview: describeBalance,
+    details: describeBalance,
   },
   {
     id: "platform",
@@ -95,7 +101,9 @@ export const JOBS: readonly Job[] = [
     id: "corrosion",
     args: "corrosion",
     limitMinutes: 9,
-    ...compareProxies(REPLICATION_QUANTITIES, { Patina: "Patina", Corrosion: "Corrosion" }),
+    ...inDetails(
+      compareProxies(REPLICATION_QUANTITIES, { Patina: "Patina", Corrosion: "Corrosion" }),
+    ),
     notes: /./,
   },
   {
@@ -148,7 +156,7 @@ export const JOBS: readonly Job[] = [
     args: "proxy --case cache-1k,cache-100k,cache-100k-tls --rival patina,nginx --seconds 1 --runs 3 --latency no",
     limitMinutes: 5,
     rivals: ["nginx"],
-    overview: compareWithNginx,
+    details: compareWithNginx,
   },
   {
     id: "memory",
@@ -213,11 +221,13 @@ export const JOBS: readonly Job[] = [
     args: "tcp-dns --runs 2",
     limitMinutes: 7,
     rivals: ["nginx", "haproxy"],
-    ...compareProxies(["TCP bulk throughput", "CPU per 64-byte round trip"], {
-      patina: "Patina",
-      haproxy: "HAProxy",
-      nginx: "nginx",
-    }),
+    ...inDetails(
+      compareProxies(["TCP bulk throughput", "CPU per 64-byte round trip"], {
+        patina: "Patina",
+        haproxy: "HAProxy",
+        nginx: "nginx",
+      }),
+    ),
   },
   {
     id: "churn",
@@ -231,14 +241,16 @@ export const JOBS: readonly Job[] = [
     args: "http3 --runs 3",
     limitMinutes: 5,
     rivals: ["caddy"],
-    ...compareProxies(
-      [
-        "CPU per 1 KiB request",
-        "CPU per 1 MiB response",
-        "CPU per new connection",
-        "memory per idle connection",
-      ],
-      { Patina: "Patina", Caddy: "Caddy" },
+    ...inDetails(
+      compareProxies(
+        [
+          "CPU per 1 KiB request",
+          "CPU per 1 MiB response",
+          "CPU per new connection",
+          "memory per idle connection",
+        ],
+        { Patina: "Patina", Caddy: "Caddy" },
+      ),
     ),
     notes: /^(?!Rivals:)/,
   },
@@ -255,6 +267,6 @@ export const JOBS: readonly Job[] = [
       " --seconds 1 --runs 3 --latency no",
     limitMinutes: 4,
     rivals: ["nginx", "haproxy", "caddy"],
-    overview: describeOtherProxies,
+    details: describeOtherProxies,
   },
 ];

@@ -64,14 +64,21 @@ test("notes about disturbed platform runs are merged into one line per proxy", (
 });
 
 test("a figure on the operator's page is not repeated on the page with the details", () => {
+  const figures = [{ name: "all processes", unit: "MiB", target: { atMost: 64 } }];
+  const { overview, details } = render({ memory: resultOf(figures, [{ "all processes": 4321 }]) });
+  expect(overview).toContain(" | 4321 MiB |");
+  expect(details).not.toContain("4321");
+});
+
+test("a comparison on the page with the details is not repeated on the operator's page", () => {
   const figures = [
     { name: "memory per idle connection, Patina", unit: "KiB", target: { atMost: 64 } },
   ];
   const { overview, details } = render({
     http3: resultOf(figures, [{ "memory per idle connection, Patina": 4321 }]),
   });
-  expect(overview).toContain("| Memory per idle connection | 4321 KiB | - |");
-  expect(details).not.toContain("4321");
+  expect(details).toContain("| Memory per idle connection | 4321 KiB | - |");
+  expect(overview).not.toContain("4321");
 });
 
 test("a job's table omits targets, and figures that were not measured", () => {
@@ -91,7 +98,8 @@ test("a failed job, a missing rival and a missing figure are reported in their s
     purge: { ...withoutReport, failure: "it exited with code 1" },
     memory: resultOf([{ name: "other", unit: "" }], [{ other: 1 }]),
   });
-  expect(overview).toContain("<!-- bench: cache -->\n\n**This benchmark has no result");
+  expect(overview).toContain("<!-- bench: memory -->\n\n**This benchmark has no result");
+  expect(details).toContain("<!-- bench: cache -->\n\n**This benchmark has no result");
   expect(details).toContain(
     "<!-- bench: purge -->\n\n**This benchmark has no result, because it ex",
   );
@@ -119,10 +127,9 @@ test("publishing the cache job changes only its blocks, which name its hardware 
   const [before, after] = [render({}), render({ cache })];
   const withoutCache = (text: string): string =>
     text.replace(/<!-- bench: cache -->.*?<!-- \/bench -->/s, "");
-  expect(after.overview).toContain(
-    "| 30.0 | 20.0 |\n\nMeasured on 2 cores (a) with `npm run bench -- a`. Rivals: nginx 9.9.",
+  expect(after.details).toContain(
+    "| 30.0 | 20.0 |\n\nMeasured on 2 cores (a) with `npm run bench -- a`. Rivals: nginx 9.9. Commit",
   );
-  expect(after.details).toContain("Rivals: nginx 9.9. Commit");
   for (const name of ["overview", "details", "readme"] as const)
     expect(withoutCache(after[name])).toBe(withoutCache(before[name]));
 });

@@ -56,6 +56,8 @@ export const JOBS: readonly Job[] = [
     args: "balance",
     limitMinutes: 25,
     rivals: ["haproxy", "envoy"],
+    overview: () =>
+      "![Bar charts of Patina, HAProxy and Envoy during a spike, without a fault, with a slow machine and with a hung machine](balance.svg)",
     details: describeBalance,
   },
   {

@@ -25,11 +25,6 @@ export function describeAllFigures({ figures }: BenchReport): string {
   return figureTable(figures.filter(({ median }) => Number.isFinite(median)));
 }
 
-/** Publishes all of these tables with the details, and none on the operator's page. */
-export function inDetails({ overview, details }: Tables): Tables {
-  return { details: (report) => `${overview?.(report) ?? ""}\n\n${details?.(report) ?? ""}` };
-}
-
 /** Publishes the figures in `shown` on the operator's page, and those in `others` with the details. */
 export function selectFigures(shown: Labels, others: Labels = {}): Tables {
   const select = (report: BenchReport, labels: Labels): FigureResult[] =>
@@ -48,7 +43,7 @@ export function selectFigures(shown: Labels, others: Labels = {}): Tables {
 }
 
 /**
- * Publishes a table with a column per proxy on the operator's page, and all other figures with the details.
+ * Publishes a table with a column per proxy, followed by all other figures, on the page with the details.
  * Figures are named "QUANTITY, PROXY". `proxies` maps the names of the proxies to column headings.
  * Ratios, which are named "QUANTITY, PROXY / PROXY", only repeat that table and are omitted.
  */
@@ -56,20 +51,18 @@ export function compareProxies(quantities: readonly string[], proxies: Labels): 
   const figuresOf = (report: BenchReport, quantity: string) =>
     Object.keys(proxies).map((proxy) => findFigure(report, `${quantity}, ${proxy}`));
   return {
-    overview: (report) =>
-      markdownTable(
+    details: (report) => {
+      const table = markdownTable(
         ["Measurement", ...Object.values(proxies)],
         quantities.map((quantity) => [
           capitalize(quantity),
           ...figuresOf(report, quantity).map((figure) => (figure ? describeValue(figure) : "-")),
         ]),
-      ),
-    details: (report) => {
+      );
       const shown = quantities.flatMap((one) => figuresOf(report, one)).filter((one) => !!one);
       const measured = report.figures.filter(({ median }) => Number.isFinite(median));
-      return describeRest(
-        measured.filter((one) => !shown.includes(one) && !one.name.includes(" / ")),
-      );
+      const rest = measured.filter((one) => !shown.includes(one) && !one.name.includes(" / "));
+      return `${table}\n\n${describeRest(rest)}`;
     },
   };
 }

@@ -7,13 +7,7 @@ import { STACK_NAMES } from "../fleet/figures.ts";
 import { describePublishedResults, describeResults } from "../fleet/report.ts";
 import { describeFootprint } from "../footprint/footprint-table.ts";
 import { describeScale } from "../scale/report.ts";
-import {
-  compareProxies,
-  describeAllFigures,
-  inDetails,
-  selectFigures,
-  type Tables,
-} from "./figure-tables.ts";
+import { compareProxies, describeAllFigures, selectFigures, type Tables } from "./figure-tables.ts";
 import { describePutLatency, PLATFORM_TABLES } from "./platform-tables.ts";
 import { compareWithNginx, describeOtherProxies } from "./proxy-tables.ts";
 
@@ -103,9 +97,7 @@ export const JOBS: readonly Job[] = [
     id: "corrosion",
     args: "corrosion",
     limitMinutes: 9,
-    ...inDetails(
-      compareProxies(REPLICATION_QUANTITIES, { Patina: "Patina", Corrosion: "Corrosion" }),
-    ),
+    ...compareProxies(REPLICATION_QUANTITIES, { Patina: "Patina", Corrosion: "Corrosion" }),
     notes: /./,
   },
   {
@@ -223,13 +215,11 @@ export const JOBS: readonly Job[] = [
     args: "tcp-dns --runs 2",
     limitMinutes: 7,
     rivals: ["nginx", "haproxy"],
-    ...inDetails(
-      compareProxies(["TCP bulk throughput", "CPU per 64-byte round trip"], {
-        patina: "Patina",
-        haproxy: "HAProxy",
-        nginx: "nginx",
-      }),
-    ),
+    ...compareProxies(["TCP bulk throughput", "CPU per 64-byte round trip"], {
+      patina: "Patina",
+      haproxy: "HAProxy",
+      nginx: "nginx",
+    }),
   },
   {
     id: "churn",
@@ -243,16 +233,14 @@ export const JOBS: readonly Job[] = [
     args: "http3 --runs 3",
     limitMinutes: 5,
     rivals: ["caddy"],
-    ...inDetails(
-      compareProxies(
-        [
-          "CPU per 1 KiB request",
-          "CPU per 1 MiB response",
-          "CPU per new connection",
-          "memory per idle connection",
-        ],
-        { Patina: "Patina", Caddy: "Caddy" },
-      ),
+    ...compareProxies(
+      [
+        "CPU per 1 KiB request",
+        "CPU per 1 MiB response",
+        "CPU per new connection",
+        "memory per idle connection",
+      ],
+      { Patina: "Patina", Caddy: "Caddy" },
     ),
     notes: /^(?!Rivals:)/,
   },

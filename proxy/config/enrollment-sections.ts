@@ -52,8 +52,8 @@ export const signerSection = z
       .default(90)
       .describe(
         "Lifetime of issued certificates in days. Hosts renew after a third of it. A higher" +
-          " value tolerates a longer outage of all signers, but a removed host can use members" +
-          " that have not received its removal for longer.",
+          " value tolerates a longer outage of all signers, but a removed host keeps its access" +
+          " for longer on members that have not received its removal.",
       ),
   })
   .refine(

@@ -12,7 +12,7 @@ implementation:
   organization: patina
   project: patina
   url: https://patina.invalid
-  version: 0.8.0
+  version: 0.9.0
 kind: ConformanceReport
 mode: address-pool
 profiles:

@@ -103,7 +103,9 @@ describe.skipIf(!hasCorrosion)("Corrosion's CLI (needs PATINA_CORROSION_BIN)", (
       const [source, target] = [join(folder, "t.rhai"), join(folder, "t.json")];
       writeFileSync(source, '<%= sql("SELECT id, v FROM t ORDER BY id").to_json() %>');
       const template = ["template", "--once", `${source}:${target}`];
-      expect(await callCorrosion(["-c", configFile, ...template])).toMatchObject({ code: 0 });
+      const { code, stdout } = await callCorrosion(["-c", configFile, ...template]);
+      // The CLI only logs a failure to render.
+      expect([code, stdout]).toEqual([0, expect.not.stringContaining("could not render")]);
       rendered.push(readFileSync(target, "utf8"));
     }
     expect(rendered[0]).toContain("three");

@@ -105,7 +105,7 @@ describe.runIf(IS_FULL)("a fleet with a cluster per region", () => {
     expect(await read(worker, "whoami")).toMatchObject({
       kind: "worker",
       scope: "admin",
-      has_auth: false,
+      has_auth: true,
     });
   });
 

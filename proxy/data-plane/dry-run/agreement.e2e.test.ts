@@ -45,6 +45,8 @@ interface Visit extends Required<RequestPart> {
 }
 
 const SEEDS = roundsOf("PATINA_EXPLAIN_SEEDS", { usual: 300, full: 5_000 });
+/** These seeds have found a difference. */
+const KEPT_SEEDS = [3_480];
 const ALL = [...Object.values(VARIATIONS), ENGINE_VARIATIONS];
 const CERTIFICATE = await makeCustomCertificate({ subject: "CN=a.test", names: ["a.test"] });
 const stack = new TestStack();
@@ -77,7 +79,10 @@ test("explain predicts the handshake, the edge's response or the machine of rand
   const responders = new Set<string | null>();
   const kinds = new Set<string>();
   const differences: string[] = [];
-  for (let seed = 1; seed <= SEEDS; seed += 1) {
+  for (const seed of new Set([
+    ...Array.from({ length: SEEDS }, (_, at) => at + 1),
+    ...KEPT_SEEDS,
+  ])) {
     const random = createPrng(seed);
     // One filter is always present, so that each meets the others although most are absent.
     const ofA = [ALL[seed % ALL.length] as Variations, ...random.sample(ALL, random.below(5))];

@@ -11,10 +11,14 @@ export function recordOutcome(dryRun: DryRun, outcome: RuleOutcome, rules: reado
   const rule = rules[outcome.rule];
   if (rule === undefined) return;
   dryRun.recordRule(outcome.rule, rule.name ?? null);
-  // The target of a `redirect` is readable in the settings too.
-  if (rule.redirect !== undefined) dryRun.reveal("location");
+  revealRedirect(dryRun, rule);
   if (outcome.kind === "forward" && outcome.effects !== null)
     for (const effect of describeEffects(outcome.effects)) dryRun.note(effect);
+}
+
+/** Shows the target of a `redirect`, which is readable in the settings too. */
+export function revealRedirect(dryRun: DryRun, rule: Rule | undefined): void {
+  if (rule?.redirect !== undefined) dryRun.reveal("location");
 }
 
 /** Lets the dry run choose among the destinations to which the split can send the request. */

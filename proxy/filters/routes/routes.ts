@@ -39,7 +39,7 @@ import {
   routeOfFirstEdge,
   suspend,
 } from "./chosen-route.ts";
-import { chooseInDryRun, recordOutcome } from "./dry-routes.ts";
+import { chooseInDryRun, recordOutcome, revealRedirect } from "./dry-routes.ts";
 import { RULE_ERRORS } from "./errors.ts";
 import { restorePrefix } from "./rewritten-prefix.ts";
 
@@ -176,6 +176,8 @@ class RouteFilter implements Filter {
     // A fixed response with a 2xx status must not count as a successful check.
     if (request.isSubrequest && outcome.kind === "respond")
       return request.fail(RULE_ERRORS.RULE_FORBIDDEN);
+    if (request.dryRun !== null && outcome.kind === "respond")
+      revealRedirect(request.dryRun, this.#routing.written[outcome.rule]);
     return enforce(request, outcome);
   }
 

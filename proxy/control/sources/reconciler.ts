@@ -273,7 +273,8 @@ export class Reconciler {
     const { declarations } = suspensions;
     const isPublished = (one: Wanted): boolean => this.#writer.has(one);
     const parts = { publisher, policy: this.#policy };
-    const { wanted, conflicts, ignoredApps } = mergeUnits(declarations, parts, isPublished);
+    const { conflicts, ...merged } = await mergeUnits(declarations, parts, isPublished);
+    const { wanted, ignoredApps } = merged;
     const isObsolete = ({ kind, id, claim }: Origin): boolean => {
       const key = objectKey(kind, id);
       if (this.#policy.managedKinds?.some((managed) => managed === kind) === true) return false;
@@ -282,7 +283,7 @@ export class Reconciler {
     };
     const findObsolete = () => scope.claimed().filter(isObsolete);
     const weakened = this.lastPass?.weakened;
-    const draft = { scope, wanted, ignoredApps, unread, weakened, isPublished, findObsolete };
+    const draft = { ...merged, scope, unread, weakened, isPublished, findObsolete };
     const review: Review = this.#steps
       ? await this.#steps.review(draft)
       : { declared: new Map(wanted), machines: machinesOf(wanted), obsolete: findObsolete() };

@@ -64,6 +64,8 @@ export interface PassDraft {
   readonly wanted: Map<string, Wanted>;
   /** The apps that two units define differently. */
   readonly ignoredApps: readonly Wanted[];
+  /** The hostnames that are not in `wanted`, because another unit defines them differently. */
+  readonly ignoredHostnames: readonly Wanted[];
   readonly unread: readonly UnreadUnit[] | null;
   /** The previous pass's `RetirementPlan.weakened`. */
   readonly weakened: ReadonlySet<string> | undefined;

@@ -72,7 +72,7 @@ export class FileSteps implements PassSteps {
     const edits = await dates.review(draft);
     const { frozen, problems: stale } = await rejectStaleEdits(
       publisher,
-      wanted,
+      draft,
       edits.outdated,
       draft.weakened,
     );
@@ -85,6 +85,7 @@ export class FileSteps implements PassSteps {
       wanted,
       findObsolete,
       ambiguous: draft.ignoredApps,
+      ignoredHostnames: draft.ignoredHostnames,
       isRead: unread?.every(({ apps }) => apps !== null) === true,
       waits: this.#waits,
       edits,

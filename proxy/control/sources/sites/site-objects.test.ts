@@ -47,7 +47,7 @@ test("a site without settings stores empty ones, and has the same digests as on 
     declaration,
     { ...declaration, document, digest: digestOf(document) },
   ].map((app) => [
-    definitionsIn([{ ...app, unit: "a.yaml", site: "a.test" }]).get("a.test")?.digest,
+    definitionsIn([{ ...app, unit: "a.yaml", site: "a.test" }], []).get("a.test")?.digest,
     settingsDigestOf(app.document),
   ]);
   expect(current).toEqual(earlier);

@@ -12,6 +12,7 @@ import { hasDigest } from "../../apps/objects/claim-digests.ts";
 import { objectKey } from "../../apps/objects/object-key.ts";
 import type { Publisher } from "../../apps/objects/publisher.ts";
 import { forEachObject } from "../passes/each-object.ts";
+import type { PassDraft } from "../source-policy.ts";
 import type { SourceError, Wanted } from "../source-update.ts";
 import { authAppOf } from "../../apps/objects/auth-app.ts";
 import { HELD } from "./coordination/held-rules.ts";
@@ -31,13 +32,14 @@ export interface StaleEdits {
  */
 export async function rejectStaleEdits(
   publisher: Publisher,
-  wanted: Map<string, Wanted>,
+  { wanted, ignoredHostnames }: Pick<PassDraft, "wanted" | "ignoredHostnames">,
   outdated: ReadonlySet<string>,
   weakening: ReadonlySet<string> = new Set(),
 ): Promise<StaleEdits> {
   const sites = new Set<string>();
   const problems: SourceError[] = [];
-  await forEachObject(definitionsIn(wanted.values()), async ([id, definition]) => {
+  const definitions = definitionsIn(wanted.values(), ignoredHostnames);
+  await forEachObject(definitions, async ([id, definition]) => {
     if (recordClaimOf(publisher, id)?.digest === definition.digest || weakening.has(id)) return;
     if (publisher.origins.get(objectKey("apps", id))?.claim?.digest.endsWith(HELD)) return;
     for (const appId of await findReplacedApps(publisher, definition)) {

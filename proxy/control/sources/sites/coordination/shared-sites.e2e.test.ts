@@ -1,6 +1,7 @@
 /** Tests a site on three hosts, each with a real store and directory. The tests decide when changes replicate. */
-import { rmSync } from "node:fs";
-import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { APP_SETTINGS } from "#proxy/filters/settings.ts";
 import { PublishingFixture } from "../../../apps/objects/publishing-fixture.ts";
 import { Host } from "./site-host-fixture.ts";
@@ -46,6 +47,29 @@ afterAll(async () => {
     await fixture[Symbol.asyncDispose]();
     rmSync(directory, { recursive: true });
   }
+});
+
+test("hosts stop writing when two of their files define the same hostname, which stays with its site", async () => {
+  await publishOn(b);
+  // This file sorts first, so it would get a hostname that is not published.
+  const rival = { hostnames: [`rival.${app()}`, `v1.${app()}`], backends: "192.0.2.2:80" };
+  for (const host of [b, a]) {
+    const path = join(host.directory, "rival.json");
+    writeFileSync(path, JSON.stringify({ sites: [rival] }));
+    onTestFinished(async () => {
+      rmSync(path);
+      await settle();
+    });
+    host.write(1);
+    await settle();
+  }
+  a.write(1, { ip_allow: "10.2.0.0/16" });
+  await settle();
+  b.write(1, { ip_allow: "10.2.0.0/16" });
+  await settle();
+  const { backend } = c.fixture.base;
+  expect(await backend.get("hostnames", `v1.${app()}`)).toMatchObject({ appId: app() });
+  expect((await backend.get("apps", app()))?.settings).toContain("10.2.0.0/16");
 });
 
 test("a change applies on any host, with its hostnames, and the outdated copies are reported", async () => {

@@ -49,6 +49,8 @@ export interface SitesPass {
   readonly findObsolete: () => readonly Origin[];
   /** The apps that two of this host's files define differently. */
   readonly ambiguous: readonly Wanted[];
+  /** See `PassDraft`. */
+  readonly ignoredHostnames: readonly Wanted[];
   /** Whether each file has been read, successfully or not. */
   readonly isRead: boolean;
   readonly waits: SiteWaits;
@@ -95,7 +97,7 @@ export class SharedSites {
   /** Never rejects. A site whose state cannot be read or written is skipped. */
   async review(pass: SitesPass): Promise<SitesReview> {
     const { scope, wanted, findObsolete, waits } = pass;
-    const definitions = definitionsIn(wanted.values());
+    const definitions = definitionsIn(wanted.values(), pass.ignoredHostnames);
     const review: SitesReview = {
       scope,
       skipped: new Set(),

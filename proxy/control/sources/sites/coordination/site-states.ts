@@ -19,9 +19,16 @@ import type { SiteWaits } from "./site-waits.ts";
 export interface SiteDefinition {
   readonly app: Wanted;
   readonly hostnames: readonly Wanted[];
-  /** Omits the machines, so that a change to one host's backends does not apply that host's settings. */
+  /**
+   * Omits the machines, so that a change to one host's backends does not apply that host's settings. It includes
+   * the hostnames that another file has won. The winner depends on the stored rows, and a change of those is not
+   * an edit.
+   */
   readonly digest: string;
-  /** The digest of the same file on a host without the default `limit_profile`, such as one of 0.8. */
+  /**
+   * The digest of the same file on a host without the default `limit_profile`, such as one of 0.8. Like that
+   * version, it omits the hostnames that another file has won.
+   */
   readonly digestWithoutDefaults: string;
 }
 
@@ -51,24 +58,34 @@ export interface SitesReview {
 }
 
 /** Returns the sites among a source's objects, by the ID of their app. */
-export function definitionsIn(wanted: Iterable<Wanted>): Map<string, SiteDefinition> {
+export function definitionsIn(
+  wanted: Iterable<Wanted>,
+  ignoredHostnames: readonly Wanted[],
+): Map<string, SiteDefinition> {
   const ofSites = [...wanted].filter(({ site }) => site !== undefined);
-  const hostnamesByApp = Map.groupBy(
-    ofSites.filter(({ kind }) => kind === "hostnames"),
-    ({ document }) => ("appId" in document ? document.appId : ""),
-  );
+  const hostnamesByApp = groupHostnames(ofSites);
+  const ignoredByApp = groupHostnames(ignoredHostnames);
   const definitions = new Map<string, SiteDefinition>();
   for (const app of ofSites.filter(({ kind }) => kind === "apps")) {
     const hostnames = hostnamesByApp.get(app.document.id) ?? [];
-    const combine = (ofApp: string): string =>
-      digestOf([ofApp, ...hostnames.map(({ digest }) => digest)].toSorted().join());
-    const digest = combine(appDigestOf(app));
-    const digestWithoutDefaults = app.digestWithoutDefaults
-      ? combine(app.digestWithoutDefaults)
-      : digest;
+    const ignored = ignoredByApp.get(app.document.id) ?? [];
+    const ofApp = appDigestOf(app);
+    const digest = combineDigests(ofApp, [...hostnames, ...ignored]);
+    const digestWithoutDefaults = combineDigests(app.digestWithoutDefaults ?? ofApp, hostnames);
     definitions.set(app.document.id, { app, hostnames, digest, digestWithoutDefaults });
   }
   return definitions;
+}
+
+function groupHostnames(objects: readonly Wanted[]): Map<string, Wanted[]> {
+  return Map.groupBy(
+    objects.filter(({ kind, site }) => kind === "hostnames" && site !== undefined),
+    ({ document }) => ("appId" in document ? document.appId : ""),
+  );
+}
+
+function combineDigests(ofApp: string, hostnames: readonly Wanted[]): string {
+  return digestOf([ofApp, ...new Set(hostnames.map(({ digest }) => digest))].toSorted().join());
 }
 
 /**

@@ -73,6 +73,14 @@ export function appsOf({ document, site }: Declaration): string[] {
   return [app, site ?? app];
 }
 
+/** Returns the hostnames of sites, by the ID of their app. */
+export function groupSiteHostnames(all: readonly Wanted[]): Map<string, Wanted[]> {
+  return Map.groupBy(
+    all.filter(({ kind, site }) => kind === "hostnames" && site !== undefined),
+    ({ document }) => appIdOf(document),
+  );
+}
+
 export function machinesOf(wanted: ReadonlyMap<string, Wanted>): Wanted[] {
   return [...wanted.values()].filter(({ kind }) => kind === "machines");
 }
@@ -104,10 +112,7 @@ export function copiesIn(
   all: readonly Wanted[],
   describe: (app: Wanted) => Pick<AppCopy, "isRejected" | "isPublished">,
 ): AppCopy[] {
-  const hostnamesByApp = Map.groupBy(
-    all.filter(({ kind, site }) => kind === "hostnames" && site !== undefined),
-    ({ document }) => appIdOf(document),
-  );
+  const hostnamesByApp = groupSiteHostnames(all);
   return all
     .filter(({ kind }) => kind === "apps")
     .map((app) => ({

@@ -12,7 +12,7 @@ import type { AppDocument } from "#replica/store/write/objects.ts";
 import { objectKey } from "../../../apps/objects/object-key.ts";
 import { appDigestOf } from "../../document-digest.ts";
 import type { PassScope } from "../../passes/pass-scope.ts";
-import type { Wanted } from "../../source-update.ts";
+import { groupSiteHostnames, type Wanted } from "../../source-update.ts";
 import type { SiteWaits } from "./site-waits.ts";
 
 /** A site as this host's files define it. */
@@ -21,13 +21,13 @@ export interface SiteDefinition {
   readonly hostnames: readonly Wanted[];
   /**
    * Omits the machines, so that a change to one host's backends does not apply that host's settings. It includes
-   * the hostnames that another file has won. The winner depends on the stored rows, and a change of those is not
-   * an edit.
+   * the hostnames that are ignored because another file defines them too. Which file is used depends on the stored
+   * rows, and a change of those must not look like an edit.
    */
   readonly digest: string;
   /**
    * The digest of the same file on a host without the default `limit_profile`, such as one of 0.8. Like that
-   * version, it omits the hostnames that another file has won.
+   * version, it omits the ignored hostnames.
    */
   readonly digestWithoutDefaults: string;
 }
@@ -63,8 +63,8 @@ export function definitionsIn(
   ignoredHostnames: readonly Wanted[],
 ): Map<string, SiteDefinition> {
   const ofSites = [...wanted].filter(({ site }) => site !== undefined);
-  const hostnamesByApp = groupHostnames(ofSites);
-  const ignoredByApp = groupHostnames(ignoredHostnames);
+  const hostnamesByApp = groupSiteHostnames(ofSites);
+  const ignoredByApp = groupSiteHostnames(ignoredHostnames);
   const definitions = new Map<string, SiteDefinition>();
   for (const app of ofSites.filter(({ kind }) => kind === "apps")) {
     const hostnames = hostnamesByApp.get(app.document.id) ?? [];
@@ -75,13 +75,6 @@ export function definitionsIn(
     definitions.set(app.document.id, { app, hostnames, digest, digestWithoutDefaults });
   }
   return definitions;
-}
-
-function groupHostnames(objects: readonly Wanted[]): Map<string, Wanted[]> {
-  return Map.groupBy(
-    objects.filter(({ kind, site }) => kind === "hostnames" && site !== undefined),
-    ({ document }) => ("appId" in document ? document.appId : ""),
-  );
 }
 
 function combineDigests(ofApp: string, hostnames: readonly Wanted[]): string {
